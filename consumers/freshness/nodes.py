@@ -14,9 +14,10 @@ from typing import Any, TypeVar
 
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.destination import FieldSelection, NodeReader, ObservedObject, PeerPointer
-from ledger.plan.format.canonical import canonical_json_text
+from ledger.plan.format.canonical import Identity, canonical_json_text
 from ledger.plan.format.describe import is_reference
 from ledger.plan.format.errors import UnserializablePayloadValueError
+from ledger.plan.format.model import get_node_id
 from ledger.plan.validation.keying import get_candidate_keys
 from ledger.plan.validation.normal_form import normal_form
 
@@ -67,17 +68,21 @@ class NodeLookup:
         reader: The destination. Its errors propagate.
         schema: The destination's schema.
         get_known_id: Returns the node id for a kind and identity, if the caller knows it. Other peers are searched for.
+        changing: The fields that a plan changes, by node id. A search by such a field ignores that node.
     """
 
     def __init__(
         self,
         reader: NodeReader,
         schema: DestinationSchema,
-        get_known_id: Callable[[str, Mapping[str, Any]], str | None] = lambda _kind, _identity: None,
+        get_known_id: Callable[[str, Identity], str | None] = lambda _kind, _identity: None,
+        *,
+        changing: Mapping[str, Collection[str]] | None = None,
     ) -> None:
         self._reader = reader
         self._schema = schema
         self._get_known_id = get_known_id
+        self._changing = changing or {}
         self._peer_ids: dict[str, str | None] = {}
 
     async def read(self, wanted: Iterable[tuple[str, str, Collection[str]]]) -> dict[str, ObservedObject]:
@@ -117,7 +122,7 @@ class NodeLookup:
         for peer in (peer for value in values for peer in list_peers(value) if is_reference(peer)):
             text = canonical_json_text(peer)
             if text not in self._peer_ids and text not in missing:
-                if node_id := self._get_known_id(peer["peer_kind"], peer["identity"]):
+                if node_id := get_node_id(peer["identity"]) or self._get_known_id(peer["peer_kind"], peer["identity"]):
                     self._peer_ids[text] = node_id
                 else:
                     missing[text] = peer["peer_kind"], peer["identity"]
@@ -182,7 +187,8 @@ class NodeLookup:
                 if (values := self._build_filter(kind, name, [possible[texts][name] for texts in batch]))
             }
             for node in await self._reader.find(kind.kind, self._select(kind.kind, names), filters):
-                found[tuple(self._encode_current(node, name) for name in names)].add(node.id)
+                if set(names).isdisjoint(self._changing.get(node.id, ())):
+                    found[tuple(self._encode_current(node, name) for name in names)].add(node.id)
         return [sorted(found[texts]) for texts in encoded]
 
     def _build_filter(self, kind: Kind, name: str, values: Sequence[Any]) -> list[Any]:

@@ -3,7 +3,7 @@
 The loop starts after ``run.started`` or ``run.resumed`` is recorded. For each operation that has not succeeded yet:
 
 1. A delete is recorded as skipped and never sent. Consecutive deletes share one append.
-2. A pending stop request ends the run. Runs stop only between operations.
+2. A stale batch or a pending stop request ends the run. Runs stop only between operations.
 3. One append records the previous outcome and sets the in-flight marker to this operation.
 4. The destination is called, possibly during that append. The lease guard holds back the request until the marker
    is durable, and checks the lease immediately before sending.
@@ -22,15 +22,18 @@ from typing import Literal
 
 import structlog
 
+from consumers.freshness.monitor import FreshnessMonitor
 from consumers.writer.dispatch import Dispatcher
 from consumers.writer.outcomes import AttemptOutcome, classify_cancellation, classify_exception, describe_exception
+from consumers.writer.reading import TRANSIENT_ERRORS, ShutdownRequested, StopRequested
 from consumers.writer.state.control import RunControl, StopRequest
-from consumers.writer.state.errors import LeaseLostError, OutcomeMismatchError
+from consumers.writer.state.errors import BatchRefusedError, LeaseLostError, OutcomeMismatchError
 from consumers.writer.state.failpoints import Failpoint, FailpointHook, NoFailpoints
 from consumers.writer.state.lease import Clock, LeaseGuard, run_to_completion, suspend_clock
 from consumers.writer.state.progress import WriterObserver, WriterProgress, ignore_progress
 from consumers.writer.state.recorder import RunRecorder
 from consumers.writer.state.settings import WriterSettings
+from ledger.core.errors import ApplyLedgerError
 from ledger.destination import PlannedWriteDestination
 from ledger.events.catalog import BY_WRITER, MAX_EVENTS_PER_APPEND, NewEvent, RunStopped
 from ledger.events.commit import Policy
@@ -73,6 +76,7 @@ class ApplyLoop:
         control: RunControl,
         policy: Policy,
         settings: WriterSettings,
+        freshness: FreshnessMonitor | None = None,
         command_inbox_id: int | None = None,
         build_note: Callable[[PlannedOperation], str | None] = lambda _: None,
         failpoints: FailpointHook | None = None,
@@ -87,6 +91,7 @@ class ApplyLoop:
         """
         self._operations = operations
         self._observed = observed
+        self._freshness = freshness
         self._prepare_early = prepare_early
         self._recorder = recorder
         self._history = recorder.history
@@ -114,6 +119,8 @@ class ApplyLoop:
 
         Raises:
             StoreError, LeaseLostError: This process cannot record anything more.
+            BatchRefusedError: The caller must end the run by refusing the rest of the plan.
+            DestinationUnavailableError, DispatchRefusedError: A batch could not be checked. The run stays open.
             CancelledError: An operation in flight was recorded as unknown. Without one, the run stays open.
             Exception: An unexpected error. The run has been given a terminal event.
         """
@@ -122,7 +129,8 @@ class ApplyLoop:
         except (StoreError, LeaseLostError):
             raise
         except BaseException as exc:  # Includes cancellation.
-            await run_to_completion(self._record_abnormal_end(exc))
+            if self._current is not None or not isinstance(exc, (BatchRefusedError, *TRANSIENT_ERRORS)):
+                await run_to_completion(self._record_abnormal_end(exc))
             raise
         finally:
             await self._dispatcher.cancel_prepared()
@@ -136,11 +144,33 @@ class ApplyLoop:
             if operation.action == "delete":
                 await self._skip(operation, ordinal)
                 continue
-            ending = await self._apply(self._bind(operation), ordinal)
+            ending = await self._check_freshness(operation_id, ordinal) or await self._apply(
+                self._bind(operation), ordinal
+            )
             if ending is not None:
                 return ending
             self._report_progress("applying")
         return await self._complete()
+
+    async def _check_freshness(self, operation_id: str, ordinal: int) -> Ending | None:
+        """Check the batch that starts with this operation, if a check is due. Return the ending if the run ends."""
+        if self._freshness is None or not self._freshness.is_due(ordinal):
+            return None
+        # With the last outcome recorded, a crash or an outage during the read leaves nothing in doubt (G4).
+        await self._flush()
+        try:
+            findings = await self._freshness.check_batch(ordinal)
+        except StopRequested as requested:
+            return await self._end_on_request(operation_id, requested.stop)
+        except ShutdownRequested:
+            return "left_open"
+        except (StoreError, LeaseLostError, *TRANSIENT_ERRORS):
+            raise
+        except ApplyLedgerError as error:
+            raise BatchRefusedError(error.findings) from error
+        if findings:
+            raise BatchRefusedError(findings)
+        return None
 
     def _get_operation(self, ordinal: int) -> PlannedOperation:
         """Return the operation at ``ordinal``, using the prefetched one if it matches."""
@@ -267,19 +297,23 @@ class ApplyLoop:
         await self._finish(ending, settle=settle, keep_command=keep_command)
 
     async def _end_if_requested(self, operation_id: str) -> Ending | None:
-        """End the run if requested. With an operation in doubt, it ends as interrupted instead of stopped."""
+        """End the run after a stop request, or leave it open on shutdown."""
         stop = await self._control.get_stop_request()
         if stop is not None:
-            if operation_id not in self._history.in_doubt:
-                await run_to_completion(self._stop(stop))
-                return "run.stopped"
-            ending = self._recorder.build_terminal_event("run.interrupted", failed_operation=operation_id)
-            await run_to_completion(self._finish(ending, stop=stop))
-            return "run.interrupted"
+            return await self._end_on_request(operation_id, stop)
         if self._control.is_shutting_down:
             await self._flush()
             return "left_open"
         return None
+
+    async def _end_on_request(self, operation_id: str, stop: StopRequest) -> Ending:
+        """End the run as stopped or, with an operation in doubt, as interrupted."""
+        if operation_id not in self._history.in_doubt:
+            await run_to_completion(self._stop(stop))
+            return "run.stopped"
+        ending = self._recorder.build_terminal_event("run.interrupted", failed_operation=operation_id)
+        await run_to_completion(self._finish(ending, stop=stop))
+        return "run.interrupted"
 
     async def _stop(self, stop: StopRequest) -> None:
         await self._failpoints.reached(Failpoint.BEFORE_TERMINAL)

@@ -1,52 +1,96 @@
 """Execution of one command: admit and store the plan, start the run and apply its operations."""
 
 from __future__ import annotations
-
 import asyncio
-from collections.abc import AsyncIterator, Sequence
-from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, asynccontextmanager
-from dataclasses import dataclass, field
-from pathlib import Path
-from typing import Literal, cast
-
-from consumers.writer.admission.admit import Admission, AdmittedPlan, read_committed_plan, validate_location
-from consumers.writer.apply import ApplyLoop, Ending
-from consumers.writer.opening import ShutdownRequested, open_unless_stopped
+from collections.abc import AsyncIterator
+from collections.abc import Sequence
+from consumers.freshness.monitor import FreshnessMonitor
+from consumers.freshness.replan import Replanner
+from consumers.writer.admission.admit import Admission
+from consumers.writer.admission.admit import AdmittedPlan
+from consumers.writer.admission.admit import read_committed_plan
+from consumers.writer.admission.admit import validate_location
+from consumers.writer.apply import ApplyLoop
+from consumers.writer.apply import Ending
 from consumers.writer.policy import record_policy
+from consumers.writer.reading import ReadRetrier
+from consumers.writer.reading import RetryingReader
+from consumers.writer.reading import ShutdownRequested
+from consumers.writer.reading import StopRequested
 from consumers.writer.state.control import RunControl
-from consumers.writer.state.errors import (
-    AdmissionInternalError,
-    DispatchRefusedError,
-    InvalidCommandError,
-    LeaseLostError,
-    WriterConfigurationError,
-    get_refusal_exit_code,
-)
-from consumers.writer.state.failpoints import Failpoint, FailpointHook, NoFailpoints
-from consumers.writer.state.history import RunHistory, read_history
-from consumers.writer.state.inbox import build_command_error, is_executed, parse_commit, parse_policy
-from consumers.writer.state.lease import Clock, LeaseGuard, LeaseKeeper, suspend_clock
+from consumers.writer.state.control import StopRequest
+from consumers.writer.state.errors import AdmissionInternalError
+from consumers.writer.state.errors import BatchRefusedError
+from consumers.writer.state.errors import DispatchRefusedError
+from consumers.writer.state.errors import InvalidCommandError
+from consumers.writer.state.errors import LeaseLostError
+from consumers.writer.state.errors import StoppedBeforeStartError
+from consumers.writer.state.errors import WriterConfigurationError
+from consumers.writer.state.errors import get_refusal_exit_code
+from consumers.writer.state.failpoints import Failpoint
+from consumers.writer.state.failpoints import FailpointHook
+from consumers.writer.state.failpoints import NoFailpoints
+from consumers.writer.state.history import RunHistory
+from consumers.writer.state.history import read_history
+from consumers.writer.state.inbox import build_command_error
+from consumers.writer.state.inbox import is_executed
+from consumers.writer.state.inbox import parse_commit
+from consumers.writer.state.inbox import parse_policy
+from consumers.writer.state.lease import Clock
+from consumers.writer.state.lease import LeaseGuard
+from consumers.writer.state.lease import LeaseKeeper
+from consumers.writer.state.lease import suspend_clock
 from consumers.writer.state.ports import LedgerPort
-from consumers.writer.state.progress import WriterObserver, WriterProgress, ignore_progress
-from consumers.writer.state.recorder import RunRecorder, sanitize_event_text, truncate_list
+from consumers.writer.state.progress import WriterObserver
+from consumers.writer.state.progress import WriterProgress
+from consumers.writer.state.progress import ignore_progress
+from consumers.writer.state.recorder import RunRecorder
+from consumers.writer.state.recorder import sanitize_event_text
+from consumers.writer.state.recorder import truncate_list
 from consumers.writer.state.settings import WriterSettings
+from contextlib import AbstractContextManager
+from contextlib import AsyncExitStack
+from contextlib import ExitStack
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from dataclasses import field
+from dataclasses import replace
+from functools import partial
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, get_error_code
+from ledger.core.errors import ApplyLedgerError
+from ledger.core.errors import ConfigurationError
+from ledger.core.errors import Finding
+from ledger.core.errors import get_error_code
 from ledger.core.exit_codes import ExitCode
 from ledger.core.schema import DestinationSchema
-from ledger.destination import DestinationOpener, DestinationUnavailableError, OpenDestination
-from ledger.events.catalog import BY_WRITER, PlanRefused, RunResumed, RunStarted
-from ledger.events.commit import PlanCommit, Policy
+from ledger.destination import DestinationOpener
+from ledger.destination import DestinationUnavailableError
+from ledger.destination import OpenDestination
+from ledger.events.catalog import BY_WRITER
+from ledger.events.catalog import Freshness
+from ledger.events.catalog import PlanRefused
+from ledger.events.catalog import RunResumed
+from ledger.events.catalog import RunStarted
+from ledger.events.commit import PlanCommit
+from ledger.events.commit import Policy
 from ledger.plan.artifact.checksum import encode_checksum_body
 from ledger.plan.artifact.object_store import fetch_run
 from ledger.plan.artifact.reader import RawPlanArtifact
-from ledger.plan.artifact.stored_operations import get_object_keys, iter_operation_ids
-from ledger.plan.format.errors import ArtifactStoreUnavailableError, PlanCopyFailedError
+from ledger.plan.artifact.stored_operations import get_object_keys
+from ledger.plan.artifact.stored_operations import iter_operation_ids
+from ledger.plan.format.errors import ArtifactStoreUnavailableError
+from ledger.plan.format.errors import PlanCopyFailedError
 from ledger.plan.storage.private_copy import get_temp_folder
-from ledger.runtime.resources import ResourceExhaustedError, find_resource_error
-from ledger.runtime.spans import Attributes, Span, span
+from ledger.runtime.resources import ResourceExhaustedError
+from ledger.runtime.resources import find_resource_error
+from ledger.runtime.spans import Attributes
+from ledger.runtime.spans import Span
+from ledger.runtime.spans import span
 from ledger.store.db.errors import StoreError
 from ledger.store.queries.records import RunCommand
+from pathlib import Path
+from typing import Literal
+from typing import cast
 
 RETRYABLE_ERRORS = (
     WriterConfigurationError,
@@ -97,6 +141,7 @@ class CommandExecutor:
     opener: DestinationOpener
     settings: WriterSettings
     aliases: tuple[DestinationBinding, ...] = ()
+    replan: Replanner | None = None
     failpoints: FailpointHook = field(default_factory=NoFailpoints)
     observe: WriterObserver = ignore_progress
     clock: Clock = suspend_clock
@@ -168,7 +213,13 @@ class CommandExecutor:
             raise build_command_error(command, "a commit of that run", "none")
         return commit
 
-    async def refuse(self, command: RunCommand, recorder: RunRecorder, findings: Sequence[Finding]) -> RunOutcome:
+    async def refuse(
+        self,
+        command: RunCommand,
+        recorder: RunRecorder,
+        findings: Sequence[Finding],
+        freshness: Freshness | None = None,
+    ) -> RunOutcome:
         """Record the findings in ``plan.refused`` and close the command in the same transaction."""
         recorded = [
             finding.model_copy(
@@ -177,7 +228,10 @@ class CommandExecutor:
             for finding in findings
         ]
         kept, truncation = await truncate_list(self.ledger, recorded)
-        refused = PlanRefused(findings=kept, cut=truncation, **_get_attribution(command))
+        # A command that has already started the run is attributed in that event.
+        has_started = recorder.history.open or command.position < recorder.history.ended_at
+        attribution = {} if has_started else _get_attribution(command)
+        refused = PlanRefused(findings=kept, cut=truncation, freshness=freshness, **attribution)
         recorder.pending.append(recorder.build_run_event("plan.refused", refused))
         await recorder.commit(in_flight=None, close_commands=[(command.inbox_id, "refused")])
         self.observe(WriterProgress("ended", command.run_id, detail="plan.refused"))
@@ -214,6 +268,15 @@ class _Execution:
         self._control = control
         self._stack = stack
         self._guard = LeaseGuard(executor.keeper, executor.failpoints)
+        self._retrier = ReadRetrier(executor.keeper, control, executor.settings)
+        self._freshness = FreshnessMonitor(
+            commit,
+            node_ids=self._history.node_ids,
+            in_doubt=self._history.in_doubt,
+            replan=None if executor.replan is None else partial(self._retrier.call, executor.replan),
+            batch_size=executor.settings.freshness_batch_size,
+            clock=executor.clock,
+        )
 
     async def execute(self) -> RunOutcome:
         await self._executor.failpoints.reached(Failpoint.BEFORE_ADMISSION)
@@ -225,19 +288,27 @@ class _Execution:
             raise
         except ShutdownRequested:
             return RunOutcome(self._command.run_id, "left_open")
+        except StopRequested as requested:
+            return await self._refuse(_describe_stop(self._command.run_id, requested.stop))
         except ApplyLedgerError as error:
             _raise_if_exhausted(error)
-            return await self._executor.refuse(self._command, self._recorder, error.findings)
+            return await self._refuse(error.findings)
         except Exception as exc:  # Close the command, so that it does not block the inbox.
             _raise_if_exhausted(exc)
-            await self._executor.refuse(self._command, self._recorder, _describe_internal_error(exc))
+            await self._refuse(_describe_internal_error(exc))
             raise
         await self._executor.failpoints.reached(Failpoint.BEFORE_PLAN_STORED)
         await self._store_plan(admitted)
         await self._start(admitted, policy)
-        ending = await self._build_loop(admitted, policy).run()
+        try:
+            ending = await self._build_loop(admitted, policy).run()
+        except BatchRefusedError as error:
+            return await self._refuse(error.findings)
         self._executor.observe(WriterProgress("ended", self._command.run_id, detail=ending))
         return RunOutcome(self._command.run_id, ending)
+
+    async def _refuse(self, findings: Sequence[Finding]) -> RunOutcome:
+        return await self._executor.refuse(self._command, self._recorder, findings, self._freshness.result)
 
     async def _admit(self, policy: Policy) -> AdmittedPlan:
         async with self._open_artifact_root() as root:
@@ -253,9 +324,9 @@ class _Execution:
             yield await asyncio.to_thread(copies.enter_context, fetched)
 
     async def _admit_artifact(self, raw: RawPlanArtifact, policy: Policy) -> AdmittedPlan:
-        opened = await open_unless_stopped(
-            self._open_once, command=self._command, control=self._control, settings=self._executor.settings
-        )
+        opened = await self._retrier.call(self._open_once)
+        if opened.reader is not None:
+            opened = replace(opened, reader=RetryingReader(opened.reader, self._retrier))
         await record_policy(self._executor.ledger, self._executor.keeper, self._executor.settings, opened.schema)
         admission = Admission(
             ledger=self._executor.ledger,
@@ -265,11 +336,11 @@ class _Execution:
             policy=policy,
             history=self._history,
             aliases=self._executor.aliases,
+            freshness=self._freshness,
         )
         return await admission.admit(raw, opened)
 
     async def _open_once(self) -> OpenDestination:
-        await self._executor.keeper.renew_if_needed()
         try:
             opening = self._executor.opener(self._executor.binding, run_id=self._command.run_id, guard=self._guard)
             opened = await self._stack.enter_async_context(opening)
@@ -330,6 +401,7 @@ class _Execution:
             operations_count=len(admitted.artifact.operations),
             policy=policy,
             source=self._commit.source,
+            freshness=self._freshness.result,
             **_get_attribution(self._command),
         )
 
@@ -340,7 +412,13 @@ class _Execution:
         # A command older than the last terminal event did not request this resumption: a crash interrupted it.
         if self._command.position >= self._history.ended_at and (attribution := _get_attribution(self._command)):
             by, reason = attribution["by"], attribution["reason"]
-        return RunResumed(by=by, reason=reason, from_ordinal=next(remaining, len(operations)), policy=policy)
+        return RunResumed(
+            by=by,
+            reason=reason,
+            from_ordinal=next(remaining, len(operations)),
+            policy=policy,
+            freshness=self._freshness.result,
+        )
 
     def _build_loop(self, admitted: AdmittedPlan, policy: Policy) -> ApplyLoop:
         return ApplyLoop(
@@ -353,6 +431,7 @@ class _Execution:
             control=self._control,
             policy=policy,
             settings=self._executor.settings,
+            freshness=self._freshness,
             command_inbox_id=self._command.inbox_id,
             build_note=admitted.build_note,
             failpoints=self._executor.failpoints,
@@ -366,6 +445,16 @@ def _raise_if_exhausted(exc: Exception) -> None:
     exhaustion = find_resource_error(exc)
     if exhaustion is not None:
         raise exhaustion from exc
+
+
+def _describe_stop(run_id: str, stop: StopRequest) -> tuple[Finding, ...]:
+    return StoppedBeforeStartError(
+        f"Run {run_id} was stopped by {stop.by} before it started.",
+        checked=f"run {run_id}, while connecting to its destination",
+        expected="no stop request",
+        found=f"stopped by {stop.by}: {stop.reason}",
+        next_action="use `apply-ledger resume` to start it again",
+    ).findings
 
 
 def _describe_internal_error(exc: Exception) -> tuple[Finding, ...]:

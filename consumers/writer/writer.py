@@ -12,6 +12,7 @@ from pathlib import Path
 import structlog
 from pydantic import ValidationError
 
+from consumers.freshness.replan import Replanner
 from consumers.writer.balancing import LoadBalancer
 from consumers.writer.runs import RETRYABLE_ERRORS, CommandExecutor, RunOutcome
 from consumers.writer.state.control import RunControl, StopRequest
@@ -71,6 +72,7 @@ class BindingWriter:
         settings: WriterSettings,
         *,
         aliases: Sequence[DestinationBinding] = (),
+        replan: Replanner | None = None,
         connect: StoreConnector | None = None,
         failpoints: FailpointHook | None = None,
         observe: WriterObserver = ignore_progress,
@@ -87,6 +89,7 @@ class BindingWriter:
             opener: Opens the destination for one run.
             settings: Timeouts and limits.
             aliases: Other names of the destination that a plan may use.
+            replan: Makes a fresh plan for ``--freshness replan``. Without it, such runs are refused.
             connect: Opens the ledger. Defaults to PostgreSQL.
             failpoints: A hook for fault tests.
             observe: Receives progress reports.
@@ -100,6 +103,7 @@ class BindingWriter:
         self._opener = opener
         self._settings = settings
         self._aliases = tuple(aliases)
+        self._replan = replan
         self._connect = connect or postgres_connector(settings)
         self._failpoints = failpoints or NoFailpoints()
         self._observe = observe
@@ -242,6 +246,7 @@ class BindingWriter:
                     opener=self._opener,
                     settings=self._settings,
                     aliases=self._aliases,
+                    replan=self._replan,
                     failpoints=self._failpoints,
                     observe=self._observe,
                     clock=self._clock,

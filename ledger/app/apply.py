@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
+from consumers.freshness.replan import Replanner
 from consumers.infrahub.adapter.connection import InfrahubOpener
 from consumers.writer.balancing import LoadBalancer
 from consumers.writer.state.errors import DispatchRefusedError, LeaseLostError
@@ -19,6 +20,7 @@ from consumers.writer.writer import BindingWriter
 from ledger.app.context import Context, ProgressCallback, Reporter, build_infrahub_settings, get_schema_cache
 from ledger.app.queries.run_models import Run
 from ledger.app.queries.runs import build_open_command
+from ledger.app.replan import SourceReplanner
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import shorten_text
@@ -130,6 +132,7 @@ def create_writer(
     on_append: AppendObserver = ignore_events,
     balancer: LoadBalancer | None = None,
     listener: CommandListener | None = None,
+    replan: Replanner | None = None,
 ) -> BindingWriter:
     """Return a writer for a declared destination. It announces settle periods through the reporter."""
     settings, notices = context.settings, WaitNoticeFilter()
@@ -152,6 +155,7 @@ def create_writer(
             **settings.writer.model_dump(),
         ),
         aliases=context.get_destination(binding).alias_bindings,
+        replan=replan or SourceReplanner(context, binding),
         observe=report,
         on_append=on_append,
         balancer=balancer,

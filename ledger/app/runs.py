@@ -162,13 +162,15 @@ class Runs(Submitter):
         self, row: BindingRow, run_id: str, actor: str, stop: asyncio.Event, detach: asyncio.Event, *, is_new: bool
     ) -> Run:
         from ledger.app.apply import RunWaiter, create_writer, update_run_directory  # Loads the Infrahub SDK.
+        from ledger.app.replan import SourceReplanner
 
         ledger, dsns = await self._context.get_ledger(), await self._context.get_dsns()
         with self._reporter.progress("operations") as report_progress:
             waiter = RunWaiter(ledger, self._reporter, row.id, run_id, report_progress)
             if was_pending := await waiter.is_pending():
                 await waiter.report_queue()
-            writer = create_writer(self._context, dsns.writer, row.binding, observe=waiter.observe)
+            replan = SourceReplanner(self._context, row.binding, run_id, self._moved_configs.get(run_id))
+            writer = create_writer(self._context, dsns.writer, row.binding, observe=waiter.observe, replan=replan)
             await waiter.wait(writer, actor=actor, stop=stop, detach=detach)
         run = await load_run(dsns, ledger, row.binding, run_id)
         commit = await ledger.get_run_commit(row.id, run_id)

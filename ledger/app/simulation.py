@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+from consumers.freshness.monitor import FreshnessMonitor
 from consumers.infrahub.adapter.connection import open_reader
 from consumers.sandbox.server import load_schema_document
 from consumers.simulation.destination import open_dry_run
@@ -21,16 +22,17 @@ from consumers.simulation.observed import (
 )
 from consumers.simulation.restore_test import RestoreResult, run_restore_test
 from consumers.writer.admission.plan_checks import PlanChecks
-from consumers.writer.state.errors import DryRunRefusedError
+from consumers.writer.state.errors import DryRunRefusedError, StaleDryRunError
 from ledger.app.context import Context, build_infrahub_settings
 from ledger.app.lookup import find_run_directory, get_run_name, require_kind, select_binding
+from ledger.app.replan import SourceReplanner
 from ledger.app.submit import Submitter
 from ledger.audit.history.window import Bound, resolve_upper_bound
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ConfigurationError
+from ledger.core.errors import ConfigurationError, UsageError
 from ledger.core.schema import DestinationSchema, parse_schema
 from ledger.destination import ObservedObject
-from ledger.events.commit import PlanCommit, Policy
+from ledger.events.commit import FreshnessMode, PlanCommit, Policy
 from ledger.plan.artifact.reader import PlanArtifact, parse_artifact, read_raw_artifact
 from ledger.settings.installation import DestinationSettings, Settings
 from producers.runs.commit import build_commit
@@ -93,6 +95,7 @@ class Simulation:
         url: str | None = None,
         branch: str | None = None,
         allow_destination_change: bool = False,
+        freshness: FreshnessMode | None = None,
     ) -> DryRunResult:
         """Apply a saved plan to an in-memory copy of its destination.
 
@@ -105,6 +108,7 @@ class Simulation:
             url: The destination to copy, selected as for a commit.
             branch: The branch to copy.
             allow_destination_change: Accept another destination than the plan's.
+            freshness: The freshness check, as in a policy. It is impossible with ``schema_file``.
 
         Raises:
             DryRunRefusedError: The writer would refuse the plan before its first write.
@@ -112,7 +116,7 @@ class Simulation:
         """
         run_dir = find_run_directory(self._settings.cache_dir, run)
         artifact = parse_artifact(read_raw_artifact(run_dir))
-        policy = Policy(allow_destination_change=allow_destination_change)
+        policy = Policy(allow_destination_change=allow_destination_change, freshness=freshness)
         commit = build_commit(
             run_dir,
             actor="dry-run",
@@ -129,6 +133,16 @@ class Simulation:
         findings, _ = checks.run(artifact.raw, baseline.schema)
         if findings:
             raise DryRunRefusedError(run_id=commit.run_id, findings=findings)
+        if schema_file is None:
+            await self._check_freshness(artifact, commit, baseline.schema, config_file)
+        elif freshness not in (None, "none"):
+            raise UsageError(
+                "A dry run with --schema does not contact the destination, so it cannot check freshness.",
+                checked="--freshness",
+                expected="none",
+                found=str(freshness),
+                next_action="omit --schema or --freshness",
+            )
         result = DryRunResult(get_run_name(run_dir), commit, baseline)
         await self._simulate(artifact, result, kind)
         return result
@@ -156,6 +170,18 @@ class Simulation:
             return await run_restore_test(
                 ledger, row, connection, until=until, progress=lambda done: report("restoring", done, None)
             )
+
+    async def _check_freshness(
+        self, artifact: PlanArtifact, commit: PlanCommit, schema: DestinationSchema, config_file: Path | None
+    ) -> None:
+        """Raise ``StaleDryRunError`` if the real destination has changed in a way that the writer would refuse."""
+        replan = SourceReplanner(self._context, commit.binding, commit.run_id, config_file)
+        monitor = FreshnessMonitor(commit, node_ids={}, replan=replan)
+        infrahub = build_infrahub_settings(self._settings, self._context.get_destination(commit.binding))
+        async with open_reader(infrahub, schema=schema) as reader:
+            findings = await monitor.check_plan(commit.policy.freshness, artifact, schema, reader)
+        if findings:
+            raise StaleDryRunError(run_id=commit.run_id, findings=findings)
 
     async def _load_baseline(
         self,

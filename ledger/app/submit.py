@@ -51,6 +51,7 @@ class Submitter:
     def __init__(self, context: Context, *, remote: bool = False) -> None:
         self._context = context
         self._settings = context.settings
+        self._moved_configs: dict[str, Path] = {}
         self._remote = remote
         self._reporter = LogReporter() if remote else context.reporter
         self._environ: Mapping[str, str] = {} if remote else os.environ
@@ -182,6 +183,8 @@ class Submitter:
         """Return the declared destination of a run. For a local caller, the sync's file can declare it."""
         if self._remote:
             return self._settings.get_destination(binding)
+        if config_file is not None:
+            self._moved_configs[parse_run_id(run)] = config_file
         return self._context.get_destination(binding, config_file or self._find_config(run))
 
     def _find_plan(self, run: str) -> Path:

@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Literal, NamedTuple
 
-from pydantic import BaseModel, ConfigDict
+from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.core.errors import Finding
-from ledger.events.commit import NAMESPACE, PlanCommit, Policy, SourceName
+from ledger.events.commit import NAMESPACE, FreshnessMode, PlanCommit, Policy, SourceName
 from ledger.events.precedence import Precedence
 from ledger.plan.format.canonical import canonical_json_bytes
 
@@ -45,6 +45,15 @@ class Truncation(BaseModel):
     sha256: str
 
 
+class Freshness(BaseModel):
+    """The freshness mode that was in force and the result of its check."""
+
+    model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
+
+    mode: FreshnessMode
+    result: Literal["fresh", "stale", "unchecked"]
+
+
 class WriterOpened(Body):
     """A process claimed the binding."""
 
@@ -61,12 +70,13 @@ class PlanCommitted(Body):
 
 
 class PlanRefused(Body):
-    """A run was refused before writing. ``by`` and ``reason`` are set if a resume command was refused."""
+    """A run, or the rest of it, was refused. ``by`` and ``reason`` are set if a resume command was refused."""
 
     findings: list[Finding]
     cut: Truncation | None = None
     by: str | None = None
     reason: str | None = None
+    freshness: Freshness | None = Field(default=None, exclude_if=lambda value: value is None)
 
 
 class Overlap(BaseModel):
@@ -94,6 +104,7 @@ class RunStarted(Body):
     cut: Truncation | None = None
     by: str | None = None
     reason: str | None = None
+    freshness: Freshness | None = Field(default=None, exclude_if=lambda value: value is None)
 
 
 class RunResumed(Body):
@@ -103,6 +114,7 @@ class RunResumed(Body):
     reason: str
     from_ordinal: int
     policy: Policy
+    freshness: Freshness | None = Field(default=None, exclude_if=lambda value: value is None)
 
 
 class OperationApplied(Body):

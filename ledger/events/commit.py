@@ -1,16 +1,17 @@
 """The commit: a request to apply a plan, which it identifies by checksum and location."""
 
 from __future__ import annotations
-
 import uuid
 from datetime import datetime
-from typing import Annotated, Literal
-
-from pydantic import BaseModel, ConfigDict, Field
-
 from ledger.core.binding import DestinationBinding
 from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.model import ConfigVersion, Sha256Hex
+from ledger.plan.format.model import ConfigVersion
+from ledger.plan.format.model import Sha256Hex
+from pydantic import BaseModel
+from pydantic import ConfigDict
+from pydantic import Field
+from typing import Annotated
+from typing import Literal
 
 NAMESPACE = uuid.uuid5(uuid.NAMESPACE_URL, "urn:apply-ledger")
 """The UUIDv5 namespace for the IDs of commits, events and created objects."""
@@ -23,6 +24,7 @@ SourceName = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$")
 LedgerPosition = Annotated[int, Field(ge=0, lt=2**63)]
 """A position in a binding's log. 0 precedes the first event."""
 
+FreshnessMode = Literal["objects", "replan", "none"]
 _OnOverlap = Annotated[
     Literal["warn", "refuse"] | None,
     Field(exclude_if=lambda value: value is None, description="Ignored. Commits of version 0.1.0 have this key."),
@@ -39,6 +41,11 @@ class Policy(BaseModel):
     on_overlap: _OnOverlap = None
     allow_destination_change: bool = False
     allow_stale: bool = False
+    freshness: FreshnessMode | None = Field(
+        default=None,
+        exclude_if=lambda value: value is None,
+        description="How to check that the plan is up to date. By default `objects`, if the plan has observed values.",
+    )
 
 
 class PolicyChanges(BaseModel):
@@ -51,6 +58,7 @@ class PolicyChanges(BaseModel):
     on_overlap: _OnOverlap = None
     allow_destination_change: bool | None = None
     allow_stale: bool | None = None
+    freshness: FreshnessMode | None = None
 
     def apply_to(self, committed: Policy) -> Policy:
         """Return ``committed`` with these overrides applied."""

@@ -147,6 +147,7 @@ class Settings(BaseSettings):
     writer: WriterTimes = WriterTimes()
     kafka: KafkaSettings = KafkaSettings()
     api: ApiLimits = ApiLimits()
+    replan_configs: tuple[Path, ...] = ()
     require_reason: bool = False
     log_level: LogLevel = "warning"
     destination: tuple[DestinationSettings, ...] = ()

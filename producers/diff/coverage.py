@@ -50,6 +50,7 @@ class CoverageBuilder:
             operation_id=operation.operation_id,
             destination_id=operation.destination_id,
             differences=differences,
+            peer_ids=_get_peer_ids(draft),
             reason=_explain_remainder(draft.desired),
             conflicts=list(draft.record.conflicts),
             shared_with=shared_with,
@@ -167,6 +168,13 @@ def _explain_remainder(item: DesiredObject) -> str | None:
         if conflict.is_lost
     ]
     return "; ".join([*item.unwritable, *dict.fromkeys(lost)]) or None
+
+
+def _get_peer_ids(draft: Draft) -> dict[str, list[str]]:
+    """Return the ids of the peers that an update replaces, by which the freshness check knows them after a rename."""
+    node = draft.observed
+    links = {name: node.get_pointers(name) for name in draft.changed if name in draft.desired.peers} if node else {}
+    return {name: sorted(pointer.id for pointer in pointers) for name, pointers in links.items() if pointers}
 
 
 def _build_line(**values: Any) -> CoverageLine:

@@ -19,6 +19,7 @@ from consumers.infrahub.client.settings import InfrahubSettings
 from consumers.infrahub.client.transport import PooledTransport, TransportFactory
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
+from ledger.core.schema import DestinationSchema
 from ledger.destination import DispatchGuard, OpenDestination
 
 SettingsLookup = Callable[[DestinationBinding], InfrahubSettings]
@@ -84,11 +85,15 @@ class InfrahubOpener:
 
 @asynccontextmanager
 async def open_reader(
-    settings: InfrahubSettings, *, factory: TransportFactory | None = None, schema_cache: SchemaCache | None = None
+    settings: InfrahubSettings,
+    *,
+    factory: TransportFactory | None = None,
+    schema_cache: SchemaCache | None = None,
+    schema: DestinationSchema | None = None,
 ) -> AsyncIterator[InfrahubReader]:
-    """Open a reader for one branch. Nothing is fetched until it is needed."""
+    """Open a reader for one branch. Nothing is fetched until it is needed, and a given ``schema`` never."""
     async with _connect(settings, _NullGuard(), settings.read_timeout, factory, planning=True) as gateway:
-        yield InfrahubReader(gateway, schema_cache)
+        yield InfrahubReader(gateway, schema_cache, schema=schema)
 
 
 @asynccontextmanager

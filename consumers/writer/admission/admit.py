@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from consumers.freshness.monitor import FreshnessMonitor
 from consumers.writer.admission.ownership import OwnershipResult, check_ownership
 from consumers.writer.admission.plan_checks import PlanChecks
 from consumers.writer.admission.staleness import check_staleness
@@ -111,6 +112,7 @@ class Admission:
     policy: Policy
     history: RunHistory
     aliases: tuple[DestinationBinding, ...] = ()
+    freshness: FreshnessMonitor | None = None
 
     async def admit(self, raw: RawPlanArtifact, opened: OpenDestination) -> AdmittedPlan:
         """Run all checks and return the parsed plan.
@@ -130,6 +132,7 @@ class Admission:
         if artifact is not None and not findings:
             ownership = await self._check_ownership(artifact, opened)
         if artifact is not None:
+            findings = findings or await self._check_freshness(artifact, opened)
             findings += await self._check_staleness(artifact.manifest)
             findings += ownership.findings
         if findings or artifact is None or surface is None:
@@ -143,6 +146,13 @@ class Admission:
             schema=opened.schema,
             observed=await asyncio.to_thread(artifact.read_observed),
         )
+
+    async def _check_freshness(self, artifact: PlanArtifact, opened: OpenDestination) -> list[Finding]:
+        """Compare the remaining operations of a valid plan with the destination."""
+        if self.freshness is None:
+            return []
+        start = len(self.history.applied) + len(self.history.skipped)
+        return await self.freshness.check_plan(self.policy.freshness, artifact, opened.schema, opened.reader, start)
 
     async def _check_staleness(self, manifest: PlanManifest) -> list[Finding]:
         """Report a newer plan of the same source that was applied after this one was created."""

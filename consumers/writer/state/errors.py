@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import ClassVar
 
+from consumers.freshness.errors import STALE_CODES
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ErrorGroup, Finding
 from ledger.core.exit_codes import ExitCode
@@ -111,6 +112,20 @@ class DryRunRefusedError(ErrorGroup):
         )
 
 
+class StaleDryRunError(DryRunRefusedError):
+    """The dry run found that the plan is out of date."""
+
+    exit_code: ClassVar[ExitCode] = ExitCode.STALE
+
+
+class BatchRefusedError(Exception):
+    """The freshness check of a batch failed. All outcomes are recorded and nothing is in flight."""
+
+    def __init__(self, findings: Sequence[Finding]) -> None:
+        super().__init__()
+        self.findings = findings
+
+
 class LeaseLostError(ApplyLedgerError):
     """This process lost its lease on the destination and has stopped writing."""
 
@@ -174,6 +189,6 @@ def get_refusal_exit_code(findings: Sequence[Finding]) -> ExitCode:
     codes = {finding.name for finding in findings}
     if codes == {StoppedBeforeStartError.code}:
         return ExitCode.INTERRUPTED
-    if codes and codes <= {StalePlanError.code, *_OWNERSHIP_CODES}:
+    if codes and codes <= {*STALE_CODES, StalePlanError.code, *_OWNERSHIP_CODES}:
         return ExitCode.STALE
     return ExitCode.REFUSED

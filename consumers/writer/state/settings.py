@@ -26,8 +26,9 @@ class WriterTimes(BaseModel):
         converge_wait: Initial delay before ``on_unknown: converge`` retries an unsent operation. It doubles each time.
         poll_interval: How often an idle writer checks for commands or for a free lease.
         stop_poll_interval: How often a busy writer checks for a stop command. 0 checks before every operation.
-        open_attempts: Attempts to connect to the destination. If all fail, the command stays open.
+        open_attempts: Attempts to connect to or read the destination. If all fail, the command stays open.
         open_retry_wait: Initial delay between those attempts. It doubles each time.
+        freshness_batch_size: Operations after which a run checks the freshness of the next ones again.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -42,6 +43,7 @@ class WriterTimes(BaseModel):
     stop_poll_interval: float = Field(default=0.5, ge=0)
     open_attempts: int = Field(default=4, ge=1)
     open_retry_wait: float = Field(default=0.5, ge=0)
+    freshness_batch_size: int = Field(default=100, ge=1)
 
     @model_validator(mode="after")
     def _validate_lease_ttl(self) -> Self:

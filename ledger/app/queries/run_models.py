@@ -17,7 +17,7 @@ from ledger.app.queries.models import InFlightView, Position, Sha256, View
 from ledger.core.errors import Finding
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import shorten_text
-from ledger.events.catalog import Overlap
+from ledger.events.catalog import Freshness, Overlap
 from ledger.events.commit import Policy, format_utc
 from ledger.projections.runs import Attempt
 
@@ -192,6 +192,7 @@ class RunDetail(RunView):
     commit: CommitView
     ending: EndView | None
     findings: list[Finding] = Field(description="The reasons why the plan was refused.")
+    freshness: Freshness | None = Field(default=None, description="The mode and result of the latest freshness check.")
     failure: Failure | None
     happened: list[RunStep] = Field(description="The timeline, oldest first.")
     attempts: list[OperationAttempts] = Field(description="The operations whose first attempt did not succeed.")
@@ -205,6 +206,11 @@ class RunDetail(RunView):
     in_flight: InFlightView | None
     progress: Progress | None = Field(description="Set while a writer is applying the run.")
     operations_per_second: float | None = Field(description="The rate between the last start and the end.")
+
+    @property
+    def was_refused_midway(self) -> bool:
+        """Whether the last attempt had started when the rest of the plan was refused."""
+        return [step.what for step in self.happened[-2:]] in (["started", "refused"], ["resumed", "refused"])
 
     @property
     def new_plan_advice(self) -> list[str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
@@ -12,6 +13,7 @@ from ledger.app.queries.models import InFlightView
 from ledger.audit.history.timeline import build_timeline
 from ledger.audit.model.records import try_parse_object
 from ledger.core.errors import Finding
+from ledger.events.catalog import Freshness
 from ledger.projections.run_lines import RUN_LINE_FOLD, RunLine
 from ledger.projections.run_summary import fold_run
 from ledger.projections.runs import SUCCESSES, OperationState, RunState
@@ -126,6 +128,7 @@ async def load_run_detail(
         commit=models.CommitView.model_validate(run.commit),
         ending=ending,
         findings=parse_findings(ending.body) if ending else [],
+        freshness=_find_freshness(lifecycle),
         failure=await _load_failure(ledger, binding.id, unsettled[-1], messages=messages) if unsettled else None,
         happened=_build_steps(lifecycle[::-1]),
         attempts=[models.OperationAttempts.model_validate(operation) for operation in operations],
@@ -236,6 +239,14 @@ async def _load_failure(
     body = (try_parse_object(events[0].body) if events else None) or {}
     fields = {name: body[name] for name, expected in _FAILURE_FIELDS.items() if type(body.get(name)) is expected}
     return models.Failure(error=operation.error, **fields)
+
+
+def _find_freshness(lifecycle: Sequence[LifecycleEvent]) -> Freshness | None:
+    """Return the latest freshness result among lifecycle events, given newest first."""
+    for event in lifecycle:
+        with suppress(ValueError):
+            return Freshness.model_validate((try_parse_object(event.body) or {}).get("freshness"))
+    return None
 
 
 def _build_ending(event: LifecycleEvent) -> models.EndView:

@@ -1,23 +1,31 @@
 """The ``commit``, ``apply``, ``resume`` and ``stop`` commands."""
 
 from __future__ import annotations
-
 import signal
 import sys
-from typing import TYPE_CHECKING, Annotated
-
 import typer
-
 from ledger.app.context import describe_ledger
 from ledger.app.lookup import get_replan_command
-from ledger.cli.commands.dry_run import DetailOption, DryRunOption, KindOption, SchemaOption, check_dry_run_options
+from ledger.cli.commands.dry_run import DetailOption
+from ledger.cli.commands.dry_run import DryRunOption
+from ledger.cli.commands.dry_run import KindOption
+from ledger.cli.commands.dry_run import SchemaOption
+from ledger.cli.commands.dry_run import check_dry_run_options
 from ledger.cli.terminal import options
-from ledger.cli.terminal.invocation import call_app, create_stop_event
-from ledger.cli.terminal.output import OutputFormat, print_next, print_warning, stderr, write_result
+from ledger.cli.terminal.invocation import call_app
+from ledger.cli.terminal.invocation import create_stop_event
+from ledger.cli.terminal.output import OutputFormat
+from ledger.cli.terminal.output import print_next
+from ledger.cli.terminal.output import print_warning
+from ledger.cli.terminal.output import stderr
+from ledger.cli.terminal.output import write_result
 from ledger.cli.terminal.runs import show_result
 from ledger.cli.terminal.simulation import write_dry_run
 from ledger.core.exit_codes import ExitCode
-from ledger.events.commit import Policy, PolicyChanges
+from ledger.events.commit import Policy
+from ledger.events.commit import PolicyChanges
+from typing import Annotated
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from ledger.app import Application
@@ -40,6 +48,7 @@ def commit(
     actor: options.ActorOption = None,
     on_unknown: options.OnUnknownOption = "stop",
     on_crash: options.OnCrashOption = "resume",
+    freshness: options.FreshnessOption = None,
     _on_overlap: options.OnOverlapOption = None,
     allow_stale: options.AllowStaleOption = False,
     allow_destination_change: options.AllowChangeOption = False,
@@ -52,6 +61,7 @@ def commit(
     policy = Policy(
         on_unknown=on_unknown,
         on_crash=on_crash,
+        freshness=freshness,
         allow_stale=allow_stale,
         allow_destination_change=allow_destination_change,
     )
@@ -79,6 +89,7 @@ def apply(
     actor: options.ActorOption = None,
     on_unknown: options.OnUnknownOption = "stop",
     on_crash: options.OnCrashOption = "resume",
+    freshness: options.FreshnessOption = None,
     _on_overlap: options.OnOverlapOption = None,
     allow_stale: options.AllowStaleOption = False,
     allow_destination_change: options.AllowChangeOption = False,
@@ -97,6 +108,7 @@ def apply(
     policy = Policy(
         on_unknown=on_unknown,
         on_crash=on_crash,
+        freshness=freshness,
         allow_stale=allow_stale,
         allow_destination_change=allow_destination_change,
     )
@@ -121,6 +133,7 @@ def apply(
             config_file=config_file,
             schema_file=schema,
             kind=kind,
+            freshness=freshness,
             url=url,
             branch=branch,
             allow_destination_change=allow_destination_change,
@@ -138,6 +151,7 @@ def resume(
     actor: options.ActorOption = None,
     on_unknown: options.OnUnknownOverride = None,
     on_crash: options.OnCrashOverride = None,
+    freshness: options.FreshnessOverride = None,
     _on_overlap: options.OnOverlapOption = None,
     allow_stale: options.AllowStaleOverride = None,
     allow_destination_change: options.AllowChangeOverride = None,
@@ -156,6 +170,7 @@ def resume(
     policy = PolicyChanges(
         on_unknown=on_unknown,
         on_crash=on_crash,
+        freshness=freshness,
         allow_stale=allow_stale,
         allow_destination_change=allow_destination_change,
     )

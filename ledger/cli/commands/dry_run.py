@@ -35,6 +35,14 @@ KindOption = Annotated[
 
 def check_dry_run_options(context: typer.Context) -> None:
     """Raise ``UsageError`` if the options of a dry run and of a real apply are mixed."""
-    allow_only(context, "--dry-run", "--expected-checksum", "--config-file", *_DESTINATION_OPTIONS, *_DRY_RUN_OPTIONS)
+    allow_only(
+        context,
+        "--dry-run",
+        "--expected-checksum",
+        "--config-file",
+        "--freshness",
+        *_DESTINATION_OPTIONS,
+        *_DRY_RUN_OPTIONS,
+    )
     for option in _DRY_RUN_OPTIONS:
         require_with(context, option, "--dry-run")

@@ -1,15 +1,15 @@
 """Options that several commands share."""
 
 from __future__ import annotations
-
 import math
-from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal
-
 import typer
-
-from ledger.cli.terminal.output import OutputFormat, print_warning
+from ledger.cli.terminal.output import OutputFormat
+from ledger.cli.terminal.output import print_warning
 from ledger.core.errors import UsageError
+from pathlib import Path
+from typing import Annotated
+from typing import Literal
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from ledger.app import Application
@@ -103,6 +103,15 @@ OnCrashOption = Annotated[
     OnCrash, typer.Option("--on-crash", help="If the writer dies during the run: resume it, or stop it.")
 ]
 OnOverlapOption = Annotated[str | None, typer.Option("--on-overlap", hidden=True, callback=_warn_about_on_overlap)]
+Freshness = Literal["objects", "replan", "none"]
+FreshnessOption = Annotated[
+    Freshness | None,
+    typer.Option(
+        "--freshness",
+        help="Before writing, compare the plan with its objects, with a fresh plan, or not at all."
+        " Default: objects, if the plan has observed values.",
+    ),
+]
 AllowStaleOption = Annotated[
     bool, typer.Option("--allow-stale", help="Apply even if this source has since applied a newer plan.")
 ]
@@ -114,6 +123,7 @@ AllowChangeOption = Annotated[
 # Changes to that policy when resuming
 OnUnknownOverride = Annotated[OnUnknown | None, typer.Option("--on-unknown", help=_AS_COMMITTED)]
 OnCrashOverride = Annotated[OnCrash | None, typer.Option("--on-crash", help=_AS_COMMITTED)]
+FreshnessOverride = Annotated[Freshness | None, typer.Option("--freshness", help=_AS_COMMITTED)]
 AllowStaleOverride = Annotated[bool | None, typer.Option("--allow-stale/--no-allow-stale", help=_AS_COMMITTED)]
 AllowChangeOverride = Annotated[
     bool | None, typer.Option("--allow-destination-change/--no-allow-destination-change", help=_AS_COMMITTED)

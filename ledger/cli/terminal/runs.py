@@ -1,16 +1,16 @@
 """Prints a run and suggests the next command."""
 
 from __future__ import annotations
-
 from collections.abc import Iterator
-from datetime import UTC, datetime
-from typing import TYPE_CHECKING
-
-from rich.text import Text
-
-from ledger.cli.terminal.output import get_stdout_console, print_next, stderr
+from datetime import UTC
+from datetime import datetime
+from ledger.cli.terminal.output import get_stdout_console
+from ledger.cli.terminal.output import print_next
+from ledger.cli.terminal.output import stderr
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import shorten_text
+from rich.text import Text
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from ledger.app.queries.models import BindingHead
@@ -28,6 +28,9 @@ STATUS_STYLES = {
 }
 OVERRIDE_OPTIONS = {
     "StalePlanError": "--allow-stale",
+    "FieldChangedError": "--freshness none",
+    "ObjectExistsError": "--freshness none",
+    "PlanNotEquivalentError": "--freshness none",
     "DestinationBindingMismatchError": "--allow-destination-change",
 }
 """The option of ``resume`` that overrides a finding, by error code."""
@@ -57,6 +60,8 @@ def _format_header(run: Run) -> Iterator[Text]:
         counts.append(f"{run.operations_per_second:,.0f} operations/s")
     yield Text("  " + " · ".join(counts))
     yield Text(f"  {_format_positions(run)} · plan {run.plan_checksum}", style="dim")
+    if run.freshness is not None:
+        yield Text(f"  freshness {run.freshness.mode}: {run.freshness.result}", style="dim")
 
 
 def _format_positions(run: Run) -> str:
@@ -98,7 +103,8 @@ def _format_timeline(run: Run) -> Iterator[Text]:
 
 def _format_problems(run: Run) -> Iterator[Text]:
     if run.status == "refused" and run.started_position is not None:
-        yield Text(f"  this attempt wrote nothing; earlier writes remain: {run.applied:,} applied", style="yellow")
+        refusal = "the rest of the plan was refused" if run.was_refused_midway else "this attempt wrote nothing"
+        yield Text(f"  {refusal}; earlier writes remain: {run.applied:,} applied", style="yellow")
     if run.failed_operation is not None:
         effect = "may have written" if run.may_have_partially_written else "proven to have written nothing"
         yield Text(f"  failed operation {run.failed_operation}: {effect}", style="red")
@@ -165,7 +171,7 @@ def suggest_commands(run: Run, name: str, plan_command: str) -> list[str]:
         return [resume]
     codes = {finding.name for finding in run.findings}
     if codes and codes <= OVERRIDE_OPTIONS.keys():
-        options = " ".join(OVERRIDE_OPTIONS[code] for code in sorted(codes))
+        options = " ".join(dict.fromkeys(OVERRIDE_OPTIONS[code] for code in sorted(codes)))
         return [f"{plan_command}   (to create a new plan)", f"{resume} {options}   (to apply this plan anyway)"]
     if run.exit_code == ExitCode.STALE:
         return [f"{plan_command}   (to create a new plan)"]

@@ -48,6 +48,7 @@ class PolicyForm(BaseModel):
     on_crash: str = Policy().on_crash
     allow_destination_change: str = ""
     allow_stale: str = ""
+    freshness: str = ""
 
     @classmethod
     def from_policy(cls, policy: Policy) -> PolicyForm:
@@ -58,6 +59,7 @@ class PolicyForm(BaseModel):
         """Return the fields of a ``Policy``. Browsers omit unchecked boxes."""
         checkboxes = {"allow_destination_change", "allow_stale"}
         choices = self.model_dump(include=PolicyForm.model_fields.keys() - checkboxes)
+        choices["freshness"] = self.freshness or None
         return choices | {name: getattr(self, name) == "yes" for name in checkboxes}
 
 

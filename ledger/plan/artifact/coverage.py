@@ -53,10 +53,15 @@ def read_coverage(coverage: bytes | PrivateCopy) -> tuple[CoverageLine, ...]:
     return lines
 
 
+def iter_update_records(lines: Iterable[bytes]) -> Iterator[dict[str, Any]]:
+    """Yield the decoded records of the updates among verified lines."""
+    return (json.loads(line) for line in lines if line.startswith(_LINE_PREFIX + b'update"'))
+
+
 def read_observed_values(lines: Iterable[bytes]) -> dict[str, dict[str, Any]]:
     """Return the previous values of the changed fields of each updated node, by node id, from verified lines."""
     observed: dict[str, dict[str, Any]] = {}
-    for record in (json.loads(line) for line in lines if line.startswith(_LINE_PREFIX + b'update"')):
+    for record in iter_update_records(lines):
         observed.setdefault(record["destination_id"], {}).update(observed_values(record))
     return observed
 

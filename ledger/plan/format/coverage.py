@@ -10,15 +10,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Annotated, Any, Literal, Self, get_args
 
-from pydantic import (
-    BaseModel,
-    BeforeValidator,
-    ConfigDict,
-    Field,
-    ValidationError,
-    ValidationInfo,
-    model_validator,
-)
+from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, ValidationError, ValidationInfo, model_validator
 
 from ledger.plan.format.canonical import Identity, canonical_identity, canonical_json_bytes, canonical_operation_id
 from ledger.plan.format.decode import decode_canonical_line, format_validation_error, strip_newline
@@ -34,7 +26,7 @@ COVERAGE_ACTIONS: tuple[CoverageAction, ...] = get_args(CoverageAction)
 _OPERATION_ACTION: Mapping[CoverageAction, str] = {"create": "create", "update": "update", "remove": "delete"}
 MAX_DIFFERENCES = 10_000
 """The maximum number of changed fields in one resource."""
-_COLLECTIONS = ("differences", "filters", "protected", "conflicts", "shared_with")
+_COLLECTIONS = ("differences", "peer_ids", "filters", "protected", "conflicts", "shared_with")
 _OPTIONAL_FIELDS = ("operation_id", "destination_id", "entry", "reason", "orphan_of", *_COLLECTIONS)
 
 ConflictStatus = Literal["open", "overruled", "prevails", "forced"]
@@ -118,6 +110,7 @@ class CoverageLine(_StrictModel):
         operation_id: The id of the operation, for ``create``, ``update`` and ``remove``.
         destination_id: The object's id, if it exists at the destination.
         differences: The changed fields of an update, or the observed values of a remove.
+        peer_ids: The node ids of the observed peers of each changed relationship that had any.
         protected: The changed fields that another owner has protected, with the owners' names if known.
         conflicts: The values that differ from those of their owners.
         shared_with: The other sources that map the object of an update.
@@ -136,6 +129,9 @@ class CoverageLine(_StrictModel):
     differences: Annotated[
         dict[str, Annotated[Difference, BeforeValidator(limit_keys)]], BeforeValidator(_limit_differences)
     ] = Field(default_factory=dict)
+    peer_ids: Annotated[dict[str, Annotated[list[str], Field(fail_fast=True)]], BeforeValidator(_limit_differences)] = (
+        Field(default_factory=dict)
+    )
     protected: Annotated[
         dict[str, Annotated[list[str], Field(fail_fast=True)]], BeforeValidator(_limit_differences)
     ] = Field(default_factory=dict)

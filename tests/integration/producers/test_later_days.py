@@ -83,7 +83,8 @@ def lab(sandbox: RunningSandbox, tmp_path: Path) -> Pipeline:
 def open_branch(sandbox: RunningSandbox, folder: Path) -> Pipeline:
     name = f"branch-{len(sandbox.store.branches)}"
     sandbox.store.create_branch(name)
-    return Pipeline(folder, sandbox, name)
+    # Check before every operation, so that each test also shows that a run's own writes never make it stale.
+    return Pipeline(folder, sandbox, name, freshness_batch_size=1)
 
 
 async def plan(lab: Pipeline, inventory: Inventory, *, ordered: bool = False, **options: Any) -> PlannedRun:

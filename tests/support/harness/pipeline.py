@@ -11,6 +11,7 @@ from typing import Any
 
 import httpx
 
+from consumers.freshness.replan import Replanner
 from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, build_settings_lookup, open_reader
 from consumers.infrahub.adapter.peers import InfrahubPeerResolver
 from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
@@ -48,6 +49,8 @@ class Pipeline:
     sent: list[dict[str, Any]] = field(default_factory=list)
     """The GraphQL requests of all writers, look-ups included, in order."""
     runs: int = 0
+    freshness_batch_size: int = 100
+    replan: Replanner | None = None
     answered_by: ScriptedInfrahub | None = None
     """If set, receives the writes instead of the sandbox."""
 
@@ -172,9 +175,12 @@ class Pipeline:
             poll_interval=0.001,
             stop_poll_interval=0.0,
             open_attempts=1,
+            freshness_batch_size=self.freshness_batch_size,
         )
         opener = InfrahubOpener(build_settings_lookup(self.settings()), factory=self._wire)
-        return BindingWriter("memory", self.binding, opener, settings, connect=self.ledger, clock=self.ledger.clock)
+        return BindingWriter(
+            "memory", self.binding, opener, settings, replan=self.replan, connect=self.ledger, clock=self.ledger.clock
+        )
 
     async def write_alone(self, operation: PlannedOperation) -> str:
         """Send one operation, bypassing admission."""

@@ -1,0 +1,134 @@
+"""Fresh plans for ``--freshness replan``.
+
+A sync's file can send any environment variable to any address, so a commit never selects the file. It is one that the
+settings list, or the one from which this process's user planned the run that they are applying (ADR 0028).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from consumers.freshness.errors import FreshnessUnavailableError
+from consumers.infrahub.adapter.connection import open_reader
+from ledger.app.context import Context, build_infrahub_settings, get_schema_cache, open_infrahub_connector
+from ledger.app.ownership.service import OwnershipService
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ApplyLedgerError
+from ledger.destination import DestinationUnavailableError
+from ledger.events.commit import PlanCommit
+from ledger.plan.artifact.reader import PlanArtifact, parse_artifact, read_raw_artifact
+from ledger.plan.format.model import PlannedOperation
+from ledger.plan.storage.files import resolve_inside
+from ledger.plan.storage.private_copy import get_temp_folder
+from ledger.store.db.errors import StoreError
+from producers.config.loader import LoadedConfiguration, load_configuration
+from producers.runs.run_directory import read_run_record
+
+
+@dataclass(frozen=True, slots=True)
+class SourceReplanner:
+    """Implements :data:`consumers.freshness.replan.Replanner` for one destination.
+
+    Attributes:
+        own_run: The id of the run that this process's user asked for. A worker has none.
+        config_file: The configuration that this user named for it, if it has moved.
+    """
+
+    context: Context
+    binding: DestinationBinding
+    own_run: str | None = None
+    config_file: Path | None = None
+
+    async def __call__(self, commit: PlanCommit, reviewed: PlanArtifact) -> Sequence[PlannedOperation]:
+        """Return the operations of a fresh plan, which is not saved.
+
+        Raises:
+            FreshnessUnavailableError: No trusted file has the plan's configuration, or planning failed.
+            DestinationUnavailableError, StoreError: A later attempt may succeed.
+        """
+        loaded = await asyncio.to_thread(self._load_configuration, commit)
+        try:
+            return await self._plan(loaded, reviewed)
+        except (DestinationUnavailableError, StoreError):
+            raise
+        except ApplyLedgerError as exc:
+            raise _build_error(commit, str(exc.findings[0]), "fix that and resume the run") from exc
+
+    def _load_configuration(self, commit: PlanCommit) -> LoadedConfiguration:
+        problems = [f"this writer has no configuration with version {commit.config_version}"]
+        for path, overrides in self._iter_trusted_files(commit):
+            try:
+                loaded = load_configuration(path, source_settings=overrides)
+            except ApplyLedgerError as exc:
+                problems.append(exc.message)
+                continue
+            if (loaded.config.name, loaded.config_version) == (commit.source, commit.config_version):
+                return loaded
+        advice = "list the unchanged file in the writer's `replan_configs` and plan without --source-setting"
+        raise _build_error(commit, "; ".join(problems), advice)
+
+    def _iter_trusted_files(self, commit: PlanCommit) -> Iterator[tuple[Path, Mapping[str, str]]]:
+        """Yield each file that this process may run, with the overrides of its source settings."""
+        settings = self.context.settings
+        if commit.run_id == self.own_run:
+            with suppress(ApplyLedgerError, OSError):  # The run may have been planned on another host.
+                run_dir = resolve_inside(settings.cache_dir, commit.artifact)
+                record = read_run_record(run_dir)
+                if record.configuration and run_dir.stat().st_uid == os.getuid():
+                    yield self.config_file or Path(record.configuration), record.source_settings
+            if self.config_file:
+                yield self.config_file, {}
+        yield from ((path, {}) for path in settings.replan_configs)
+
+    async def _plan(self, loaded: LoadedConfiguration, reviewed: PlanArtifact) -> Sequence[PlannedOperation]:
+        from producers.planning.sync import PlanOptions, make_plan  # Takes a second to import.
+
+        # These guards protect a plan that will be applied. Here, whatever they let through shows as a difference.
+        options = PlanOptions(
+            continue_on_error=True,
+            allow_rowcount_drop=True,
+            force_conflicts=await asyncio.to_thread(_has_forced_conflict, reviewed),
+            ownership=None if reviewed.claims is None else await OwnershipService(self.context).read(self.binding),
+        )
+        infrahub = build_infrahub_settings(self.context.settings, self.context.get_destination(self.binding))
+        async with (
+            open_reader(infrahub, schema_cache=get_schema_cache()) as reader,
+            open_infrahub_connector(infrahub) as connector,
+        ):
+            with TemporaryDirectory(prefix="replan-", dir=get_temp_folder()) as root:
+                planned = await make_plan(
+                    loaded,
+                    reader,
+                    root=Path(root),
+                    options=options,
+                    clock=lambda: datetime.now(UTC),
+                    infrahub=connector,
+                )
+                return await asyncio.to_thread(_read_operations, planned.run_dir)
+
+
+def _has_forced_conflict(artifact: PlanArtifact) -> bool:
+    records = (json.loads(line) for line in artifact.raw.coverage_lines or () if b'"forced"' in line)
+    return any(conflict["status"] == "forced" for record in records for conflict in record.get("conflicts", ()))
+
+
+def _read_operations(run_dir: Path) -> list[PlannedOperation]:
+    return list(parse_artifact(read_raw_artifact(run_dir)).operations)
+
+
+def _build_error(commit: PlanCommit, reason: str, advice: str) -> FreshnessUnavailableError:
+    return FreshnessUnavailableError(
+        f"The writer cannot make a fresh plan for source {commit.source}.",
+        checked=f"--freshness replan for source {commit.source}",
+        expected="a source that the writer can read",
+        found=reason,
+        next_action=f"{advice}, or use --freshness objects",
+    )
