@@ -1,96 +1,57 @@
 """Execution of one command: admit and store the plan, start the run and apply its operations."""
 
 from __future__ import annotations
+
 import asyncio
-from collections.abc import AsyncIterator
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, asynccontextmanager
+from dataclasses import dataclass, field, replace
+from functools import partial
+from pathlib import Path
+from typing import Literal, cast
+
 from consumers.freshness.monitor import FreshnessMonitor
 from consumers.freshness.replan import Replanner
-from consumers.writer.admission.admit import Admission
-from consumers.writer.admission.admit import AdmittedPlan
-from consumers.writer.admission.admit import read_committed_plan
-from consumers.writer.admission.admit import validate_location
-from consumers.writer.apply import ApplyLoop
-from consumers.writer.apply import Ending
+from consumers.writer.admission.admit import Admission, AdmittedPlan, read_committed_plan, validate_location
+from consumers.writer.apply import ApplyLoop, Ending
 from consumers.writer.policy import record_policy
-from consumers.writer.reading import ReadRetrier
-from consumers.writer.reading import RetryingReader
-from consumers.writer.reading import ShutdownRequested
-from consumers.writer.reading import StopRequested
-from consumers.writer.state.control import RunControl
-from consumers.writer.state.control import StopRequest
-from consumers.writer.state.errors import AdmissionInternalError
-from consumers.writer.state.errors import BatchRefusedError
-from consumers.writer.state.errors import DispatchRefusedError
-from consumers.writer.state.errors import InvalidCommandError
-from consumers.writer.state.errors import LeaseLostError
-from consumers.writer.state.errors import StoppedBeforeStartError
-from consumers.writer.state.errors import WriterConfigurationError
-from consumers.writer.state.errors import get_refusal_exit_code
-from consumers.writer.state.failpoints import Failpoint
-from consumers.writer.state.failpoints import FailpointHook
-from consumers.writer.state.failpoints import NoFailpoints
-from consumers.writer.state.history import RunHistory
-from consumers.writer.state.history import read_history
-from consumers.writer.state.inbox import build_command_error
-from consumers.writer.state.inbox import is_executed
-from consumers.writer.state.inbox import parse_commit
-from consumers.writer.state.inbox import parse_policy
-from consumers.writer.state.lease import Clock
-from consumers.writer.state.lease import LeaseGuard
-from consumers.writer.state.lease import LeaseKeeper
-from consumers.writer.state.lease import suspend_clock
+from consumers.writer.reading import ReadRetrier, RetryingReader, ShutdownRequested, StopRequested
+from consumers.writer.state.control import RunControl, StopRequest
+from consumers.writer.state.errors import (
+    AdmissionInternalError,
+    BatchRefusedError,
+    DispatchRefusedError,
+    InvalidCommandError,
+    LeaseLostError,
+    StoppedBeforeStartError,
+    WriterConfigurationError,
+    get_refusal_exit_code,
+)
+from consumers.writer.state.failpoints import Failpoint, FailpointHook, NoFailpoints
+from consumers.writer.state.history import RunHistory, read_history
+from consumers.writer.state.inbox import build_command_error, is_executed, parse_commit, parse_policy
+from consumers.writer.state.lease import Clock, LeaseGuard, LeaseKeeper, suspend_clock
 from consumers.writer.state.ports import LedgerPort
-from consumers.writer.state.progress import WriterObserver
-from consumers.writer.state.progress import WriterProgress
-from consumers.writer.state.progress import ignore_progress
-from consumers.writer.state.recorder import RunRecorder
-from consumers.writer.state.recorder import sanitize_event_text
-from consumers.writer.state.recorder import truncate_list
+from consumers.writer.state.progress import WriterObserver, WriterProgress, ignore_progress
+from consumers.writer.state.recorder import RunRecorder, sanitize_event_text, truncate_list
 from consumers.writer.state.settings import WriterSettings
-from contextlib import AbstractContextManager
-from contextlib import AsyncExitStack
-from contextlib import ExitStack
-from contextlib import asynccontextmanager
-from dataclasses import dataclass
-from dataclasses import field
-from dataclasses import replace
-from functools import partial
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ApplyLedgerError
-from ledger.core.errors import ConfigurationError
-from ledger.core.errors import Finding
-from ledger.core.errors import get_error_code
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, get_error_code
 from ledger.core.exit_codes import ExitCode
 from ledger.core.schema import DestinationSchema
-from ledger.destination import DestinationOpener
-from ledger.destination import DestinationUnavailableError
-from ledger.destination import OpenDestination
-from ledger.events.catalog import BY_WRITER
-from ledger.events.catalog import Freshness
-from ledger.events.catalog import PlanRefused
-from ledger.events.catalog import RunResumed
-from ledger.events.catalog import RunStarted
-from ledger.events.commit import PlanCommit
-from ledger.events.commit import Policy
+from ledger.destination import DestinationOpener, DestinationUnavailableError, OpenDestination
+from ledger.events.catalog import BY_WRITER, Freshness, PlanRefused, RunResumed, RunStarted
+from ledger.events.commit import PlanCommit, Policy
 from ledger.plan.artifact.checksum import encode_checksum_body
 from ledger.plan.artifact.object_store import fetch_run
 from ledger.plan.artifact.reader import RawPlanArtifact
-from ledger.plan.artifact.stored_operations import get_object_keys
-from ledger.plan.artifact.stored_operations import iter_operation_ids
-from ledger.plan.format.errors import ArtifactStoreUnavailableError
-from ledger.plan.format.errors import PlanCopyFailedError
+from ledger.plan.artifact.stored_operations import get_object_keys, iter_operation_ids
+from ledger.plan.format.errors import ArtifactStoreUnavailableError, PlanCopyFailedError
 from ledger.plan.storage.private_copy import get_temp_folder
-from ledger.runtime.resources import ResourceExhaustedError
-from ledger.runtime.resources import find_resource_error
-from ledger.runtime.spans import Attributes
-from ledger.runtime.spans import Span
-from ledger.runtime.spans import span
+from ledger.runtime.resources import ResourceExhaustedError, find_resource_error
+from ledger.runtime.spans import Attributes, Span, span
 from ledger.store.db.errors import StoreError
 from ledger.store.queries.records import RunCommand
-from pathlib import Path
-from typing import Literal
-from typing import cast
 
 RETRYABLE_ERRORS = (
     WriterConfigurationError,

@@ -1,17 +1,16 @@
 """The commit: a request to apply a plan, which it identifies by checksum and location."""
 
 from __future__ import annotations
+
 import uuid
 from datetime import datetime
+from typing import Annotated, Literal
+
+from pydantic import BaseModel, ConfigDict, Field
+
 from ledger.core.binding import DestinationBinding
 from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.model import ConfigVersion
-from ledger.plan.format.model import Sha256Hex
-from pydantic import BaseModel
-from pydantic import ConfigDict
-from pydantic import Field
-from typing import Annotated
-from typing import Literal
+from ledger.plan.format.model import ConfigVersion, Sha256Hex
 
 NAMESPACE = uuid.uuid5(uuid.NAMESPACE_URL, "urn:apply-ledger")
 """The UUIDv5 namespace for the IDs of commits, events and created objects."""

@@ -1,31 +1,23 @@
 """The ``commit``, ``apply``, ``resume`` and ``stop`` commands."""
 
 from __future__ import annotations
+
 import signal
 import sys
+from typing import TYPE_CHECKING, Annotated
+
 import typer
+
 from ledger.app.context import describe_ledger
 from ledger.app.lookup import get_replan_command
-from ledger.cli.commands.dry_run import DetailOption
-from ledger.cli.commands.dry_run import DryRunOption
-from ledger.cli.commands.dry_run import KindOption
-from ledger.cli.commands.dry_run import SchemaOption
-from ledger.cli.commands.dry_run import check_dry_run_options
+from ledger.cli.commands.dry_run import DetailOption, DryRunOption, KindOption, SchemaOption, check_dry_run_options
 from ledger.cli.terminal import options
-from ledger.cli.terminal.invocation import call_app
-from ledger.cli.terminal.invocation import create_stop_event
-from ledger.cli.terminal.output import OutputFormat
-from ledger.cli.terminal.output import print_next
-from ledger.cli.terminal.output import print_warning
-from ledger.cli.terminal.output import stderr
-from ledger.cli.terminal.output import write_result
+from ledger.cli.terminal.invocation import call_app, create_stop_event
+from ledger.cli.terminal.output import OutputFormat, print_next, print_warning, stderr, write_result
 from ledger.cli.terminal.runs import show_result
 from ledger.cli.terminal.simulation import write_dry_run
 from ledger.core.exit_codes import ExitCode
-from ledger.events.commit import Policy
-from ledger.events.commit import PolicyChanges
-from typing import Annotated
-from typing import TYPE_CHECKING
+from ledger.events.commit import Policy, PolicyChanges
 
 if TYPE_CHECKING:
     from ledger.app import Application

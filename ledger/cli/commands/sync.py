@@ -1,31 +1,25 @@
 """The ``sync`` and ``init`` commands."""
 
 from __future__ import annotations
+
 import asyncio
 import shlex
 import signal
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Literal
+
 import typer
+
 from ledger.app.context import describe_ledger
 from ledger.app.lookup import get_replan_command
 from ledger.cli.commands.plan import print_summary
 from ledger.cli.terminal import options
-from ledger.cli.terminal.invocation import call_app
-from ledger.cli.terminal.invocation import get_settings
-from ledger.cli.terminal.output import OutputFormat
-from ledger.cli.terminal.output import get_stdout_console
-from ledger.cli.terminal.output import print_line
-from ledger.cli.terminal.output import print_next
-from ledger.cli.terminal.output import stderr
-from ledger.cli.terminal.output import write_result
+from ledger.cli.terminal.invocation import call_app, get_settings
+from ledger.cli.terminal.output import OutputFormat, get_stdout_console, print_line, print_next, stderr, write_result
 from ledger.cli.terminal.runs import show_result
-from ledger.cli.terminal.usage import ask
-from ledger.cli.terminal.usage import require_terminal
+from ledger.cli.terminal.usage import ask, require_terminal
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from pathlib import Path
-from typing import Annotated
-from typing import Literal
-from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from ledger.app import Application

@@ -1,15 +1,15 @@
 """Options that several commands share."""
 
 from __future__ import annotations
+
 import math
-import typer
-from ledger.cli.terminal.output import OutputFormat
-from ledger.cli.terminal.output import print_warning
-from ledger.core.errors import UsageError
 from pathlib import Path
-from typing import Annotated
-from typing import Literal
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Annotated, Literal
+
+import typer
+
+from ledger.cli.terminal.output import OutputFormat, print_warning
+from ledger.core.errors import UsageError
 
 if TYPE_CHECKING:
     from ledger.app import Application

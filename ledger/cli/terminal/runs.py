@@ -1,16 +1,16 @@
 """Prints a run and suggests the next command."""
 
 from __future__ import annotations
+
 from collections.abc import Iterator
-from datetime import UTC
-from datetime import datetime
-from ledger.cli.terminal.output import get_stdout_console
-from ledger.cli.terminal.output import print_next
-from ledger.cli.terminal.output import stderr
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING
+
+from rich.text import Text
+
+from ledger.cli.terminal.output import get_stdout_console, print_next, stderr
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import shorten_text
-from rich.text import Text
-from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from ledger.app.queries.models import BindingHead
