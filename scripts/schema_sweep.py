@@ -123,7 +123,8 @@ class Inventory:
     def _list_fields(self, kind: Kind) -> list[Attribute | Relationship]:
         fields: list[Attribute | Relationship] = [item for item in kind.attributes.values() if not item.is_secret]
         fields += [item for item in kind.relationships.values() if self._list_peer_kinds(kind, item)]
-        return sorted((field for field in fields if not field.read_only), key=lambda field: field.name)
+        writable = [field for field in fields if not field.read_only and field.name not in kind.closed_ends]
+        return sorted(writable, key=lambda field: field.name)
 
     def _list_peer_kinds(self, kind: Kind, link: Relationship) -> list[str]:
         """Return the kinds to link to. A link that the peer requires is written from the peer's end."""

@@ -114,7 +114,8 @@ class Kind:
 
     ``human_friendly_id`` is empty if the kind has none. ``key_is_matched`` is true if an upsert finds an existing
     object by that id. ``uniqueness_constraints`` includes inherited constraints. ``used_by`` lists the kinds of a
-    generic, which for ``CoreNode`` do not declare that they inherit from it.
+    generic, which for ``CoreNode`` do not declare that they inherit from it. ``closed_ends`` has ``parent`` for the
+    top kind of a hierarchy and ``children`` for the bottom one: the schema lists them, but they cannot be written.
     """
 
     kind: str
@@ -126,6 +127,7 @@ class Kind:
     inherit_from: tuple[str, ...] = ()
     key_is_matched: bool = True
     used_by: tuple[str, ...] = ()
+    closed_ends: tuple[str, ...] = ()
 
     @property
     def has_generated_key(self) -> bool:
@@ -270,6 +272,7 @@ def _parse_kind(raw: Mapping[str, Any], *, is_node: bool) -> Kind:
         relationships=relationships,
         inherit_from=tuple(raw.get("inherit_from") or ()),
         used_by=tuple(raw.get("used_by") or ()),
+        closed_ends=tuple(name for name in ("parent", "children") if raw.get("hierarchy") and raw.get(name) == ""),
     )
 
 

@@ -177,6 +177,8 @@ def _check_reference(subject: _Subject, reference: RelationshipReference) -> lis
     errors: list[ApplyLedgerError] = []
     if relationship.read_only:
         errors.append(subject.mismatch_error(name, "a field that can be written", "a read-only relationship"))
+    if name in subject.kind.closed_ends:
+        errors.append(subject.mismatch_error(name, f"no {name}, because the hierarchy ends here", "a reference"))
     if reference.cardinality != relationship.cardinality:
         errors.append(subject.mismatch_error(name, f"cardinality {relationship.cardinality}", reference.cardinality))
     errors += _check_peer_count(subject, reference, relationship)

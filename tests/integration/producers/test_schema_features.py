@@ -53,6 +53,7 @@ DOCUMENT = {
             relationship("profiles", "CoreProfile", "many"),
         ),
         kind("Lab", "Group", ["name"], NAME, relationship("members", "CoreNode", "many", min_count=3)),
+        {**kind("Lab", "Top", ["name"], NAME, relationship("parent", "LabTop")), "hierarchy": "LabPlace", "parent": ""},
         kind("Lab", "Bay", ["title"], attribute("code"), TITLE),
         kind("Lab", "Ticket", ["number"], attribute("code", unique=True), NUMBER, NOTE),
         kind(
@@ -163,3 +164,10 @@ async def test_peer_from_profile_satisfies_null(lab: Pipeline) -> None:
     fields = [mapped("name"), mapped("system", reference="LabSystem"), mapped("profiles", reference="CoreProfile")]
     rows: Rows = {"hosts": [{"name": name, "system": None, "profiles": ["base"]} for name in systems]}
     assert [item.identity for item in await lab.converge(rows, [{**HOSTS, "fields": fields}])] == [{"name": "own"}]
+
+
+async def test_top_of_hierarchy_cannot_have_a_parent(lab: Pipeline) -> None:
+    tops = entry("LabTop", "tops", ["name"], mapped("name"), mapped("parent", reference="LabTop"))
+    with pytest.raises(PlanRefusedError, match="the hierarchy ends here") as caught:
+        await lab.plan({"tops": [{"name": "a", "parent": None}, {"name": "b", "parent": "a"}]}, [tops])
+    assert len(caught.value.findings) == 1
