@@ -47,6 +47,7 @@ nav:
       - how-to/deployment.md
       - how-to/upgrading.md
       - how-to/backup.md
+      - how-to/ownership.md
       - how-to/dashboard.md
       - how-to/audit.md
   - Concepts:

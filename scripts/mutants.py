@@ -124,6 +124,13 @@ MUTANTS = (
         "tests/unit/infrahub/client/test_classification.py::test_g05_stale_id_needs_complete_proof_in_one_error",
     ),
     Mutant(
+        "G1 a forced field has the reviewed owner",
+        "consumers/writer/admission/ownership.py",
+        " and contested[name] == change.contested.get(name)",
+        "",
+        "tests/integration/writer/test_two_sources.py::test_conflict_must_be_the_reviewed_one",
+    ),
+    Mutant(
         "G8 trigger blocks row changes",
         "sql/migrations/0002_event_log.sql",
         "execute format('alter table %s enable always trigger refuse_row_change', p_table);",

@@ -25,11 +25,12 @@ from consumers.writer.admission.plan_checks import PlanChecks
 from consumers.writer.state.errors import DryRunRefusedError, StaleDryRunError
 from ledger.app.context import Context, build_infrahub_settings
 from ledger.app.lookup import find_run_directory, get_run_name, require_kind, select_binding
+from ledger.app.ownership.dry_run import predict_ownership_findings
 from ledger.app.replan import SourceReplanner
 from ledger.app.submit import Submitter
 from ledger.audit.history.window import Bound, resolve_upper_bound
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ConfigurationError, UsageError
+from ledger.core.errors import ConfigurationError, Finding, UsageError
 from ledger.core.schema import DestinationSchema, parse_schema
 from ledger.destination import ObservedObject
 from ledger.events.commit import FreshnessMode, PlanCommit, Policy
@@ -134,7 +135,7 @@ class Simulation:
         if findings:
             raise DryRunRefusedError(run_id=commit.run_id, findings=findings)
         if schema_file is None:
-            await self._check_freshness(artifact, commit, baseline.schema, config_file)
+            findings = await self._check_destination(artifact, commit, baseline.schema, config_file)
         elif freshness not in (None, "none"):
             raise UsageError(
                 "A dry run with --schema does not contact the destination, so it cannot check freshness.",
@@ -143,6 +144,10 @@ class Simulation:
                 found=str(freshness),
                 next_action="omit --schema or --freshness",
             )
+        else:
+            findings = await predict_ownership_findings(self._context, commit, artifact, baseline.schema, None)
+        if findings:
+            raise StaleDryRunError(run_id=commit.run_id, findings=findings)
         result = DryRunResult(get_run_name(run_dir), commit, baseline)
         await self._simulate(artifact, result, kind)
         return result
@@ -171,17 +176,16 @@ class Simulation:
                 ledger, row, connection, until=until, progress=lambda done: report("restoring", done, None)
             )
 
-    async def _check_freshness(
+    async def _check_destination(
         self, artifact: PlanArtifact, commit: PlanCommit, schema: DestinationSchema, config_file: Path | None
-    ) -> None:
-        """Raise ``StaleDryRunError`` if the real destination has changed in a way that the writer would refuse."""
+    ) -> list[Finding]:
+        """Run the writer's checks of freshness and ownership against the real destination."""
         replan = SourceReplanner(self._context, commit.binding, commit.run_id, config_file)
         monitor = FreshnessMonitor(commit, node_ids={}, replan=replan)
         infrahub = build_infrahub_settings(self._settings, self._context.get_destination(commit.binding))
         async with open_reader(infrahub, schema=schema) as reader:
             findings = await monitor.check_plan(commit.policy.freshness, artifact, schema, reader)
-        if findings:
-            raise StaleDryRunError(run_id=commit.run_id, findings=findings)
+            return findings + await predict_ownership_findings(self._context, commit, artifact, schema, reader)
 
     async def _load_baseline(
         self,

@@ -131,10 +131,9 @@ class Admission:
         ownership = OwnershipResult()
         if artifact is not None and not findings:
             ownership = await self._check_ownership(artifact, opened)
+            findings = ownership.findings + await self._check_freshness(artifact, opened)
         if artifact is not None:
-            findings = findings or await self._check_freshness(artifact, opened)
             findings += await self._check_staleness(artifact.manifest)
-            findings += ownership.findings
         if findings or artifact is None or surface is None:
             raise RunRefusedError(run_id=self.commit.run_id, findings=findings)
         lineage = artifact.manifest.lineage

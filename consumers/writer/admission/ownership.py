@@ -83,7 +83,7 @@ class _Rules:
 
     def check(self, history: RunHistory) -> OwnershipResult:
         for change in self._artifact.claims or ():
-            self._check_claim(change)
+            self._check_claim(change, is_resumed=history.started)
         for end, value in self._written.items():
             self._check_write(end, value)
         for end, links in self._effects.links.items():
@@ -117,7 +117,7 @@ class _Rules:
                     if relationship.cardinality == "one":
                         yield end, value
 
-    def _check_claim(self, change: ClaimChange) -> None:
+    def _check_claim(self, change: ClaimChange, *, is_resumed: bool) -> None:
         """Require every conflict of a claim, and above all a forced one, to be as it was reviewed."""
         node = self._effects.get_node(change.node)
         state = self._get(node)
@@ -125,6 +125,8 @@ class _Rules:
             return
         links = {name: self._effects.get_node(peer) for name, peer in change.claim.links.items()}
         claim = change.claim.model_copy(update={"links": links})
+        if is_resumed and not change.forced and state.claims.get(self._source) == claim:
+            return  # An earlier attempt has put it in force.
         contested = state.find_contested(self._source, claim)
         for name in claim.fields:
             end, owner = (node, name), state.owners.get(name, self._source)

@@ -1,0 +1,50 @@
+"""A declared precedence is resolved against the schema."""
+
+from __future__ import annotations
+
+import pytest
+
+from ledger.core.errors import ConfigurationError
+from ledger.core.schema import Attribute, DestinationSchema, Kind, Relationship
+from ledger.events.precedence import Precedence
+from ledger.ownership.precedence import resolve_precedence
+
+
+def build_kind(name: str, *links: Relationship) -> Kind:
+    attributes = {"serial": Attribute("serial", "Text")}
+    return Kind(name, attributes=attributes, relationships={link.name: link for link in links})
+
+
+KINDS = [
+    Kind("Asset", is_node=False, used_by=("Device", "Rack")),
+    build_kind(
+        "Rack", Relationship("devices", "Device", "many", identifier="r"), Relationship("peers", "Rack", "many")
+    ),
+    build_kind(
+        "Device", Relationship("rack", "Rack", "one", identifier="r"), Relationship("ip", "Ip", "one", identifier="i")
+    ),
+    build_kind("Ip", Relationship("device", "Device", "one", identifier="i")),
+]
+SCHEMA = DestinationSchema({kind.kind: kind for kind in KINDS})
+
+
+def test_generics_and_other_ends_are_resolved() -> None:
+    declared = Precedence(kinds={"Asset": ["a"], "Rack": ["b"]}, fields={"Rack.devices": ["c"]})
+    resolved = resolve_precedence(declared, SCHEMA)
+    assert resolved.kinds == {"Device": ["a"], "Rack": ["b"]}
+    assert resolved.fields == {"Device.rack": ["c"], "Device.ip": ["a"], "Ip.device": ["a"]}
+    assert resolve_precedence(resolved, SCHEMA) == resolved
+
+
+@pytest.mark.parametrize(
+    ("field", "message"),
+    [
+        ("Devise.serial", "did you mean Device"),
+        ("Device.seriall", "did you mean serial"),
+        ("serial", "Kind.field"),
+        ("Rack.peers", "has no owner"),
+    ],
+)
+def test_entry_without_effect_is_an_error(field: str, message: str) -> None:
+    with pytest.raises(ConfigurationError, match=message):
+        resolve_precedence(Precedence(fields={field: ["a"]}), SCHEMA)
