@@ -13,7 +13,7 @@ CLEAN = env -u PYTHONDONTWRITEBYTECODE $$(env | grep -v '^APPLY_LEDGER_TEST_' | 
 	XDG_STATE_HOME="$(CURDIR)/$(STATE)/state" XDG_CACHE_HOME="$(CURDIR)/$(STATE)/cache"
 STATE = .state/$@
 
-.PHONY: help demo dashboard docs demo-kafka test test-heavy test-full live live-crash live-start live-stop lint generate fuzz mutants bench bench-live faults soak tamper streams screenshots lock clean
+.PHONY: help demo dashboard docs demo-kafka test test-heavy test-full live live-crash live-sources live-start live-stop lint generate fuzz mutants bench bench-live faults soak tamper streams screenshots lock clean
 
 help: ## list the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
@@ -108,6 +108,23 @@ live-crash: $(BIN)/.installed ## kill a real Infrahub's API and database during 
 	@$(LIVE_INSTALL)
 	@$(LIVE_SERVER) run $(LIVE_START) -- $(LIVE_TESTS) -m live_crash $(PYTEST_ARGS)
 
+SOURCES = netbox nautobot
+SOURCES_HOME = .state/sources
+SITES = 3
+SOURCE_INSTALL = SOURCE_PYTHON="$$($(BIN)/python -m scripts.servers.infrahub.installation)" bash scripts/servers/source.sh install
+SOURCE_CHECKS = $(BIN)/python -m tests.e2e.sources $(SOURCES) --schema-library "$(SCHEMA_LIBRARY)" --home $(SOURCES_HOME) --sites $(SITES) $(if $(KEEP),--keep)
+live-sources: $(BIN)/.installed ## sync a real NetBox and Nautobot to a real Infrahub (SCHEMA_LIBRARY=path SITES=3)
+	@test -f "$(SCHEMA_LIBRARY)/base/dcim.yml" || { echo "Set SCHEMA_LIBRARY to a checkout of https://github.com/opsmill/schema-library." >&2; exit 1; }
+	@$(if $(APPLY_LEDGER_TEST_INFRAHUB_ADDRESS),,bash scripts/require_infrahub.sh $(BIN)/python)
+	@for name in $(SOURCES); do $(SOURCE_INSTALL) $$name $(SOURCES_HOME); done
+ifeq ($(APPLY_LEDGER_TEST_INFRAHUB_ADDRESS),)
+	@$(LIVE_INSTALL)
+	@$(LIVE_SERVER) stop $(LIVE_HOME) # The schema of make live-start conflicts with the library.
+	@$(LIVE_SERVER) run $(LIVE_HOME) --limit $(LIVE_LIMIT) -- $(SOURCE_CHECKS)
+else
+	@$(CLEAN) $(SOURCE_CHECKS)
+endif
+
 live-start: $(BIN)/.installed $(SYNC)/.installed ## start the Infrahub of make live and leave it running
 	@bash scripts/require_infrahub.sh $(BIN)/python
 	@$(LIVE_INSTALL)
@@ -140,14 +157,16 @@ bench: $(BIN)/.installed ## run the benchmarks (BENCH_ARGS="--only NAME")
 	@mkdir -p $(STATE)
 	@$(CLEAN) $(BIN)/python -m benchmarks --state $(STATE) $(BENCH_ARGS)
 
-BENCH_LIVE = $(BIN)/python -m benchmarks.live --state $(STATE) --ours $(OURS)/bin/apply-ledger $(BENCH_ARGS)
+BENCH_LIVE = $(BIN)/python -m benchmarks.live --state $(STATE) --ours $(OURS)/bin/apply-ledger --sync $(SYNC)/bin/infrahub-sync --sources-home $(SOURCES_HOME) $(BENCH_ARGS)
 bench-live: $(BIN)/.installed $(SYNC)/.installed $(OURS)/.installed ## compare with infrahub-sync on a real Infrahub (BENCH_ARGS="--sizes small")
 	@mkdir -p $(STATE)
 ifeq ($(APPLY_LEDGER_TEST_INFRAHUB_ADDRESS),)
 	@bash scripts/require_infrahub.sh $(BIN)/python
 	@$(LIVE_INSTALL)
+	@$(SOURCE_INSTALL) netbox $(SOURCES_HOME)
 	@$(LIVE_SERVER) run $(LIVE_START) -- $(BENCH_LIVE)
 else
+	@$(SOURCE_INSTALL) netbox $(SOURCES_HOME)
 	@$(CLEAN) $(BENCH_LIVE)
 endif
 

@@ -61,6 +61,13 @@ MUTANTS = (
         "tests/unit/plan/artifact/test_verify.py::test_g01_operation_edited_by_hand_is_refused",
     ),
     Mutant(
+        "A derived value is cleared with its input",
+        "producers/config/transforms.py",
+        " or self.field not in row:",
+        ":",
+        "tests/unit/producers/config/test_transforms.py::test_none_makes_a_new_column_null_and_keeps_an_existing_one",
+    ),
+    Mutant(
         "G1 artifact digest is compared",
         "consumers/writer/admission/plan_checks.py",
         "if raw.artifact_digest == self.commit.artifact_digest:",

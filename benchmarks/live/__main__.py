@@ -5,26 +5,31 @@ from __future__ import annotations
 import argparse
 import sys
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 
 from benchmarks.__main__ import report_results, run_case
-from benchmarks.live import comparison, inventory
+from benchmarks.live import comparison, inventory, netbox
 from benchmarks.live.config import OURS, SYNC, LiveConfig
 from benchmarks.live.sizes import SIZES
 from benchmarks.model import Case
 from tests.e2e.live.infrahub import get_live_infrahub
+from tests.e2e.sources.server import SOURCES_HOME
 
 RUNNER = "make bench-live BENCH_ARGS=--only="
-NAMES = ("sync-device-types", "sync-netbox")
+NAMES = ("sync-device-types", "sync-netbox", "real-netbox")
 
 
 def build_cases(config: LiveConfig) -> list[Case]:
     """Return the cases in execution order."""
     prefix = "infrahub-sync sync ÷ apply-ledger plan and apply:"
-    types, netbox = inventory.load_device_types(config.sizes), inventory.load_netbox(config.sizes)
+    types, demo = inventory.load_device_types(config.sizes), inventory.load_netbox(config.sizes)
     return [
         comparison.build_case(NAMES[0], f"{prefix} device types of the library", config, types, RUNNER),
-        comparison.build_case(NAMES[1], f"{prefix} NetBox, sites to devices", config, netbox, RUNNER),
+        comparison.build_case(NAMES[1], f"{prefix} NetBox, sites to devices", config, demo, RUNNER),
+        Case(
+            NAMES[2], "infrahub-sync ÷ apply-ledger: sync from a real NetBox", partial(netbox.measure, config), RUNNER
+        ),
     ]
 
 
@@ -32,7 +37,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run the selected cases. A missed target does not change the exit code."""
     options = _build_parser().parse_args(arguments)
     sizes = SIZES[options.sizes]
-    config = LiveConfig(get_live_infrahub(), sizes, options.sync.absolute(), options.ours.absolute())
+    config = LiveConfig(
+        get_live_infrahub(), sizes, options.sync.absolute(), options.ours.absolute(), options.sources_home
+    )
     state: Path = options.state.absolute()  # The commands run in other directories.
     state.mkdir(parents=True, exist_ok=True)
     results = []
@@ -55,6 +62,7 @@ def _build_parser() -> argparse.ArgumentParser:
     parser.add_argument("--state", type=Path, default=Path(".state/bench-live"), help="directory for the results")
     parser.add_argument("--sync", type=Path, default=SYNC, help="path of the infrahub-sync executable")
     parser.add_argument("--ours", type=Path, default=OURS, help="path of the apply-ledger executable")
+    parser.add_argument("--sources-home", type=Path, default=SOURCES_HOME, help="where NetBox is installed")
     return parser
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from benchmarks.live.sizes import Sizes
 from scripts.paths import ROOT
 from tests.e2e.live.infrahub import LiveBranch, LiveInfrahub
+from tests.e2e.sources.server import SOURCES_HOME
 
 SYNC = ROOT / ".state/infrahub-sync/bin/infrahub-sync"
 """Installed by ``make bench-live``."""
@@ -25,6 +26,7 @@ class LiveConfig:
     sizes: Sizes
     sync: Path
     ours: Path = OURS
+    sources_home: Path = SOURCES_HOME
 
     @contextmanager
     def branch(self) -> Iterator[LiveBranch]:

@@ -9,15 +9,20 @@ from tests.e2e.live.inventories import SITES_TO_DEVICES
 
 @dataclass(frozen=True, slots=True)
 class Sizes:
-    """The number of device types, the NetBox kinds to include and the number of timed rounds."""
+    """The number of device types, the NetBox kinds to include and the number of timed rounds.
+
+    A real NetBox gets ``sites`` demo sites of about 67 interfaces each, of which ``updates`` change in total.
+    """
 
     device_types: int
     netbox_kinds: frozenset[str]
+    sites: int
+    updates: int
     rounds: int
 
 
 SIZES = {
-    "full": Sizes(550, frozenset(SITES_TO_DEVICES), rounds=3),
-    "small": Sizes(60, frozenset(SITES_TO_DEVICES), rounds=2),
-    "tiny": Sizes(4, frozenset({"OrganizationManufacturer", "DcimDeviceType"}), rounds=1),
+    "full": Sizes(550, frozenset(SITES_TO_DEVICES), sites=3, updates=200, rounds=3),
+    "small": Sizes(60, frozenset(SITES_TO_DEVICES), sites=2, updates=50, rounds=2),
+    "tiny": Sizes(4, frozenset({"OrganizationManufacturer", "DcimDeviceType"}), sites=2, updates=2, rounds=1),
 }

@@ -1,7 +1,7 @@
 """Transforms of a mapping entry: Jinja2 expressions that return Python values.
 
-Expressions run in Jinja's immutable sandbox. A missing column is an error, and a result of None leaves the field
-unchanged. Plug-ins add filters through the entry-point group ``apply_ledger.jinja_filters``.
+Expressions run in Jinja's immutable sandbox. A missing column is an error, and a result of None leaves an existing
+column unchanged. Plug-ins add filters through the entry-point group ``apply_ledger.jinja_filters``.
 """
 
 from __future__ import annotations
@@ -57,7 +57,10 @@ class CompiledTransform:
     _template: Template
 
     def apply(self, row: dict[str, Any]) -> None:
-        """Assign the expression's result to its field of ``row``, unless it is None.
+        """Assign the expression's result to its field of ``row``.
+
+        None keeps an existing column, as in infrahub-sync. A new column becomes null, so that a derived value is
+        cleared when its input goes away.
 
         Raises:
             InvalidRowError: the expression failed for this row.
@@ -75,7 +78,7 @@ class CompiledTransform:
                 found=f"{type(exc).__name__}: {exc}",
                 next_action="correct the expression, or filter out the rows that it cannot handle",
             ) from exc
-        if result is not None:
+        if result is not None or self.field not in row:
             row[self.field] = result
 
 

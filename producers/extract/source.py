@@ -120,6 +120,9 @@ def load_source(
     known = [count for count in counts.values() if count is not None]
     total = sum(known) if len(known) == len(counts) else None
     is_text = getattr(source, "YIELDS_TEXT", False)
+    # Every row of an entry with only static fields describes the same object, so the first one stands for all.
+    constant = {entry.index for entry in mapping.entries if all(mapped.is_static for mapped in entry.fields)}
+    finished: set[int] = set()
     done = 0
     for endpoint, entries in endpoints.items():
         read = selected = 0
@@ -130,6 +133,10 @@ def load_source(
                 if (record := _build_record(entry, number, row, side, is_text=is_text)) is not None
             ]
             for record in records:
+                if record.entry.index in constant and not record.errors:
+                    if record.entry.index in finished:
+                        continue
+                    finished.add(record.entry.index)
                 side.records.append(record)
                 snapshots.add_source_record(record)
             read += 1

@@ -126,7 +126,8 @@ class NautobotSource(_DjangoSource):
         # Nautobot rejects parameters that its version does not know.
         version = self._fetch_major_version(endpoint)
         if version >= 2:
-            depths = (len(path) - 1 for path in paths if path[0] not in self._JSON_FIELDS)
+            # A peer has its id even where it is not expanded.
+            depths = (len(path) - (2 if path[-1] == "id" else 1) for path in paths if path[0] not in self._JSON_FIELDS)
             params |= {"sort": "id", "depth": max([1, *depths])}
         if version >= 3:
             params["exclude_m2m"] = "false"

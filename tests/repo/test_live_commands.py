@@ -72,7 +72,7 @@ def test_contract_tests_are_opt_in_on_external_server() -> None:
     assert [file for file in contract_files if not is_collected(opted_in, file)] == []
 
 
-@pytest.mark.parametrize("target", ["live", "live-start", "live-crash", "bench-live"])
+@pytest.mark.parametrize("target", ["live", "live-start", "live-crash", "live-sources", "bench-live"])
 def test_only_installation_uses_proxy_settings(target: str) -> None:
     steps = [line for line in dry_run_make(target) if " -m scripts.servers.infrahub " in line]
     installing, *running = steps

@@ -56,6 +56,11 @@ class LiveProgram:
         planned: dict[str, Any] = json.loads(self._run("plan", "--config-file", str(configuration), *options))
         return planned
 
+    def sync(self, configuration: Path) -> dict[str, Any]:
+        """Plan and apply, and return the command's JSON output."""
+        synced: dict[str, Any] = json.loads(self._run("sync", "--config-file", str(configuration), "--yes"))
+        return synced
+
     def operations(self, planned: dict[str, Any]) -> tuple[PlannedOperation, ...]:
         """Return the operations of a stored plan."""
         return tuple(self.artifact(planned).operations)
@@ -94,5 +99,6 @@ class LiveProgram:
         command = (*arguments, "--output", "json")
         result = get_fork_server().run(command, cwd=self.folder, env=self.environment, timeout=_COMMAND_TIMEOUT)
         if result.returncode != 0:
-            raise AssertionError(f"apply-ledger {' '.join(arguments)} ended with {result.returncode}\n{result.stderr}")
+            output = result.stderr + result.stdout[-2000:]
+            raise AssertionError(f"apply-ledger {' '.join(arguments)} ended with {result.returncode}\n{output}")
         return result.stdout

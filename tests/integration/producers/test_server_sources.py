@@ -14,7 +14,7 @@ from ledger.core.diagnostics import Verdict
 from producers.errors import SourceUnreadableError
 from scripts.paths import ROOT
 from tests.support.plans.planning import entry, mapped, write_config
-from tests.support.servers.rest_source import TOKEN, serve_recording
+from tests.support.servers.rest_source import RECORDINGS, TOKEN, serve_recording
 
 pytestmark = pytest.mark.integration
 
@@ -60,7 +60,7 @@ async def check_source(app: Application, config: Path) -> list[Verdict]:
 
 
 @pytest.mark.parametrize(("name", "objects"), [("netbox", 35), pytest.param("nautobot", 31, marks=pytest.mark.slow)])
-async def test_example_converges_and_stores_no_token(
+async def test_recording_converges_and_stores_no_token(
     app: Application, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, objects: int
 ) -> None:
     with serve_recording(name) as server:
@@ -69,7 +69,7 @@ async def test_example_converges_and_stores_no_token(
         server.edit_page = lambda page: (
             page.update(count=99) if server.requests[-1].url.params["limit"] == "1" else None
         )
-        await assert_converges(app, ROOT / "examples" / name / "config.yml", objects)
+        await assert_converges(app, RECORDINGS / name / "config.yml", objects)
     assert not [path for path in tmp_path.rglob("*") if path.is_file() and TOKEN.encode() in path.read_bytes()]
 
 
@@ -78,7 +78,7 @@ async def test_doctor_reports_a_rejected_token(app: Application, monkeypatch: py
     with serve_recording("netbox") as server:
         monkeypatch.setenv("NETBOX_ADDRESS", server.url)
         monkeypatch.setenv("NETBOX_TOKEN", "wrong")
-        assert await check_source(app, ROOT / "examples/netbox/config.yml") == [Verdict.GOOD, Verdict.FAILURE]
+        assert await check_source(app, RECORDINGS / "netbox/config.yml") == [Verdict.GOOD, Verdict.FAILURE]
 
 
 @pytest.mark.slow

@@ -25,8 +25,8 @@ def test_results_keep_their_native_type() -> None:
     assert (changed["whole"], type(changed["whole"])) == (1, int)
 
 
-def test_none_leaves_field_unchanged() -> None:
-    assert _transform({"a": ""}, ("b", "{{ a or none }}")) == {"a": ""}
+def test_none_makes_a_new_column_null_and_keeps_an_existing_one() -> None:
+    assert _transform({"a": ""}, ("b", "{{ a or none }}")) == {"a": "", "b": None}
     assert _transform({"a": "", "b": 5}, ("b", "{{ a or none }}")) == {"a": "", "b": 5}
 
 

@@ -1,4 +1,4 @@
-"""Generic relations and whole floats, as exports of NetBox contain them."""
+"""Mapping of rows as NetBox and Nautobot return them."""
 
 from __future__ import annotations
 
@@ -6,8 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from producers.config.loader import load_configuration
+from producers.config.transforms import apply_transforms, compile_transform
 from producers.errors import PlanRefusedError
 from producers.extract.object_types import is_same_type
+from scripts.paths import ROOT
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import entry, mapped, operations, plan, write_config
 from tests.support.servers.rest_source import load_recording
@@ -52,3 +55,20 @@ async def test_whole_float_is_an_integer_and_a_fraction_is_refused(tmp_path: Pat
     run = await plan(loaded, FakeDestination(), tmp_path, continue_on_error=True)
     assert [repr(operation.identity["asn"]) for operation in operations(run)] == ["4"]
     assert run.counts["skip"] == 2
+
+
+async def test_entry_with_only_static_fields_makes_one_object(tmp_path: Path) -> None:
+    mapping = [entry("LocationSite", "dcim.racks", ["name"], {"name": "name", "static": "unknown"})]
+    run = await plan(write_config(tmp_path, load_recording("netbox"), mapping), FakeDestination(), tmp_path)
+    assert [operation.identity for operation in operations(run)] == [{"name": "unknown"}]
+
+
+@pytest.mark.parametrize("name", ["netbox", "nautobot"])
+def test_example_reads_only_columns_that_the_source_has(name: str) -> None:
+    loaded, recording = load_configuration(ROOT / "examples" / name / "config.yml"), load_recording(name)
+    assert loaded.warnings == ()
+    for table in loaded.config.schema_mapping:
+        transforms = tuple(map(compile_transform, table.transforms))
+        columns = {field.mapping.partition(".")[0] for field in table.fields if field.mapping}
+        for row in recording.get(str(table.mapping), ()):
+            assert columns <= apply_transforms(transforms, row).keys()

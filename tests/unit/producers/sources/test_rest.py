@@ -118,7 +118,7 @@ def test_netbox_is_asked_for_the_inputs_of_fields_filters_and_transforms(server:
 )
 def test_nautobot_query_fits_mapping_and_version(server: RestServer, version: str, params: dict[str, str]) -> None:
     server.version = version
-    fields = mapped("site", "rack.location.name"), mapped("ntp", "config_context.a.b.c")
+    fields = mapped("site", "rack.location.name"), mapped("ntp", "config_context.a.b.c"), mapped("up", "a.b.c.id")
     list(read(server, "nautobot", entry("Kind", "dcim.devices", [], *fields)))
     assert dict(server.requests[1].url.params) == {"limit": "500", "offset": "0", "include": "config_context", **params}
 

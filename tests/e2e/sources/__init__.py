@@ -1,0 +1,1 @@
+"""Syncs from a real NetBox and Nautobot to a real Infrahub."""

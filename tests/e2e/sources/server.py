@@ -1,0 +1,75 @@
+"""A disposable NetBox or Nautobot, and a client for it that shares no code with the sources under test."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import httpx
+
+from scripts.paths import ROOT
+
+Row = dict[str, Any]
+
+SOURCES_HOME = ROOT / ".state/sources"
+_LAUNCHER = ROOT / "scripts/servers/source.sh"
+
+
+@dataclass(frozen=True)
+class SourceServer:
+    """A running server. ``name`` is ``netbox`` or ``nautobot``, and endpoints are spelt like ``dcim.sites``."""
+
+    name: str
+    url: str
+    token: str
+
+    @property
+    def variables(self) -> dict[str, str]:
+        """The environment variables that point a sync at this server."""
+        return {f"{self.name.upper()}_ADDRESS": self.url, f"{self.name.upper()}_TOKEN": self.token}
+
+    def read(self, endpoint: str, **params: Any) -> list[Row]:
+        """Return all rows that match the query."""
+        rows: list[Row] = []
+        while True:
+            page = self._send("GET", endpoint, params={"limit": 1000, "offset": len(rows), **params}).json()
+            rows += page["results"]
+            if page["next"] is None:
+                return rows
+
+    def create(self, endpoint: str, rows: Sequence[Row]) -> list[Any]:
+        """Create rows and return their ids."""
+        return [row["id"] for row in self._send("POST", endpoint, json=rows).json()] if rows else []
+
+    def update(self, endpoint: str, *rows: Row) -> None:
+        """Change the given fields of rows, which are identified by ``id``."""
+        if rows:
+            self._send("PATCH", endpoint, json=rows)
+
+    def delete(self, endpoint: str, *rows: Row) -> None:
+        """Delete rows."""
+        if rows:
+            self._send("DELETE", endpoint, json=[{"id": row["id"]} for row in rows])
+
+    def _send(self, method: str, endpoint: str, **options: Any) -> httpx.Response:
+        url, headers = f"{self.url}/api/{endpoint.replace('.', '/')}/", {"Authorization": f"Token {self.token}"}
+        response = httpx.request(method, url, headers=headers, timeout=1800, trust_env=False, **options)
+        if not response.is_success:
+            raise RuntimeError(f"{method} {url} returned {response.status_code}: {response.text[:2000]}")
+        return response
+
+
+@contextmanager
+def run_source(name: str, home: Path, *, keep: bool = False) -> Iterator[SourceServer]:
+    """Start an installed server with an empty database. Stop it afterwards, unless ``keep`` is set."""
+    started = subprocess.check_output(["bash", _LAUNCHER, "start", name, home])
+    try:
+        yield SourceServer(name, **json.loads(started))
+    finally:
+        if not keep:
+            subprocess.run(["bash", _LAUNCHER, "stop", name, home], check=True)
