@@ -99,6 +99,6 @@ class LiveProgram:
         command = (*arguments, "--output", "json")
         result = get_fork_server().run(command, cwd=self.folder, env=self.environment, timeout=_COMMAND_TIMEOUT)
         if result.returncode != 0:
-            output = result.stderr + result.stdout[-2000:]
+            output = result.stderr + result.stdout[:6000]
             raise AssertionError(f"apply-ledger {' '.join(arguments)} ended with {result.returncode}\n{output}")
         return result.stdout

@@ -22,6 +22,8 @@ from tests.e2e.sources.inventory import INVENTORIES
 from tests.e2e.sources.server import SOURCES_HOME, SourceServer, run_source
 
 _SCHEMA_FOLDERS = ("base", "extensions/location_minimal", "extensions/vlan", "extensions/lag")
+_TIMEOUTS = {"APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "240", "APPLY_LEDGER_WRITER__LEASE_TTL": "300"}
+"""With three servers on a busy machine, a write can take longer than the default 30 seconds."""
 
 
 def main() -> None:
@@ -43,7 +45,7 @@ def main() -> None:
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="apply-ledger-sources-")))
             folder.chmod(0o755)  # The database's account must be able to enter it.
             stack.callback(asyncio.run, EmbeddedPostgres(folder / "ledger").stop())
-            program = LiveProgram(folder, folder / "ledger", branch, server.variables)
+            program = LiveProgram(folder, folder / "ledger", branch, server.variables | _TIMEOUTS)
             inventory = INVENTORIES[name](server, options.sites)
             print(f"{name}: loading {options.sites} sites, to be synced to the branch {branch.name}", flush=True)
             inventory.load()

@@ -109,7 +109,7 @@ class ExpectedObjects:
             self._add("IpamIPAddress", row, (row["address"], self._namespace), "description", interface=interface)
 
     def _read(self, endpoint: str, **params: Any) -> list[Row]:
-        shape = {"ordering": "id"} if self._is_netbox else {"sort": "id", "depth": 1, "exclude_m2m": False}
+        shape: Row = {"ordering": "id"} if self._is_netbox else {"sort": "id", "depth": 1, "exclude_m2m": False}
         return self._server.read(endpoint, **shape, **params)
 
     def _add(self, kind: str, row: Row, key: tuple[Any, ...], copied: str = "", /, **fields: Any) -> None:
