@@ -47,6 +47,13 @@ MUTANTS = (
         "tests/integration/producers/test_later_days.py::test_unique_values_shift_along_a_chain",
     ),
     Mutant(
+        "a peer set keeps the peers of other sources",
+        "producers/ownership/peer_sets.py",
+        "            return is_claimed\n",
+        "            return False\n",
+        "tests/integration/producers/test_ownership.py::test_owner_keeps_its_field_and_tags_are_merged",
+    ),
+    Mutant(
         "G2 append checks the epoch",
         "sql/migrations/0020_standard_terms.sql",
         "v_epoch is distinct from p_epoch or",

@@ -10,6 +10,7 @@ from benchmarks.cases import (
     dispatch,
     million,
     pages,
+    plan_ownership,
     plan_rows,
 )
 from benchmarks.model import Case
@@ -23,4 +24,5 @@ CASES: tuple[Case, ...] = (
     pages.CASE,
     million.CASE,
     plan_rows.CASE,
+    plan_ownership.CASE,
 )

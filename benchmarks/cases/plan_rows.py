@@ -26,6 +26,7 @@ from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_r
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema
 from ledger.destination import FieldSelection, ObservedObject, PeerPointer, Protection
+from ledger.ownership.model import Ownership
 from ledger.plan.artifact.reader import load_plan_artifact
 from ledger.plan.format.model import Account
 from producers.config.loader import LoadedConfiguration, load_configuration
@@ -89,7 +90,7 @@ def write_inputs(scratch: Path, copies: int, max_device_types: int) -> int:
                 for row in rows:
                     file.write(json.dumps(_copy_row(row, copy), ensure_ascii=False) + "\n")
                     total += 1
-    run = asyncio.run(_run_planner(scratch, _FileDestination(scratch / "empty")))
+    run = asyncio.run(run_planner(scratch, destination="empty"))
     _write_destination(scratch / _DESTINATION, run)
     return total
 
@@ -187,19 +188,22 @@ class _FileDestination:
 
 def time_plan(scratch: Path) -> tuple[float, int]:
     """Return the duration of planning in seconds, and the number of objects."""
-    _silence_logs()
-    destination = _FileDestination(scratch / _DESTINATION)
+    real_schema()  # The baseline does not time parsing it either.
     started = time.perf_counter()
-    run = asyncio.run(_run_planner(scratch, destination))
+    run = asyncio.run(run_planner(scratch))
     return time.perf_counter() - started, sum(run.counts.values())
 
 
-async def _run_planner(scratch: Path, destination: _FileDestination) -> PlannedRun:
+async def run_planner(
+    scratch: Path, *, destination: str = _DESTINATION, ownership: Ownership | None = None
+) -> PlannedRun:
+    """Plan the rows in ``scratch`` against the objects in its folder ``destination``."""
+    _silence_logs()
     return await make_plan(
         _write_configuration(scratch),
-        destination,
+        _FileDestination(scratch / destination),
         root=scratch / _WORK,
-        options=PlanOptions(allow_rowcount_drop=True),
+        options=PlanOptions(allow_rowcount_drop=True, ownership=ownership),
         clock=lambda: datetime.now(UTC),
         environ={},
     )

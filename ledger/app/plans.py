@@ -16,6 +16,7 @@ from pydantic import BaseModel, ConfigDict
 from consumers.writer.admission.staleness import check_staleness
 from ledger.app.context import (
     Context,
+    Reporter,
     build_infrahub_settings,
     get_embedded_server,
     get_schema_cache,
@@ -27,8 +28,9 @@ from ledger.app.lookup import find_run_directory, format_plan_command, get_run_n
 from ledger.app.ownership.service import OwnershipService
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding
-from ledger.destination import IncompleteExtractionError
+from ledger.destination import DestinationReader, IncompleteExtractionError
 from ledger.ownership.model import Ownership
+from ledger.ownership.precedence import resolve_precedence
 from ledger.plan import SavedPlan, read_saved_plan
 from ledger.plan.format.coverage import OnConflict
 from ledger.plan.format.manifest import decode_manifest, parse_manifest
@@ -60,6 +62,7 @@ class Plan(BaseModel):
         counts: The number of objects per action, such as ``create`` or ``unchanged``.
         conflicts: The number of conflicts per status: ``open``, ``overruled``, ``prevails`` or ``forced``.
         claims_count: The number of objects whose claim changes, or None if the plan was made without ownership.
+        precedence_changed: Whether the settings have a precedence that the next run will record.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.
         findings: The errors of rows that ``continue_on_error`` skipped.
@@ -75,6 +78,7 @@ class Plan(BaseModel):
     operations_count: int
     conflicts: dict[str, int]
     claims_count: int | None
+    precedence_changed: bool
     filtered_rows: dict[str, int]
     source_rows: dict[str, EndpointRows]
     findings: tuple[Finding, ...]
@@ -83,6 +87,11 @@ class Plan(BaseModel):
     def has_changes(self) -> bool:
         """Whether the plan creates or updates anything."""
         return bool(self.counts.get("create") or self.counts.get("update"))
+
+    @property
+    def needs_apply(self) -> bool:
+        """Whether applying the plan would change the destination, the source's claims or the precedence."""
+        return self.has_changes or bool(self.claims_count) or self.precedence_changed
 
 
 @dataclass(frozen=True, slots=True)
@@ -201,9 +210,10 @@ class Plans:
                     explain=partial(self._explain_incomplete_read, reader.binding, position),
                     infrahub=connector,
                 )
+            precedence_changed = position is not None and await self._is_precedence_new(reader, options.ownership)
         for warning in planned.warnings[len(loaded.warnings) :]:
             self._reporter.warning(warning)
-        return _build_plan(planned)
+        return _build_plan(planned, precedence_changed=precedence_changed)
 
     async def review(self, run: str) -> Review:
         """Read a saved plan and compare it with the ledger, if there is one.
@@ -266,6 +276,14 @@ class Plans:
         service.warn_about_misspelt_source(source, ownership)
         return ownership
 
+    async def _is_precedence_new(self, reader: DestinationReader, ownership: Ownership | None) -> bool:
+        ledger = await self._context.get_ledger()
+        row = await ledger.get_binding(reader.binding)
+        if row is None or ownership is None:
+            return False
+        recorded = (await ledger.read_ownership(row.id, node_ids=())).precedence
+        return resolve_precedence(ownership.precedence, await reader.schema()) != recorded
+
     async def _load_review_context(self, plan: SavedPlan) -> ReviewContext:
         binding = plan.manifest.destination_binding
         if not ledger_exists(self._settings):
@@ -277,7 +295,7 @@ class Plans:
         elif binding is not None:
             try:
                 ledger = await self._context.get_ledger()
-                return await _compare_with_ledger(ledger, self._settings.resolve_alias(binding), plan)
+                return await _compare_with_ledger(ledger, self._settings.resolve_alias(binding), plan, self._reporter)
             except LedgerUnavailableError as exc:
                 self._warn_unreachable(exc, "The plan was not checked for staleness.")
         return ReviewContext()
@@ -309,7 +327,7 @@ class Plans:
         )
 
 
-def _build_plan(planned: PlannedRun) -> Plan:
+def _build_plan(planned: PlannedRun, *, precedence_changed: bool) -> Plan:
     return Plan(
         run=get_run_name(planned.run_dir),
         run_id=planned.run_id,
@@ -319,13 +337,16 @@ def _build_plan(planned: PlannedRun) -> Plan:
         operations_count=planned.manifest.operations_count,
         conflicts=dict(planned.conflicts),
         claims_count=None if planned.manifest.claims is None else planned.manifest.claims.count,
+        precedence_changed=precedence_changed,
         filtered_rows=dict(planned.filtered_rows),
         source_rows=dict(planned.source_rows),
         findings=planned.findings,
     )
 
 
-async def _compare_with_ledger(ledger: Ledger, binding: DestinationBinding, plan: SavedPlan) -> ReviewContext:
+async def _compare_with_ledger(
+    ledger: Ledger, binding: DestinationBinding, plan: SavedPlan, reporter: Reporter
+) -> ReviewContext:
     row = await ledger.get_binding(binding)
     if row is None:
         return ReviewContext()
@@ -333,10 +354,21 @@ async def _compare_with_ledger(ledger: Ledger, binding: DestinationBinding, plan
         position = read_run_record(plan.run_dir).ledger_position
     except RunDirectoryError:  # A plan from another tool has no run.json.
         position = None
-    return ReviewContext(
-        stale=await _find_staleness(ledger, row.id, plan, position),
-        committed=await ledger.get_run_commit(row.id, plan.manifest.run_id) is not None,
-    )
+    committed = await ledger.get_run_commit(row.id, plan.manifest.run_id) is not None
+    if not committed and position != row.head_position and (count := await _count_new_conflicts(ledger, row.id, plan)):
+        objects = f"{count:,} object{'' if count == 1 else 's'}"
+        reporter.warning(f"There are new conflicts on {objects} since this plan was made. Plan again to see them.")
+    return ReviewContext(stale=await _find_staleness(ledger, row.id, plan, position), committed=committed)
+
+
+async def _count_new_conflicts(ledger: Ledger, binding_id: int, plan: SavedPlan) -> int:
+    """Return the number of the plan's claims that conflict with a value that the plan did not know."""
+    changes, count = plan.claims or (), 0
+    objects = (await ledger.read_ownership(binding_id, node_ids=[change.node for change in changes])).objects
+    for change in (change for change in changes if change.node in objects):
+        contested = objects[change.node].find_contested(plan.manifest.source or "", change.claim)
+        count += any(change.contested.get(name) != value for name, value in contested.items())
+    return count
 
 
 async def _find_staleness(ledger: Ledger, binding_id: int, plan: SavedPlan, position: int | None) -> list[Finding]:

@@ -98,7 +98,7 @@ class Syncs:
             force_conflicts=force_conflicts,
         )
         review = await self._plans.review(plan.run)
-        if not (plan.has_changes or plan.claims_count) and await self._is_recorded(review.plan):
+        if not plan.needs_apply and await self._is_recorded(review.plan):
             write_rowcounts(plan.run_dir.parent, count_snapshot_rows(review.plan.manifest.source_snapshot))
             return SyncResult(outcome="unchanged", plan=plan)
         if confirm is not None and not confirm(review):

@@ -29,8 +29,8 @@ destination:
     url: http://localhost:8000
     # branch: main
 
-# Objects that only Infrahub has are recorded as deletes, but not deleted. To ignore them instead:
-# diffsync_flags: [SKIP_UNMATCHED_DST]
+# Objects that only Infrahub has are recorded as deletes, but not deleted. To ignore those that this source never had:
+# ignore_unclaimed: true
 
 schema_mapping:
   - name: BuiltinTag      # The kind in Infrahub.

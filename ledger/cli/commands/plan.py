@@ -90,7 +90,7 @@ def plan(
     saved = call_app(context, create)
     write_result(saved.model_dump(mode="json"), output, stream="planned-run")
     print_next(f"apply-ledger show {saved.run} --detail")
-    if saved.has_changes or saved.claims_count:
+    if saved.needs_apply:
         print_next(f"apply-ledger apply {saved.run} --expected-checksum {saved.plan_checksum}")
     return ExitCode.CHANGES_PRESENT if detailed_exitcode and saved.has_changes else ExitCode.DONE
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from ledger.plan.format.canonical import canonical_json_text
 from ledger.store.db.pool import Session
-from ledger.store.queries.records import LastWrite, ObjectOutcome, RecentOutcome, Resumption
+from ledger.store.queries.records import ObjectOutcome, RecentOutcome, Resumption
 
 _SEARCH_SCAN_LIMIT = 200_000
 """The number of plan lines that a search reads, starting with the newest plan."""
@@ -16,23 +16,6 @@ class ObjectHistoryQueries:
     """The object history methods of ``Ledger``."""
 
     _session: Session
-
-    async def get_last_writers(self, binding_id: int, object_keys: Sequence[bytes] | None) -> dict[bytes, LastWrite]:
-        """Return the last write to each object, by key. Pass None for all objects."""
-        if object_keys is None:
-            rows = await self._session.fetch_all("all_last_writers", binding_id)
-        else:
-            rows = await self._session.fetch_all("last_writers", binding_id, object_keys)
-        return {row["object_key"]: LastWrite(row["source"], row["run_id"], row["position"]) for row in rows}
-
-    async def has_other_sources(self, binding_id: int, source: str) -> bool:
-        """Return whether any source but ``source`` can have claims."""
-        return bool(await self._session.fetch_value("has_other_sources", binding_id, source))
-
-    async def find_last_transfer(self, binding_id: int, source: str) -> int | None:
-        """Return the position of the last release or transfer of claims from or to ``source``, or None."""
-        position: int | None = await self._session.fetch_value("last_transfer", binding_id, source)
-        return position
 
     async def find_newer_apply(self, binding_id: int, *, source: str, run_id: str, after_position: int) -> int | None:
         """Return the last position after ``after_position`` at which another run of ``source`` wrote or claimed."""

@@ -146,15 +146,6 @@ class RunSnapshot:
 
 
 @dataclass(frozen=True, slots=True)
-class LastWrite:
-    """The most recent write to an object."""
-
-    source: str
-    run_id: str
-    position: int
-
-
-@dataclass(frozen=True, slots=True)
 class StoredPlan:
     """The header of a stored plan.
 

@@ -103,7 +103,7 @@ def test_unknown_kind_is_usage_error(cli: CommandLine, here: InProcessCli) -> No
     assert "Tag (did you mean BuiltinTag?)" in result.stderr
 
 
-def test_review_shows_last_writer(cli: CommandLine, here: InProcessCli) -> None:
+def test_review_shows_conflicts(cli: CommandLine, here: InProcessCli) -> None:
     cli.source({"name": "a", "description": "ours"}, {"name": "b"})
     first = create_plan(here)
     assert cli.apply(first).returncode == 0
@@ -115,13 +115,15 @@ def test_review_shows_last_writer(cli: CommandLine, here: InProcessCli) -> None:
     second = create_plan(here)
     short, detail = here.run("show", second["run"]), here.run("show", second["run"], "--detail")
     for output in (planning, short, detail):
-        assert "1 update affects an object that another source wrote last: tags 1" in output.stdout
-        assert "is of an object that another source" not in output.stdout
-    assert "last written by tags: BuiltinTag 1; --detail lists them" in short.stdout
-    assert f"last written by tags, run {first['run_id']}, position " in detail.stdout
-    document = json.loads(here.run("show", second["run"], "--output", "json").stdout)
-    writers = {item["identity"]["name"]: item["last_writer"] for item in document["resources"]}
-    assert writers == {"a": "tags", "b": "tags", "c": None}
+        assert 'this source has "theirs", the owner tags has "ours"' in " ".join(output.stdout.split())
+    assert (second["conflicts"], second["counts"]["remove"]) == ({"open": 1}, 0)
+    assert here.run(*PLAN, "--on-conflict", "fail").returncode == 3
+    assert create_plan(here, "--force-conflicts")["conflicts"] == {"forced": 1}
+    cli.source({"name": "a", "description": "newer"}, {"name": "b"})
+    (cli.folder / "config.yml").write_text(CONFIGURATION, encoding="utf-8")
+    assert here.run("sync", "--config-file", "config.yml", "--yes").returncode == 0
+    assert "new conflicts" not in short.stderr
+    assert "new conflicts on 1 object" in here.run("show", second["run"]).stderr
 
 
 def test_ff02_rowcount_drop_can_be_allowed_per_kind(cli: CommandLine, here: InProcessCli) -> None:

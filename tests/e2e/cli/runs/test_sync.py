@@ -48,6 +48,19 @@ def test_repeated_sync_writes_and_records_nothing(cli: CommandLine, here: InProc
         assert (_count_events(here), cli.mutations()) == (events, 3)
 
 
+def test_sync_records_claims_and_precedence_once(cli: CommandLine, here: InProcessCli) -> None:
+    cli.source(TAGS[0])
+    _sync(here)
+    cli.source({"name": "red", "description": "a warning"})
+    (cli.folder / "config.yml").write_text(CONFIGURATION.replace("name: tags", "name: others", 1))
+    destination = f'[[destination]]\nurl = "{cli.sandbox.url}"\nbranch = "{cli.branch}"\n'
+    for precedence in ("", 'precedence.sources = ["tags"]', ""):
+        (cli.folder / "apply-ledger.toml").write_text(destination + precedence)
+        assert (_sync(here), _sync(here), cli.mutations()) == ("committed", "unchanged", 1)
+    assert here.run(*SYNC, "--yes", "--on-conflict", "fail").returncode == 3
+    assert (_sync(here, "--force-conflicts"), cli.mutations()) == ("committed", 2)
+
+
 def test_allowed_row_count_drop_becomes_baseline(cli: CommandLine, here: InProcessCli) -> None:
     cli.source(*TAGS)
     _sync(here)

@@ -10,10 +10,9 @@ import pytest
 
 from ledger.store.db.sql_files import get_query
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import LastWrite, Lease
+from ledger.store.queries.records import Lease
 from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import (
-    BINDING,
     TinyPlan,
     applied_operation,
     make_commit,
@@ -68,22 +67,6 @@ def history(ledger: Ledger, writer: WriterStore, lease: Lease) -> History:
 async def test_unapplied_operations_are_not_writes(history: History, ledger: Ledger, lease: Lease) -> None:
     plan = TinyPlan.of(["a", "b"])
     await history.run("theirs", "theirs", plan, applied=[1], ended=False)
-    assert set(await ledger.get_last_writers(lease.binding_id, plan.object_keys)) == {plan.object_keys[1]}
-
-
-async def test_last_writer_is_tracked_per_object(history: History, ledger: Ledger, lease: Lease) -> None:
-    plan = TinyPlan.of(["a", "b"])
-    first = await history.run("run-1", "one", plan)
-    second = await history.run("run-2", "two", plan, applied=[1])
-    expected = {
-        plan.object_keys[0]: LastWrite("one", "run-1", first[0]),
-        plan.object_keys[1]: LastWrite("two", "run-2", second[1]),
-    }
-    assert await ledger.get_last_writers(lease.binding_id, [*plan.object_keys, b"x" * 32]) == expected
-    assert await ledger.get_last_writers(lease.binding_id, None) == expected
-    other = await ledger.register_binding(BINDING.model_copy(update={"branch": "other"}))
-    assert await ledger.get_last_writers(other, None) == {}
-    assert await ledger.get_last_writers(other, plan.object_keys) == {}
 
 
 @pytest.mark.rules("G7")
@@ -129,7 +112,6 @@ async def test_history_queries_use_index_lookups(
         await admin.execute("analyze")
     keys = list(TinyPlan.of(names[:50]).object_keys)
     queries: dict[str, tuple[Any, ...]] = {
-        "last_writers": (lease.binding_id, keys),
         "object_history": (lease.binding_id, keys[0]),
         "node_keys": (lease.binding_id, "no such node"),
         "recent_outcomes": (lease.binding_id, 4),
