@@ -28,9 +28,8 @@ from ledger.app.lookup import find_run_directory, format_plan_command, get_run_n
 from ledger.app.ownership.service import OwnershipService
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding
-from ledger.destination import DestinationReader, IncompleteExtractionError
+from ledger.destination import IncompleteExtractionError
 from ledger.ownership.model import Ownership
-from ledger.ownership.precedence import resolve_precedence
 from ledger.plan import SavedPlan, read_saved_plan
 from ledger.plan.format.coverage import OnConflict
 from ledger.plan.format.manifest import decode_manifest, parse_manifest
@@ -62,7 +61,6 @@ class Plan(BaseModel):
         counts: The number of objects per action, such as ``create`` or ``unchanged``.
         conflicts: The number of conflicts per status: ``open``, ``overruled``, ``prevails`` or ``forced``.
         claims_count: The number of objects whose claim changes, or None if the plan was made without ownership.
-        precedence_changed: Whether the settings have a precedence that the next run will record.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.
         findings: The errors of rows that ``continue_on_error`` skipped.
@@ -78,7 +76,6 @@ class Plan(BaseModel):
     operations_count: int
     conflicts: dict[str, int]
     claims_count: int | None
-    precedence_changed: bool
     filtered_rows: dict[str, int]
     source_rows: dict[str, EndpointRows]
     findings: tuple[Finding, ...]
@@ -90,8 +87,8 @@ class Plan(BaseModel):
 
     @property
     def needs_apply(self) -> bool:
-        """Whether applying the plan would change the destination, the source's claims or the precedence."""
-        return self.has_changes or bool(self.claims_count) or self.precedence_changed
+        """Whether applying the plan would change the destination or the source's claims."""
+        return self.has_changes or bool(self.claims_count)
 
 
 @dataclass(frozen=True, slots=True)
@@ -210,10 +207,9 @@ class Plans:
                     explain=partial(self._explain_incomplete_read, reader.binding, position),
                     infrahub=connector,
                 )
-            precedence_changed = position is not None and await self._is_precedence_new(reader, options.ownership)
         for warning in planned.warnings[len(loaded.warnings) :]:
             self._reporter.warning(warning)
-        return _build_plan(planned, precedence_changed=precedence_changed)
+        return _build_plan(planned)
 
     async def review(self, run: str) -> Review:
         """Read a saved plan and compare it with the ledger, if there is one.
@@ -276,14 +272,6 @@ class Plans:
         service.warn_about_misspelt_source(source, ownership)
         return ownership
 
-    async def _is_precedence_new(self, reader: DestinationReader, ownership: Ownership | None) -> bool:
-        ledger = await self._context.get_ledger()
-        row = await ledger.get_binding(reader.binding)
-        if row is None or ownership is None:
-            return False
-        recorded = (await ledger.read_ownership(row.id, node_ids=())).precedence
-        return resolve_precedence(ownership.precedence, await reader.schema()) != recorded
-
     async def _load_review_context(self, plan: SavedPlan) -> ReviewContext:
         binding = plan.manifest.destination_binding
         if not ledger_exists(self._settings):
@@ -327,7 +315,7 @@ class Plans:
         )
 
 
-def _build_plan(planned: PlannedRun, *, precedence_changed: bool) -> Plan:
+def _build_plan(planned: PlannedRun) -> Plan:
     return Plan(
         run=get_run_name(planned.run_dir),
         run_id=planned.run_id,
@@ -337,7 +325,6 @@ def _build_plan(planned: PlannedRun, *, precedence_changed: bool) -> Plan:
         operations_count=planned.manifest.operations_count,
         conflicts=dict(planned.conflicts),
         claims_count=None if planned.manifest.claims is None else planned.manifest.claims.count,
-        precedence_changed=precedence_changed,
         filtered_rows=dict(planned.filtered_rows),
         source_rows=dict(planned.source_rows),
         findings=planned.findings,

@@ -2,6 +2,21 @@
 -- therefore forces one index by sorting in that index's order. Lookups are written as ranges because the planner drops
 -- a sort column that is compared with "=".
 
+-- name: has_other_sources
+-- Whether a source other than $2 has had a plan admitted, or may have received claims.
+select exists (select from ledger.artifact where binding_id = $1 and source <> $2)
+    or exists (select from ledger.event
+               where binding_id = $1 and kind = 'ownership.transferred'
+                 and kind !~~ 'operation.applied' and kind !~~ 'operation.skipped');
+
+-- name: last_transfer
+-- The latest release or transfer of claims from or to source $2.
+select position from ledger.event
+where binding_id = $1 and kind between 'ownership.transferred' and 'ownership.transferred'
+  and kind !~~ 'operation.applied' and kind !~~ 'operation.skipped'
+  and $2::text in (body::jsonb ->> 'source', body::jsonb ->> 'to')
+order by kind desc, position desc limit 1;
+
 -- name: newer_apply
 -- The latest write or change of claims after position $4 by a run of source $2 other than $3.
 select last.position

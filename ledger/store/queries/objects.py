@@ -17,6 +17,15 @@ class ObjectHistoryQueries:
 
     _session: Session
 
+    async def has_other_sources(self, binding_id: int, source: str) -> bool:
+        """Return whether any source but ``source`` can have claims."""
+        return bool(await self._session.fetch_value("has_other_sources", binding_id, source))
+
+    async def find_last_transfer(self, binding_id: int, source: str) -> int | None:
+        """Return the position of the last release or transfer of claims from or to ``source``, or None."""
+        position: int | None = await self._session.fetch_value("last_transfer", binding_id, source)
+        return position
+
     async def find_newer_apply(self, binding_id: int, *, source: str, run_id: str, after_position: int) -> int | None:
         """Return the last position after ``after_position`` at which another run of ``source`` wrote or claimed."""
         position: int | None = await self._session.fetch_value(
