@@ -4,7 +4,6 @@ Run ``make mutants``, or ``python -m scripts.mutants G2`` for the mutants whose 
 """
 
 from __future__ import annotations
-
 import os
 import shutil
 import subprocess
@@ -12,7 +11,6 @@ import sys
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
-
 from scripts.paths import ROOT
 
 COPIED = ("ledger", "producers", "consumers", "sql", "tests", "scripts")
@@ -52,6 +50,13 @@ MUTANTS = (
         "            return is_claimed\n",
         "            return False\n",
         "tests/integration/producers/test_ownership.py::test_owner_keeps_its_field_and_tags_are_merged",
+    ),
+    Mutant(
+        "a claim waits for its operation",
+        "ledger/projections/ownership/progress.py",
+        "if change.node in self.pending and change.node not in self.written:",
+        "if False:",
+        "tests/integration/projections/test_ownership.py",
     ),
     Mutant(
         "G2 append checks the epoch",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import gzip
 import json
 import os
@@ -14,6 +15,8 @@ import asyncpg
 import pytest
 
 from ledger.cli.main import main
+from ledger.ownership.model import ObjectOwnership
+from ledger.store.ledger import Ledger
 from tests.support.servers.postgres import PASSWORD, PostgresServer
 
 DATA = Path(__file__).resolve().parents[1] / "data" / "ledger-0.1.0"
@@ -110,6 +113,21 @@ def test_rebuild_keeps_runs(cli: CLI) -> None:
     cli.run("rebuild")
     assert len(before) == len(RUNS)
     assert select(cli.query("runs"), "state", "applied", "skipped") == before
+
+
+def test_last_writer_owns_overwritten_field(cli: CLI) -> None:
+    async def read_red() -> ObjectOwnership:
+        async with await Ledger.open(os.environ["APPLY_LEDGER_DSN"]) as ledger:
+            [row] = [row for row in await ledger.list_bindings() if row.branch == "main"]
+            [node] = await ledger.find_nodes(row.id, "BuiltinTag", {"name": "red"})
+            return (await ledger.read_ownership(row.id)).objects[node]
+
+    red = asyncio.run(read_red())
+    assert (red.created_by, red.owners) == ("netbox", {"name": "netbox", "description": "library"})
+    cli.run("rebuild")
+    assert asyncio.run(read_red()) == red
+    [report] = cli.query("verify", "--ownership", "--branch", "main", "--key", "checkpoint.pub")
+    assert ("ownership", "held") in select(report["levels"], "level", "status")
 
 
 def test_replay_keeps_events(cli: CLI) -> None:

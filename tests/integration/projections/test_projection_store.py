@@ -152,6 +152,7 @@ async def test_g09_incremental_update_equals_rebuild(
         ("runs/1", True),
         ("run_lines/1", True),
         ("bindings/1", True),
+        ("ownership/1", True),
     ]
     assert all(result.digest == result.live_digest and result.documents > 0 for result in results)
     assert {row["slot"] for row in await _read_table(ledger_dsns["reader"])} == {"live"}
@@ -188,6 +189,7 @@ async def test_g09_rebuild_replaces_edited_projection(
         ("runs/1", False),
         ("run_lines/1", True),
         ("bindings/1", True),
+        ("ownership/1", True),
     ]
     assert await _read_table(ledger_dsns["reader"]) == original
 

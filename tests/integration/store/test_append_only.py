@@ -16,7 +16,17 @@ from tests.support.ledgers.store import TinyPlan, applied, connection_to, make_c
 
 pytestmark = pytest.mark.integration
 
-APPEND_ONLY = ("event", "plan", "plan_seal", "plan_operation", "plan_coverage", "artifact", "intake_refusal", "detail")
+APPEND_ONLY = (
+    "event",
+    "plan",
+    "plan_seal",
+    "plan_claims",
+    "plan_operation",
+    "plan_coverage",
+    "artifact",
+    "intake_refusal",
+    "detail",
+)
 GUARDED = (*APPEND_ONLY, "binding", "inbox", "relay")
 SERVICE_ROLES = ("writer", "projector", "reader")
 
@@ -61,7 +71,7 @@ async def populated_dsns(
 ) -> dict[str, str]:
     """Add a row to every guarded table, and migrate again to set the database-level privileges."""
     plan = TinyPlan.of(["a"])
-    await plan.store(ledger, [b"{}\n"])
+    await plan.store(ledger, [b"{}\n"], [b"{}\n"])
     await ledger.store_artifact(
         binding_id=lease.binding_id, run_id="r", checksum=plan.checksum, source="s", manifest=b"{}", digest="0" * 64
     )

@@ -79,6 +79,7 @@ TABLES = {
     "inbox": "state",
     "intake_refusal": "reason",
     "plan": "body",
+    "plan_claims": "lines",
     "plan_seal": "checksum",
     "plan_operation": "line",
     "plan_coverage": "line",

@@ -246,6 +246,7 @@ PLANS = [
         "select ledger.store_artifact_v1(1, 'r', sha256('x'), 's', '[]', sha256('x'))",
         "23503",
     ),
+    Call("claims for a sealed plan", f"select ledger.add_plan_claims_v1({_PLAN}, 1, E'{{}}\\n')", "LG021"),
     Call("no detail", "select ledger.store_detail_v1(null)", "23502"),
     Call(
         "a refusal with a negative offset",

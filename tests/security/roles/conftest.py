@@ -35,7 +35,7 @@ async def _populate(admin_dsn: str, writer_dsn: str) -> None:
         other = BINDING.model_copy(update={"branch": "other"})
         lease = await claim(writer, await ledger.register_binding(BINDING), OWNER)
         await claim(writer, await ledger.register_binding(other), "writer-2")
-        await PLAN.store(ledger, [b"{}\n"])
+        await PLAN.store(ledger, [b"{}\n"], [b"{}\n"])
         await ledger.store_artifact(
             binding_id=lease.binding_id,
             run_id=RUN,

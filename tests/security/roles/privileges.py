@@ -16,6 +16,7 @@ EXPECTED: dict[str, str] = {
             "inbox",
             "intake_refusal",
             "plan",
+            "plan_claims",
             "plan_coverage",
             "plan_operation",
             "plan_seal",
@@ -32,6 +33,7 @@ EXPECTED: dict[str, str] = {
     **dict.fromkeys(
         (
             "add_plan_coverage_v1",
+            "add_plan_claims_v1",
             "add_plan_lines_v1",
             "advance_relay_v1",
             "append_control_v1",

@@ -18,6 +18,7 @@ from ledger.events.catalog import RunResumed
 from ledger.events.commit import Policy
 from ledger.plan.artifact.checksum import encode_checksum_body, plan_checksum
 from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.format.claims import ClaimChange
 from ledger.plan.format.coverage import COVERAGE_ACTIONS, CoverageLine
 from ledger.plan.format.model import PlannedOperation
 from tests.support.ledgers.events import BRANCH, URL
@@ -45,6 +46,7 @@ def make_covered_plan(
     observed: Mapping[str, Mapping[str, Any]] | None = None,
     *,
     unchanged: Sequence[str] = (),
+    claims: Sequence[ClaimChange] | None = None,
 ) -> RecordedPlan:
     """Build a plan with the coverage that the planner would write.
 
@@ -53,7 +55,9 @@ def make_covered_plan(
     ordered = sorted(operations, key=lambda operation: (operation.tier, operation.operation_id))
     lines = b"".join(operation.line() for operation in ordered)
     covered = [
-        _build_coverage(operation, (observed or {}).get(operation.identity["name"], {})) for operation in ordered
+        _build_coverage(operation, (observed or {}).get(operation.identity["name"], {}))
+        for operation in ordered
+        if not operation.step
     ]
     covered += [_build_line("none", name, destination_id=f"node-{name}") for name in unchanged]
     covered.sort(key=lambda line: line.order)
@@ -71,9 +75,14 @@ def make_covered_plan(
         "destination_binding": {"url": URL, "branch": BRANCH},
         "coverage": {"digest": hashlib.sha256(b"".join(coverage)).hexdigest(), "counts": counts},
     }
+    claim_lines = tuple(change.line() for change in sorted(claims or (), key=lambda change: change.node))
+    if claims is not None:
+        document["claims"] = {"digest": hashlib.sha256(b"".join(claim_lines)).hexdigest(), "count": len(claims)}
     checksum = plan_checksum(document, lines)
     manifest = canonical_json_bytes({**document, "plan_checksum": checksum})
-    return RecordedPlan(run_id, source, tuple(ordered), manifest, encode_checksum_body(document), checksum, coverage)
+    return RecordedPlan(
+        run_id, source, tuple(ordered), manifest, encode_checksum_body(document), checksum, coverage, claim_lines
+    )
 
 
 def _build_coverage(operation: PlannedOperation, observed: Mapping[str, Any]) -> CoverageLine:
@@ -129,7 +138,9 @@ DOUBTED = make_covered_plan(
     [changed_tag("red", description="a"), changed_tag("blue", description="blue again")],
     {"red": {"description": "warm"}, "blue": {"description": "b"}},
 )
-DELETED = make_covered_plan("run-delete", "netbox", [delete(TAG, {"name": "green"})])
+DELETED = make_covered_plan(
+    "run-delete", "netbox", [delete(TAG, {"name": "green"})], claims=[ClaimChange(kind=TAG, node="node-green")]
+)
 SCENARIO_PLANS = (CREATED, UPDATED, DOUBTED, DELETED)
 
 

@@ -52,6 +52,7 @@ class RecordedPlan:
     body: bytes
     checksum: str
     coverage: tuple[bytes, ...]
+    claims: tuple[bytes, ...] = ()
 
     @property
     def lines(self) -> list[bytes]:
@@ -145,6 +146,7 @@ class Recorder:
             lines=plan.lines,
             object_keys=[object_key(operation.kind, operation.identity) for operation in plan.operations],
             coverage=plan.coverage,
+            claims=plan.claims,
         )
         await self.ledger.store_artifact(
             binding_id=self.binding_id,

@@ -160,7 +160,9 @@ class TinyPlan:
             operation_ids=tuple(ids),
         )
 
-    async def store(self, ledger: Ledger, coverage: list[bytes] | None = None) -> None:
+    async def store(
+        self, ledger: Ledger, coverage: list[bytes] | None = None, claims: list[bytes] | None = None
+    ) -> None:
         """Store the plan."""
         await ledger.store_plan(
             checksum=self.checksum,
@@ -168,6 +170,7 @@ class TinyPlan:
             lines=self.lines,
             object_keys=self.object_keys,
             coverage=coverage,
+            claims=claims,
         )
 
 

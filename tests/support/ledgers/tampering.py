@@ -18,6 +18,7 @@ TABLES = (
     "inbox",
     "plan",
     "plan_seal",
+    "plan_claims",
     "plan_operation",
     "plan_coverage",
     "artifact",

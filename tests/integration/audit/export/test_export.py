@@ -62,6 +62,7 @@ async def test_g08_export_verifies_with_public_key(exported: Path) -> None:
         Level.COMMANDS,
         Level.GUARDS,
         Level.PROJECTIONS,
+        Level.OWNERSHIP,
     }
     assert report.get_level(Level.CHECKPOINTS).unchecked == []
     assert report.get_level(Level.PLANS).checked == 4

@@ -57,7 +57,9 @@ async def test_g09_stored_projections_match_rebuild(
     monkeypatch.setattr(projections, "_MAX_OPEN_ITEMS", 1)
     level = await _verify_projections(folded_dsns)
     async with connection_to(folded_dsns["admin"]) as admin:
-        documents = await admin.fetchval("select count(*) from ledger.projection_document")
+        documents = await admin.fetchval(
+            "select count(*) from ledger.projection_document where projection <> 'ownership'"
+        )
     assert (level.status, level.checked, level.unchecked) == (Status.PASSED, documents, [])
 
 

@@ -49,6 +49,7 @@ async def test_g08_untouched_ledger_verifies_and_lists_unchecked_levels(recorded
         Level.GUARDS: Status.PASSED,
         Level.CHECKPOINTS: Status.NOT_CHECKED,
         Level.PROJECTIONS: Status.NOT_CHECKED,
+        Level.OWNERSHIP: Status.NOT_CHECKED,
     }
     assert report.get_level(Level.PLANS).checked == 2
     assert report.get_level(Level.OUTCOMES).checked == 7
