@@ -4,6 +4,7 @@ Run ``make mutants``, or ``python -m scripts.mutants G2`` for the mutants whose 
 """
 
 from __future__ import annotations
+
 import os
 import shutil
 import subprocess
@@ -11,6 +12,7 @@ import sys
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
+
 from scripts.paths import ROOT
 
 COPIED = ("ledger", "producers", "consumers", "sql", "tests", "scripts")
