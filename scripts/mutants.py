@@ -58,7 +58,7 @@ MUTANTS = (
         "ledger/projections/ownership/progress.py",
         "if change.node in self.pending and change.node not in self.written:",
         "if False:",
-        "tests/integration/projections/test_ownership.py",
+        "tests/integration/projections/test_ownership.py::test_claim_waits_for_its_operation",
     ),
     Mutant(
         "G2 append checks the epoch",

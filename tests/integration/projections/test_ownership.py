@@ -107,14 +107,14 @@ async def test_field_passes_to_next_claimant_and_last_one_leaves_orphan(scenario
     assert await scenario.read() == {RED: ObjectOwnership(kind=TAG, created_by="a", orphan_of="b")}
 
 
-async def test_claim_waits_for_its_operation_and_is_not_repeated_on_resume(scenario: Scenario) -> None:
+async def test_claim_waits_for_its_operation(scenario: Scenario) -> None:
     claims = [claim("red", color="1"), claim("blue", color="1", forced=["color"])]
     plan = await scenario.run(
         "a", changed_tag("red", color="1"), observed={"red": {"color": "0"}}, claims=claims, stop_at=0
     )
     assert list(await scenario.read()) == ["node-blue"]
     await scenario.run("b", claims=[claim("blue", color="2", forced=["color"])])
-    await scenario.resume(plan, 0)
+    await scenario.resume(plan, 0)  # This must not force blue again.
     assert {node: owned.owners["color"] for node, owned in (await scenario.read()).items()} == {
         RED: "a",
         "node-blue": "b",
