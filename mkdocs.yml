@@ -49,6 +49,7 @@ nav:
       - how-to/backup.md
       - how-to/ownership.md
       - how-to/dashboard.md
+      - how-to/conflicts-and-drift.md
       - how-to/audit.md
   - Concepts:
       - concepts/plans.md

@@ -61,6 +61,13 @@ MUTANTS = (
         "tests/integration/projections/test_ownership.py::test_claim_waits_for_its_operation",
     ),
     Mutant(
+        "History keeps nodes with the same identity apart",
+        "ledger/audit/history/nodes.py",
+        " for entry in group if entry.node_id == node_id]",
+        " for entry in group]",
+        "tests/integration/writer/test_later_days.py::test_every_identity_finds_the_node",
+    ),
+    Mutant(
         "G2 append checks the epoch",
         "sql/migrations/0020_standard_terms.sql",
         "v_epoch is distinct from p_epoch or",

@@ -25,6 +25,7 @@ from ledger.api.http.request_bodies import reject_duplicates
 from ledger.api.http.sessions import Sessions
 from ledger.api.routes import audit as audit_routes
 from ledger.api.routes import commands as command_routes
+from ledger.api.routes import conflicts as conflict_routes
 from ledger.api.routes import events as event_routes
 from ledger.api.routes import objects as object_routes
 from ledger.api.routes import runs as run_routes
@@ -99,6 +100,7 @@ def _create_api(service: ApiService) -> FastAPI:
     routers = (
         run_routes.router,
         object_routes.router,
+        conflict_routes.router,
         event_routes.router,
         audit_routes.router,
         command_routes.router,

@@ -16,6 +16,7 @@ from ledger.api.http.limits import StreamSlots
 from ledger.api.http.metrics import ApiMetrics
 from ledger.api.http.middleware import SecurityMiddleware
 from ledger.api.http.streaming import HeadWatcher
+from ledger.app.ownership.reports import DriftChecker
 from ledger.app.queries.connections import Connections, open_audit_ledger, open_reader, open_token_verifier
 from ledger.app.submit import Submitter
 from ledger.audit.checkpoints.keys import KeyFolder
@@ -37,6 +38,7 @@ async def open_api(
     submitter: Submitter | None,
     local: bool,
     keys: KeyFolder,
+    drift: DriftChecker,
     pages: PagesFactory | None = None,
 ) -> AsyncIterator[tuple[SecurityMiddleware, ApiService]]:
     """Connect to the ledger and yield the application and its service.
@@ -47,6 +49,7 @@ async def open_api(
         submitter: Accepts commit, resume and stop commands. None makes the server read-only.
         local: Disable authentication. ``listen`` allows this only on a loopback address.
         keys: The public keys that verify checkpoints.
+        drift: Reads the declared destinations.
         pages: Creates the dashboard. None serves only the API.
 
     Raises:
@@ -66,6 +69,7 @@ async def open_api(
             metrics=metrics,
             audits=audits,
             keys=keys,
+            drift=drift,
         )
         try:
             yield create_app(service, None if local else tokens, pages), service

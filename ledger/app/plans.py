@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import partial
@@ -25,6 +26,7 @@ from ledger.app.context import (
     open_infrahub_connector,
 )
 from ledger.app.lookup import find_run_directory, format_plan_command, get_run_name, read_plan_origin, require_kind
+from ledger.app.ownership.convergence import check_convergence
 from ledger.app.ownership.service import OwnershipService
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding
@@ -209,6 +211,8 @@ class Plans:
                 )
         for warning in planned.warnings[len(loaded.warnings) :]:
             self._reporter.warning(warning)
+        if planned.counts.get("update") and position:
+            await self._warn_about_rewrites(reader.binding, planned.run_dir)
         return _build_plan(planned)
 
     async def review(self, run: str) -> Review:
@@ -226,6 +230,15 @@ class Plans:
             except RunDirectoryError as exc:
                 plan = replace(plan, problems=(*plan.problems, *exc.findings))
         return Review(get_run_name(run_dir), plan, await self._load_review_context(plan), read_plan_origin(run_dir))
+
+    async def _warn_about_rewrites(self, binding: DestinationBinding, run_dir: Path) -> None:
+        if not ledger_exists(self._settings):
+            return
+        with suppress(LedgerUnavailableError):  # The plan is complete without this advice.
+            ledger = await self._context.get_ledger()
+            row = await ledger.get_binding(binding)
+            for warning in await check_convergence(ledger, row.id, run_dir) if row else ():
+                self._reporter.warning(warning)
 
     def _warn_about_overridden_url(self, loaded: LoadedConfiguration, branch: str | None) -> None:
         binding = resolve_binding(loaded.config, environ=os.environ, branch_flag=branch)

@@ -16,6 +16,7 @@ from ledger.api.http.problems import install_error_handlers
 from ledger.api.http.request_bodies import reject_duplicates
 from ledger.core.errors import ApplyLedgerError
 from ledger.dashboard.pages import commands as command_pages
+from ledger.dashboard.pages import conflicts as conflict_pages
 from ledger.dashboard.pages import events as event_pages
 from ledger.dashboard.pages import inbox as inbox_pages
 from ledger.dashboard.pages import objects as object_pages
@@ -37,6 +38,7 @@ ROUTERS: tuple[APIRouter, ...] = (
     run_pages.router,
     command_pages.router,
     object_pages.router,
+    conflict_pages.router,
     inbox_pages.router,
     verification_pages.router,
     worker_pages.router,

@@ -67,6 +67,13 @@ CHECKPOINT_AGE = Metric(
     BOTH,
     BINDING,
 )
+OPEN_CONFLICTS = Metric(
+    "apply_ledger_open_conflicts",
+    Kind.GAUGE,
+    "Values on which a source disagrees with the field's owner, and no precedence decides.",
+    BOTH,
+    BINDING,
+)
 PROJECTION_LAG = Metric(
     "apply_ledger_projection_lag_events",
     Kind.GAUGE,
@@ -177,6 +184,7 @@ METRICS: tuple[Metric, ...] = (
     OLDEST_OPEN_COMMAND,
     CHECKPOINT_POSITION,
     CHECKPOINT_AGE,
+    OPEN_CONFLICTS,
     PROJECTION_LAG,
     LEASE_HELD,
     RUN_OPERATIONS,

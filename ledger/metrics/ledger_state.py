@@ -9,8 +9,10 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Protocol
 
+from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.metrics import catalog
 from ledger.metrics.declarations import Meters
@@ -29,6 +31,8 @@ class StateReader(Protocol):
     async def list_binding_states(self) -> list[BindingState]: ...  # noqa: D102 - see the class
 
     async def list_projection_lags(self) -> list[ProjectionLag]: ...  # noqa: D102
+
+    async def count_open_conflicts(self) -> dict[DestinationBinding, int]: ...  # noqa: D102
 
 
 class LedgerStateMetrics:
@@ -51,6 +55,7 @@ class LedgerStateMetrics:
         self._oldest = meters.gauge(catalog.OLDEST_OPEN_COMMAND)
         self._checkpoint = meters.gauge(catalog.CHECKPOINT_POSITION)
         self._age = meters.gauge(catalog.CHECKPOINT_AGE)
+        self._conflicts = meters.gauge(catalog.OPEN_CONFLICTS)
         self._lag = meters.gauge(catalog.PROJECTION_LAG) if with_projections else None
 
     async def refresh(self, reader: StateReader) -> None:
@@ -68,12 +73,20 @@ class LedgerStateMetrics:
                 self._clear()
                 self._up.set(1)
                 self._set_gauges(states, lags)
+                await self._count_conflicts(reader)
             self._refreshed_at = self._clock()
 
     def set_unavailable(self) -> None:
         """Clear the gauges and report the database as down."""
         self._clear()
         self._up.set(0)
+
+    async def _count_conflicts(self, reader: StateReader) -> None:
+        # This is slow while a large run is being projected, which does not mean that the database is down.
+        with suppress(ApplyLedgerError, TimeoutError):
+            async with asyncio.timeout(REFRESH_TIMEOUT):
+                for binding, count in (await reader.count_open_conflicts()).items():
+                    self._conflicts.labels(binding.url, binding.branch).set(count)
 
     def _set_gauges(self, states: Sequence[BindingState], lags: Sequence[ProjectionLag]) -> None:
         for state in states:
@@ -89,6 +102,14 @@ class LedgerStateMetrics:
                 self._lag.labels(lag.binding.url, lag.binding.branch, lag.projection).set(lag.events)
 
     def _clear(self) -> None:
-        for gauge in (self._head, self._commands, self._oldest, self._checkpoint, self._age, self._lag):
+        for gauge in (
+            self._head,
+            self._commands,
+            self._oldest,
+            self._checkpoint,
+            self._age,
+            self._conflicts,
+            self._lag,
+        ):
             if gauge is not None:
                 gauge.clear()

@@ -26,6 +26,11 @@ class Conflict:
     source: str
     value: Any
 
+    def get_status(self, kind: str, precedence: Precedence) -> Literal["open", "overruled", "prevails"]:
+        """Return whether precedence leaves the conflict open, or decides against or for ``source``."""
+        owner, source = (precedence.rank(name, kind, self.field) for name in (self.owner, self.source))
+        return "open" if owner == source else "overruled" if owner < source else "prevails"
+
 
 class ObjectOwnership(BaseModel):
     """The claims on one object and the owner of each field.
@@ -120,6 +125,16 @@ class ObjectOwnership(BaseModel):
                 value = self.claims[source].get(field)
                 if source != owner and value is not None and not same_bytes(value, current):
                     yield Conflict(field, owner, current, source, value)
+
+    def list_identities(self) -> list[dict[str, Any]]:
+        """Return the claimed identities that lost no conflict. That of the source that owns most of its key is last."""
+        lost = {(conflict.source, conflict.field) for conflict in self.iter_conflicts()}
+        ranked = sorted(
+            (sum(self.owners.get(name) == source for name in claim.identity), source, claim.identity)
+            for source, claim in self.claims.items()
+            if claim.identity and not any((source, name) in lost for name in claim.identity)
+        )
+        return [identity for *_, identity in ranked]
 
     def list_linking_sources(self, field: str, peer: str) -> list[str]:
         """Return the sources whose link to ``peer`` is in force on this end of a relationship."""

@@ -5,15 +5,17 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from typing import Any, TypeVar
 
+from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import StoredEvent
 from ledger.ownership.model import ObjectOwnership, Ownership
-from ledger.plan.format.canonical import object_key
+from ledger.plan.format.canonical import canonical_json_text, object_key
 from ledger.projections.errors import ProjectionDriftedError
 from ledger.projections.ownership.documents import (
     CONFLICTS,
     IDENTITIES,
     NODES,
     OBJECTS,
+    SOURCES,
     WRITES,
     Changes,
     DocumentStore,
@@ -34,7 +36,7 @@ T = TypeVar("T")
 _EVENTS_PER_TRANSACTION = 20
 
 
-class OwnershipQueries:
+class OwnershipQueries(BindingQueries):
     """The ownership methods of ``Ledger``.
 
     Results include every run that has ended: what the stored projection lacks is folded in memory. The returned
@@ -64,6 +66,47 @@ class OwnershipQueries:
     ) -> Mapping[str, KnownNode]:
         """Return the past and present identities of all objects, or of those that match both filters, by node id."""
         return await self._read_current(binding_id, lambda store, _: load_documents(store, NODES, node_ids, kinds))
+
+    async def search_identities(self, binding_id: int, kind: str, containing: Collection[str]) -> list[dict[str, Any]]:
+        """Return the identities of the nodes of a kind whose identities contain all the given texts."""
+        texts = [f'"kind":{canonical_json_text(kind)}', *(canonical_json_text(text)[1:-1] for text in containing)]
+
+        async def read(store: DocumentStore, _position: int) -> list[dict[str, Any]]:
+            found = [item async for item in store.scan(NODES.name) if all(text in item[1] for text in texts)]
+            return [identity for item in sorted(found) for identity in NODES.parse(*item).identities]
+
+        return await self._read_current(binding_id, read)
+
+    async def read_repeated_writes(self, binding_id: int, min_repeats: int) -> dict[str, ObjectWrites]:
+        """Return, by node id, the fields to which a source's last ``min_repeats`` (2 or more) runs wrote one value."""
+
+        async def read(store: DocumentStore, _position: int) -> dict[str, ObjectWrites]:
+            started = {name: state.started_at for name, state in (await load_documents(store, SOURCES)).items()}
+            # A document omits the default, which is one write.
+            found = {
+                node: WRITES.parse(node, text) async for node, text in store.scan(WRITES.name) if '"repeats":' in text
+            }
+            for item in found.values():
+                item.fields = {
+                    name: write
+                    for name, write in item.fields.items()
+                    if write.repeats >= min_repeats and write.position > started.get(write.source, 0)
+                }
+            return {node: item for node, item in found.items() if item.fields}
+
+        return await self._read_current(binding_id, read)
+
+    async def count_open_conflicts(self) -> dict[DestinationBinding, int]:
+        """Return the number of conflicts that precedence does not decide, for each binding."""
+        counts = {}
+        for row in await self.list_bindings():
+            ownership = await self.read_conflicts(row.id)
+            counts[row.binding] = sum(
+                conflict.get_status(owned.kind, ownership.precedence) == "open"
+                for owned in ownership.objects.values()
+                for conflict in owned.iter_conflicts()
+            )
+        return counts
 
     async def find_nodes(self, binding_id: int, kind: str, identity: Mapping[str, Any]) -> list[str]:
         """Return the nodes that have had an identity or were claimed under it, the most recent last."""

@@ -27,6 +27,7 @@ def build_document() -> dict[str, Any]:
         metrics=ApiMetrics(),
         audits=unused,
         keys=unused,
+        drift=unused,
     )
     return create_app(service, None).app.openapi()
 

@@ -18,6 +18,7 @@ from ledger.api.http.limits import MAX_PAGE, StreamSlots
 from ledger.api.http.metrics import ApiMetrics
 from ledger.api.http.permissions import PUBLIC_PATHS, require_permission
 from ledger.api.http.streaming import CredentialCheck, HeadWatcher
+from ledger.app.ownership.reports import DriftChecker
 from ledger.app.queries.cursors import MAX_LENGTH
 from ledger.app.queries.objects import ObjectReader
 from ledger.app.queries.reader import LedgerReader
@@ -39,6 +40,7 @@ class ApiService:
     metrics: ApiMetrics
     audits: JobPool
     keys: KeyFolder
+    drift: DriftChecker
 
     @property
     def objects(self) -> ObjectReader:

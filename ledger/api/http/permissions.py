@@ -32,6 +32,8 @@ PERMISSIONS: Permissions = {
     ("GET", f"{BASE}/bindings/{{binding_id}}/runs/{{run_id}}/operations"): _ALL,
     ("GET", f"{BASE}/bindings/{{binding_id}}/runs/{{run_id}}/operations/{{ordinal}}"): _ALL,
     ("GET", f"{BASE}/bindings/{{binding_id}}/inbox"): _ALL,
+    ("GET", f"{BASE}/bindings/{{binding_id}}/conflicts"): _ALL,
+    ("GET", f"{BASE}/bindings/{{binding_id}}/not-converging"): _ALL,
     ("GET", f"{BASE}/workers"): _ALL,
     ("GET", f"{BASE}/objects"): _ALL,
     # Raw events, including the destination's error messages.
@@ -45,6 +47,8 @@ PERMISSIONS: Permissions = {
     ("GET", f"{BASE}/bindings/{{binding_id}}/objects/{{object_key}}/history"): _AUDITOR,
     ("GET", f"{BASE}/bindings/{{binding_id}}/objects/{{object_key}}/blame"): _AUDITOR,
     ("GET", f"{BASE}/bindings/{{binding_id}}/ownership"): _AUDITOR,
+    # Reads the destination with the server's token.
+    ("GET", f"{BASE}/bindings/{{binding_id}}/drift"): _AUDITOR,
     # Checkpoints, proofs and exports.
     ("GET", f"{BASE}/checkpoint-keys"): _AUDITOR,
     ("GET", f"{BASE}/bindings/{{binding_id}}/checkpoints"): _AUDITOR,

@@ -8,10 +8,12 @@ from collections.abc import Sequence
 import structlog
 
 from consumers.writer.state.progress import AppendObserver
+from ledger.app.context import Context
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.catalog import NewEvent
 from ledger.projections.ownership.fold import FOLDED_KINDS
 from ledger.store.db.errors import LedgerPermissionError
+from ledger.store.ledger import ApiLedger
 from ledger.store.projections import ProjectionStore
 
 _log = structlog.get_logger(__name__)
@@ -62,3 +64,10 @@ class OwnershipProjector:
                 _log.warning("projection update failed", error=str(exc))
             await asyncio.sleep(_MIN_INTERVAL)
             await self._due.wait()
+
+
+async def get_projected_ledger(context: Context) -> ApiLedger:
+    """Return the existing ledger after storing its ownership, so that each read need not fold the same runs again."""
+    ledger = await context.get_existing_ledger()
+    await update_ownership((await context.get_dsns()).projector)
+    return ledger

@@ -10,6 +10,7 @@ from difflib import get_close_matches
 from ledger.app.context import Context, build_infrahub_settings, get_schema_cache
 from ledger.app.lookup import select_binding
 from ledger.app.ownership.projector import update_ownership
+from ledger.app.ownership.reports import OwnershipReports
 from ledger.app.ownership.transfer import Transfer, build_transfer_event, transfer_ownership
 from ledger.core.binding import DestinationBinding
 from ledger.events.precedence import Precedence
@@ -17,7 +18,7 @@ from ledger.ownership.model import Ownership
 from ledger.ownership.precedence import resolve_precedence
 
 
-class OwnershipService:
+class OwnershipService(OwnershipReports):
     """Reads and changes ownership. Available as ``app.ownership``."""
 
     def __init__(self, context: Context) -> None:

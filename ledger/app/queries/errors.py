@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from enum import Enum, auto
 
+from consumers.infrahub.client.errors import DestinationReadError
 from ledger.audit.model import errors as audit
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.core.exit_codes import ExitCode
@@ -65,6 +66,7 @@ _BY_CLASS: Mapping[type[ApplyLedgerError], ErrorKind] = {
     store.AlarmError: ErrorKind.INTERNAL,
     store.BodyRefusedError: ErrorKind.INVALID,
     UnserializablePayloadValueError: ErrorKind.MALFORMED,
+    DestinationReadError: ErrorKind.UNAVAILABLE,
     ConfigurationError: ErrorKind.CONFLICT,
     NotFoundError: ErrorKind.NOT_FOUND,
     InvalidCursorError: ErrorKind.MALFORMED,

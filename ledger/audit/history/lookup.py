@@ -209,7 +209,7 @@ def _iter_reference_keys(value: Any) -> Iterator[bytes]:
 async def _find_partial_matches(
     ledger: Ledger, rows: Sequence[BindingRow], kind: str, identity: Mapping[str, Any]
 ) -> list[dict[str, Any]]:
-    """Return the identities in recent plans that match a partial identity.
+    """Return the identities of known nodes and of recent plans that match a partial identity.
 
     ``manufacturer=Cisco`` matches a reference with ``Cisco`` anywhere in its identity. ``manufacturer.name=Cisco``
     matches only its name.
@@ -217,8 +217,9 @@ async def _find_partial_matches(
     texts = [value for value in identity.values() if isinstance(value, str)]
     matches: dict[str, dict[str, Any]] = {}
     for row in rows:
-        for line in await ledger.search_plan_lines(row.id, kind, limit=_MAX_LINES_FOR_OBJECTS, containing=texts):
-            candidate = _extract_identity(line, kind)
+        lines = await ledger.search_plan_lines(row.id, kind, limit=_MAX_LINES_FOR_OBJECTS, containing=texts)
+        known = await ledger.search_identities(row.id, kind, texts)
+        for candidate in (*known, *(_extract_identity(line, kind) for line in lines)):
             if candidate is not None and all(_matches(candidate, path, value) for path, value in identity.items()):
                 matches.setdefault(format_identity(kind, candidate), candidate)
     return list(matches.values())

@@ -27,7 +27,7 @@ class Node:
 
     Attributes:
         id: None if the ledger never learned the id, as after a failed create.
-        identities: Every known identity, oldest first.
+        identities: Every known identity. The current one is last.
         outcomes: Oldest first. Empty if a source claims the object but never had to write it.
         successions: The writes with which the node took an identity that another node had before.
     """
@@ -83,32 +83,43 @@ class NodeFinder:
     async def find(self, key: bytes) -> list[Node]:
         """Return the nodes that have had the identity with this object key, starting with the one that has it now."""
         entries = await self._load_entries(key)
-        node_ids = {entry.node_id for entry in entries if entry.node_id}
+        claimed = (await self.ledger.find_nodes_by_key(self.binding_id, [key])).get(key, [])
+        node_ids = {entry.node_id for entry in entries if entry.node_id}.union(claimed)
         nodes = [node for node_id in sorted(node_ids) if (node := await self.get(node_id))]
         assigned = {outcome.position for node in nodes for outcome in node.outcomes}
         if rest := [entry for entry in entries if entry.outcome.position not in assigned]:
             kind = str(rest[-1].operation.get("kind"))
             nodes.append(Node(None, kind, [rest[-1].identity], [entry.outcome for entry in rest]))
 
-        def rank(node: Node) -> tuple[bool, int]:
-            return any(object_key(node.kind, identity) == key for identity in node.current_identities), node.position
+        def rank(node: Node) -> tuple[bool, bool, int]:
+            is_current = any(object_key(node.kind, identity) == key for identity in node.current_identities)
+            return is_current, not (node.ownership and node.ownership.orphan_of), node.position
 
         return sorted(nodes, key=rank, reverse=True)
 
     async def get(self, node_id: str) -> Node | None:
         """Return a node, or None if the ledger does not know it."""
-        keys = await self.ledger.list_node_keys(self.binding_id, node_id)
+        keys = set(await self.ledger.list_node_keys(self.binding_id, node_id))
+        if known := (await self.ledger.read_identities(self.binding_id, [node_id])).get(node_id):
+            keys.update(object_key(known.kind, identity) for identity in known.identities)
         groups = [await self._load_entries(key) for key in keys]
         entries = _select_entries(groups, node_id)
-        if not entries:
+        owned = (await self.ledger.read_ownership(self.binding_id, [node_id])).objects.get(node_id)
+        document = known or owned
+        if not entries and document is None:
             return None
-        identities = [entry.identity for entry in entries if entry.is_applied] or [entries[-1].identity]
+        identities = [
+            *(known.identities if known else ()),
+            *(entry.identity for entry in entries if entry.is_applied),
+            *(owned.list_identities() if owned else ()),
+        ]
         return Node(
             node_id,
-            str(entries[-1].operation.get("kind")),
-            _keep_last(identities),
+            document.kind if document else str(entries[-1].operation.get("kind")),
+            _keep_last(identities) or [entries[-1].identity if entries else {"id": node_id}],
             [entry.outcome for entry in entries],
             _list_successions(groups, node_id),
+            owned,
         )
 
     async def _load_entries(self, key: bytes) -> list[_Entry]:
@@ -117,7 +128,8 @@ class NodeFinder:
             parsed = map(_parse_outcome, await self.ledger.list_object_outcomes(self.binding_id, key))
             entries: list[_Entry] = []
             for action, group in groupby(parsed, lambda entry: entry.operation.get("action")):
-                entries += await self._resolve_deletes(list(group)) if action == "delete" else group
+                streak = list(group)
+                entries += await self._resolve_deletes(streak) if action == "delete" else streak
             self._entries[key] = _infer_node_ids(entries)
         return self._entries[key]
 

@@ -31,6 +31,8 @@ SECTIONS = {
     "Audit": (
         ("history", "history", "Show every recorded change to an object."),
         ("blame", "history", "Show which run last set each field of an object."),
+        ("conflicts", "history", "List the fields on which sources disagree."),
+        ("drift", "history", "List the values that were changed outside the ledger."),
         ("replay", "replay", "Read the event log, or the state at a position."),
         ("verify", "audit", "Check that the ledger has not been altered."),
         ("checkpoint", "checkpoint", "Sign the state of the ledger, and manage the keys."),

@@ -64,6 +64,7 @@ async def _serve(
 ) -> None:
     # Imported here so that the token commands do not load the web framework.
     from ledger.api.serving import is_loopback, listen, open_api, serve_until
+    from ledger.app.ownership.reports import DriftChecker
     from ledger.app.queries.connections import Connections
     from ledger.app.submit import Submitter
     from ledger.audit.checkpoints.keys import KeyFolder
@@ -79,6 +80,7 @@ async def _serve(
             submitter=None if read_only else Submitter(app.context, remote=True),
             local=local,
             keys=KeyFolder(settings.checkpoint_keys),
+            drift=DriftChecker(settings),
             pages=Dashboard,
         ) as (api, service):
             stop = create_stop_event()

@@ -1,4 +1,4 @@
-"""The ``history`` and ``blame`` commands."""
+"""The commands that inspect objects: ``history``, ``blame``, ``conflicts`` and ``drift``."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import typer
 from ledger.audit.history.lookup import parse_object
 from ledger.audit.history.objects import ObjectHistory
 from ledger.cli.terminal.invocation import call_app
-from ledger.cli.terminal.options import BranchOption, OutputOption, UrlOption
+from ledger.cli.terminal.options import BranchOption, MovedConfigOption, OutputOption, UrlOption
 from ledger.cli.terminal.output import (
     OutputFormat,
     format_timestamp,
@@ -20,6 +20,7 @@ from ledger.cli.terminal.output import (
     write_records,
     write_rows,
 )
+from ledger.cli.terminal.ownership import write_conflicts, write_drift
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.format.describe import format_object, format_value
 
@@ -42,6 +43,8 @@ def register(app: typer.Typer) -> None:
     """Add the commands of this module."""
     app.command("history")(history)
     app.command("blame")(blame)
+    app.command("conflicts")(conflicts)
+    app.command("drift")(drift)
 
 
 def history(
@@ -101,6 +104,41 @@ def blame(
                     f" (event {delete['position']:,}). Deletes are recorded but not executed.",
                     "yellow",
                 )
+    return ExitCode.DONE
+
+
+def conflicts(
+    context: typer.Context,
+    resolved: Annotated[bool, typer.Option("--all", help="Include the conflicts that precedence decides.")] = False,
+    url: UrlOption = None,
+    branch: BranchOption = None,
+    output: OutputOption = OutputFormat.TABLE,
+) -> int:
+    """List the fields on which a source disagrees with the owner, as of the last applied runs.
+
+    The destination is not contacted.
+    """
+    found = call_app(context, lambda app: app.ownership.conflicts(url=url, branch=branch, resolved=resolved))
+    write_conflicts(found, output)
+    return ExitCode.DONE
+
+
+def drift(
+    context: typer.Context,
+    kind: Annotated[str | None, typer.Option("--kind", help="Read only the objects of this kind.")] = None,
+    url: UrlOption = None,
+    branch: BranchOption = None,
+    config_file: MovedConfigOption = None,
+    output: OutputOption = OutputFormat.TABLE,
+) -> int:
+    """Read the destination and list what differs from the values that the ledger last wrote.
+
+    The list includes deleted objects, and fields that are not converging because every run writes them again.
+    """
+    found = call_app(
+        context, lambda app: app.ownership.drift(url=url, branch=branch, kind=kind, config_file=config_file)
+    )
+    write_drift(found, output)
     return ExitCode.DONE
 
 

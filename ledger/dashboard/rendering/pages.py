@@ -57,6 +57,7 @@ NAVIGATION: tuple[tuple[str, str], ...] = (
     ("/", "Overview"),
     ("/runs", "Runs"),
     ("/objects", "Objects"),
+    ("/conflicts", "Conflicts"),
     ("/inbox", "Inbox"),
     ("/refused", "Refused"),
     ("/verification", "Verification"),

@@ -22,6 +22,7 @@ PAGE_PERMISSIONS: Permissions = {
     ("GET", f"{_RUN}/operations"): _ALL,
     ("GET", f"{_RUN}/operations/{{ordinal}}"): _ALL,
     ("GET", "/objects"): _ALL,
+    ("GET", "/conflicts"): _ALL,
     ("GET", "/inbox"): _ALL,
     ("GET", "/refused"): _ALL,
     ("GET", "/verification"): _ALL,

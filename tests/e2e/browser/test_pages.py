@@ -74,7 +74,7 @@ async def test_forbidden_page_names_required_role(site: Site) -> None:
         assert "reader" in text
         assert "operator" in text
         await _check_page(window)
-    for path in ("/", "/runs", "/objects", "/inbox", "/refused", "/verification", "/workers"):
+    for path in ("/", "/runs", "/objects", "/conflicts", "/inbox", "/refused", "/verification", "/workers"):
         await window.open(path)
         assert await window.page.locator("a[href*='/events/']").count() == 0, path
     await window.page.context.close()

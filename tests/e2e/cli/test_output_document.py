@@ -10,7 +10,7 @@ from dataclasses import dataclass
 import pytest
 
 from scripts.paths import ROOT
-from tests.support.harness.cli import InProcessCli
+from tests.support.harness.cli import CONFIGURATION, InProcessCli
 from tests.support.harness.output_document import parse_shape, read_documented_rows
 
 pytestmark = pytest.mark.integration
@@ -52,6 +52,15 @@ def _create_scenario(here: InProcessCli) -> Scenario:
     )
 
 
+def _cause_conflict_and_drift(here: InProcessCli) -> None:
+    cli = here.cli
+    cli.source({"name": "red", "description": "contested"})
+    (cli.folder / "rival.yml").write_text(CONFIGURATION.replace("name: tags", "name: rival"), encoding="utf-8")
+    assert here.run("sync", "--config-file", "rival.yml", "--yes").returncode == 0
+    [conflict] = json.loads(here.run("conflicts", "--branch", cli.branch, "--output", "json").stdout)
+    cli.sandbox.store.update(conflict["node_id"], {"description": "edited"}, branch=cli.branch)
+
+
 def _list_calls(scenario: Scenario) -> Mapping[str, tuple[Call, Call]]:
     """Return a JSON and an NDJSON call for each command, in an order in which all succeed."""
     checked = ("--expected-checksum", scenario.checksum)
@@ -77,6 +86,8 @@ def _list_calls(scenario: Scenario) -> Mapping[str, tuple[Call, Call]]:
         "replay --diff": twice("replay", "--diff", "0", "2999-01-01", *scenario.destination),
         "history": twice("history", "BuiltinTag", "name=red", *scenario.destination),
         "blame": twice("blame", "BuiltinTag", "name=red", *scenario.destination),
+        "conflicts": twice("conflicts", *scenario.destination),
+        "drift": twice("drift", *scenario.destination),
         "checkpoint publish": twice("checkpoint", "publish", *scenario.destination),
         "checkpoint list": twice("checkpoint", "list", *scenario.destination),
         "checkpoint key list": twice("checkpoint", "key", "list"),
@@ -100,6 +111,8 @@ def test_documented_fields_match_output(here: InProcessCli) -> None:
     rows: dict[str, str] = {}
     silent = []
     for command, calls in _list_calls(_create_scenario(here)).items():
+        if command == "conflicts":
+            _cause_conflict_and_drift(here)
         printed = [here.run(*call, "--output", form) for call, form in zip(calls, ("json", "ndjson"), strict=True)]
         if all(result.stdout for result in printed):
             rows[command] = parse_shape(printed[0].stdout, printed[1].stdout).format_row(command)

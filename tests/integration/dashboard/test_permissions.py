@@ -30,6 +30,7 @@ TABLE: dict[Endpoint, str] = {
     ("GET", "/inbox"): "reader auditor operator",
     ("GET", "/refused"): "reader auditor operator",
     ("GET", "/verification"): "reader auditor operator",
+    ("GET", "/conflicts"): "reader auditor operator",
     ("GET", "/workers"): "reader auditor operator",
     ("POST", "/logout"): "reader auditor operator",
     ("GET", "/bindings/{binding_id}/objects/{object_key}"): "auditor operator",

@@ -1,4 +1,4 @@
-"""Partial updates, clears, steps and re-keys, from the request to history and restore."""
+"""Partial updates, clears, steps and re-keys, from the request to history, drift and restore."""
 
 from __future__ import annotations
 
@@ -11,13 +11,17 @@ import pytest
 
 from consumers.sandbox import RunningSandbox
 from consumers.simulation.restore_test import run_restore_test
+from ledger.app.tokens import Role
 from ledger.audit import iter_states, load_history
+from ledger.audit.history.objects import require_histories
 from ledger.plan.format.model import PlannedOperation
+from ledger.settings.installation import DestinationSettings, Settings
 from ledger.store.ledger import Ledger
 from tests.support.harness.real_writer import TOKEN, RealWriter, settings_for
 from tests.support.plans.committed import commit_of, cover, in_order, save
-from tests.support.plans.operations import clear, create, one, step, update
+from tests.support.plans.operations import clear, create, many, one, step, update
 from tests.support.plans.sandbox_schema import sandbox_schema
+from tests.support.web.api import BASE, served
 
 pytestmark = pytest.mark.integration
 
@@ -93,3 +97,59 @@ async def test_peer_is_found_after_its_parent_took_another_key(real: RealWriter)
     before, _, _, after = (entry.data for entry in real.sent()[4:])
     assert [(data["site"]["id"], data["place"]["id"]) for data in (before, after)] == [(a, rack_a), (b, rack_b)]
     await _assert_restorable(real, 6)
+
+
+async def test_every_identity_finds_the_node(real: RealWriter) -> None:
+    rack = create("LabRack", {"name": "r", "site": SITE_A.value}, {"name": "r"}, SITE_A)
+    first, rack_id = await _apply(real, "day1", [create("LabSite", A, A | {"asset": "1"}), rack], {})
+    operations = [update("LabSite", B, B, destination_id=first), create("LabSite", A, A)]
+    _, second = await _apply(real, "day2", operations, {first: {"name": ("a", "b")}})
+    by_asset = update("LabSite", {"asset": "1"}, {"asset": "1", "code": "X"}, destination_id=first)
+    await _apply(real, "day3", [by_asset], {first: {"code": (None, "X")}})
+    (row,) = await real.ledger.list_bindings()
+
+    async def find(kind: str | None, **identity: Any) -> list[tuple[str | None, int]]:
+        histories = await require_histories(real.ledger, [row], kind, [identity])
+        return [(history.node.id, len(history.assertions)) for history in histories]
+
+    assert await find(None, id=first) == await find("LabSite", **B) == await find("LabSite", asset="1") == [(first, 3)]
+    assert await find("LabSite", **A) == [(second, 1), (first, 3)]
+    for site in ("a", "b", SITE_B.value):
+        assert await find("LabRack", name="r", site=site) == [(rack_id, 1)]
+    states = iter_states(real.ledger, row, until=row.head_position, kind="LabSite")
+    assert {state.node_id: state.fields async for state in states} == {
+        first: B | {"asset": "1", "code": "X"},
+        second: A,
+    }
+
+
+async def test_drift_lists_only_changes_from_outside(
+    real: RealWriter, postgres18_ledger_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    c, z = {"name": "c"}, {"name": "z"}
+    parent, children = one("parent", "LabSite", **A), many("children", "LabSite", B)
+    sites = [create("LabSite", A, A | {"status": "drained"}), create("LabSite", B, B | {"asset": "2"}, parent)]
+    a, b = await _apply(real, "day1", sites, {})
+    operations = [
+        update("LabSite", z, z | {"status": None}, many("children", "LabSite"), destination_id=a),
+        create("LabSite", c, c | {"asset": "3"}, one("parent", "LabSite", **z)),
+    ]
+    changes = {a: {"name": ("a", "z"), "status": ("drained", None), "children": (children.value, [])}}
+    _, child = await _apply(real, "day2", operations, changes)
+    await _apply(real, "day3", [update("LabSite", A, A, destination_id=a)], {a: {"name": ("z", "a")}})
+
+    monkeypatch.setenv("HUB_TOKEN", TOKEN)
+    monkeypatch.setenv("XDG_CACHE_HOME", str(real.root))
+    settings = Settings(destination=(DestinationSettings(url=real.url, token_env="HUB_TOKEN"),))
+    async with served(postgres18_ledger_dsns, settings=settings) as api, api.client(Role.AUDITOR) as client:
+        assert (await client.get(f"{BASE}/bindings/1/drift")).json() == []
+        real.sandbox.store.update(a, {"status": "drained"})
+        real.sandbox.store.update(b, {"parent": a})
+        real.sandbox.store.delete(child)
+        drift = (await client.get(f"{BASE}/bindings/1/drift")).json()
+    assert [(item["node_id"], item["status"], item["field"], item["current"]) for item in drift] == [
+        (a, "changed", "children", children.value),
+        (a, "changed", "status", "drained"),
+        (b, "changed", "parent", parent.value),
+        (child, "deleted", None, None),
+    ]

@@ -15,6 +15,7 @@ from ledger.api.application import PagesFactory
 from ledger.api.http.dependencies import ApiService
 from ledger.api.http.middleware import SecurityMiddleware
 from ledger.api.serving import listen, open_api, serve_until
+from ledger.app.ownership.reports import DriftChecker
 from ledger.app.queries.connections import Connections
 from ledger.app.submit import Submitter
 from ledger.app.tokens import Role, generate_token
@@ -22,6 +23,7 @@ from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.dashboard.application import Dashboard
 from ledger.runtime.http_server import get_listener_url
 from ledger.settings.api import ApiLimits
+from ledger.settings.installation import Settings
 from ledger.store.ledger import ApiLedger
 
 BASE = "/api/v1"
@@ -70,12 +72,16 @@ async def served(
     local: bool = False,
     pages: PagesFactory | None = Dashboard,
     keys: Path | None = None,
+    settings: Settings | None = None,
 ) -> AsyncIterator[Served]:
     """Open the API and the dashboard on a test database."""
     created = tokens if tokens is not None else await make_tokens(dsns)
     chosen = limits or ApiLimits(requests_per_second=1e6, burst=10**6, failed_logins_per_minute=1e6)
     folder = KeyFolder(keys or Path("/nonexistent/keys"))
-    server = open_api(connections(dsns), limits=chosen, submitter=submitter, local=local, keys=folder, pages=pages)
+    drift = DriftChecker(settings or Settings())
+    server = open_api(
+        connections(dsns), limits=chosen, submitter=submitter, local=local, keys=folder, drift=drift, pages=pages
+    )
     async with server as (app, service):
         yield Served(app, service, created)
 

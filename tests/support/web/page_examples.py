@@ -54,6 +54,7 @@ EXAMPLES: Mapping[str, Sequence[Example]] = {
     "/inbox": [("inbox", "/inbox"), ("inbox-of-one", "/inbox?binding=1")],
     "/refused": [("refused", "/refused")],
     "/verification": [("verification", "/verification")],
+    "/conflicts": [("conflicts", "/conflicts")],
     "/workers": [("workers", "/workers")],
     "/bindings/{binding_id}/events": [("events", "/bindings/1/events")],
     "/bindings/{binding_id}/events/{position}": [
@@ -71,6 +72,6 @@ ALL: Sequence[Example] = [example for examples in EXAMPLES.values() for example 
 EMPTY: Sequence[Example] = [
     (f"empty-{name}", path)
     for name, path in ALL
-    if path in ("/", "/runs", "/objects", "/inbox", "/refused", "/verification", "/workers", "/commit")
+    if path in ("/", "/runs", "/objects", "/conflicts", "/inbox", "/refused", "/verification", "/workers", "/commit")
 ]
 """The pages that exist in an empty ledger."""

@@ -39,6 +39,9 @@ class _Reader:
     async def list_projection_lags(self) -> list[ProjectionLag]:
         return self.lags
 
+    async def count_open_conflicts(self) -> dict[DestinationBinding, int]:
+        return {state.binding: 0 for state in self.states}
+
 
 @dataclass
 class _Clock:
