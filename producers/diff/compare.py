@@ -7,7 +7,7 @@ JSON of its identity, so different identities never collide (FF09). Attributes a
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, Literal
 
@@ -17,6 +17,9 @@ from diffsync.helpers import DiffSyncDiffer
 
 _Objects = Mapping[str, Mapping[str, str]]
 Change = Literal["create", "update", "delete", "none"]
+
+BATCH_SIZE = 2_000
+"""The number of objects per diff. diffsync needs about 2 kB for each."""
 
 
 class ComparedObject(DiffSyncModel):
@@ -81,18 +84,22 @@ def compare(
         progress: Called with the number of objects compared and the total.
     """
     models = {kind: _build_model(kind) for kind in kinds}
-    equal = {kind: _find_unchanged(source.objects.get(kind, {}), destination.objects.get(kind, {})) for kind in models}
-    desired, observed = _build_adapter(source, models, equal), _build_adapter(destination, models, equal)
-    differ = DiffSyncDiffer(desired, observed, flags, callback=_wrap_progress(progress))
-    diff = differ.calculate_diffs()
-    unchanged = [
-        ObjectDiff(kind, identity, "none", ()) for kind, identities in equal.items() for identity in identities
-    ]
-    return unchanged + [_convert_element(element) for element in diff.get_children()]
-
-
-def _wrap_progress(progress: Callable[[int, int], None] | None) -> Callable[[str, int, int], None] | None:
-    return None if progress is None else lambda _stage, done, total: progress(done, total)
+    diffs: list[ObjectDiff] = []
+    pending: list[tuple[str, str]] = []
+    for kind in models:
+        desired, observed = source.objects.get(kind, {}), destination.objects.get(kind, {})
+        equal = _find_unchanged(desired, observed)
+        diffs += [ObjectDiff(kind, identity, "none", ()) for identity in equal]
+        pending += [(kind, identity) for identity in {**desired, **observed} if identity not in equal]
+    for start in range(0, len(pending), BATCH_SIZE):
+        batch = pending[start : start + BATCH_SIZE]
+        differ = DiffSyncDiffer(
+            _build_adapter(source, models, batch), _build_adapter(destination, models, batch), flags
+        )
+        diffs += map(_convert_element, differ.calculate_diffs().get_children())
+        if progress is not None:
+            progress(start + len(batch), len(pending))
+    return diffs
 
 
 def _convert_element(element: Any) -> ObjectDiff:
@@ -120,13 +127,11 @@ def _find_unchanged(desired: _Objects, observed: _Objects) -> set[str]:
     }
 
 
-def _build_adapter(
-    side: Side, models: Mapping[str, type[ComparedObject]], excluded: Mapping[str, Collection[str]]
-) -> Adapter:
+def _build_adapter(side: Side, models: Mapping[str, type[ComparedObject]], batch: Iterable[tuple[str, str]]) -> Adapter:
     adapter_class = type("ComparedSide", (Adapter,), {"top_level": list(models), **models})
     adapter: Adapter = adapter_class(name=side.name)
-    for kind, model in models.items():
-        for identity, fields in side.objects.get(kind, {}).items():
-            if identity not in excluded[kind]:
-                adapter.add(model(identity=identity, fields=dict(fields)))
+    for kind, identity in batch:
+        fields = side.objects.get(kind, {}).get(identity)
+        if fields is not None:
+            adapter.add(models[kind](identity=identity, fields=dict(fields)))
     return adapter

@@ -8,6 +8,7 @@ from typing import Any
 from ledger.plan.format.canonical import canonical_value
 from ledger.plan.format.coverage import CoverageLine, Difference, MappingEntry, Providers
 from ledger.plan.format.model import DECODED, PlannedOperation
+from producers.compact import copy_compactly
 from producers.diff.desired import DesiredObject
 from producers.diff.drafts import Draft, get_observed_values
 from producers.extract.destination import DestinationSide
@@ -179,4 +180,5 @@ def _get_peer_ids(draft: Draft) -> dict[str, list[str]]:
 
 def _build_line(**values: Any) -> CoverageLine:
     """Build a line from values that are already canonical."""
-    return CoverageLine.model_validate(values, context=DECODED)
+    line = CoverageLine.model_validate(values, context=DECODED)
+    return copy_compactly(line, identity=values["identity"], filters=values["filters"])

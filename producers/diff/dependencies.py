@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
-from ledger.core.schema import Relationship
+from ledger.core.schema import DestinationSchema, Relationship
 from ledger.plan.format.canonical import canonical_json_text
 from ledger.plan.format.describe import is_reference
 from producers.diff.desired import DesiredObject
@@ -63,7 +63,7 @@ class Dependencies:
         self._nodes = {node.id: node for nodes in destination.by_id.values() for node in nodes.values()}
         self._rekeyed = {handle for handle, draft in self._drafts.items() if self._is_rekeyed(draft)}
         self._unique = UniqueValues(self._drafts, matches, mapping.schema, destination)
-        self._get_reverse = cache(self._find_reverse)
+        self._get_reverse = cache(partial(_find_reverse, mapping.schema))
         self._releasers: dict[str, list[tuple[str, Draft]]] = defaultdict(list)
         self._awaited: set[_End] = set()
         self._add_link_releases()
@@ -146,10 +146,6 @@ class Dependencies:
             for holder in self._unique.get_releasers(value):
                 name = next((name for name in names if self._unique.can_clear(draft, name)), names[0])
                 self._releasers[draft.id].append((name, holder))
-
-    def _find_reverse(self, kind: str, name: str, peer_kind: str) -> Relationship | None:
-        schema = self._mapping.schema
-        return schema.find_reverse(schema.kinds[kind].relationships[name], peer_kind)
 
     def _iter_link_changes(self, draft: Draft, name: str) -> Iterator[_LinkChange]:
         """Yield the peers that a field gains or loses, if they have an end of their own."""
@@ -236,6 +232,10 @@ class Dependencies:
             return self._objects[handle].record.label
         node = self._nodes.get(handle)
         return handle if node is None else node.label
+
+
+def _find_reverse(schema: DestinationSchema, kind: str, name: str, peer_kind: str) -> Relationship | None:
+    return schema.find_reverse(schema.kinds[kind].relationships[name], peer_kind)
 
 
 def _get_capacity(relationship: Relationship) -> int:

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from typing import Any
 
 from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
 from ledger.plan.format.canonical import canonical_json_bytes, canonical_operation_id
 from ledger.plan.format.model import DECODED, PlannedOperation, RelationshipReference
+from producers.compact import copy_compactly
 from producers.diff.desired import DesiredObject
 from producers.extract.destination import DestinationSide
 from producers.extract.records import ObservedRecord, Peer, SourceRecord
@@ -95,11 +98,13 @@ def _build_operation(
         values["destination_id"] = desired.observed.id
     elif step is not None:
         values["created_by"] = canonical_operation_id("create", kind, identity)
-    return PlannedOperation.model_validate(values, context=DECODED)
+    return copy_compactly(PlannedOperation.model_validate(values, context=DECODED), identity=identity)
 
 
 def _build_reference(desired: DesiredObject, name: str, schema: DestinationSchema) -> RelationshipReference:
     peers, cardinality = desired.peers[name], desired.kind.relationships[name].cardinality
+    if cardinality == "one" and peers:
+        return _build_single_reference(name, peers[0].kind, peers[0].text)
     values: dict[str, Any] = {
         "field": name,
         "peer_kind": peers[0].kind if peers else _get_declared_kind(desired, name, schema),
@@ -108,8 +113,14 @@ def _build_reference(desired: DesiredObject, name: str, schema: DestinationSchem
     }
     if len({peer.kind for peer in peers}) > 1:
         values |= {"peer_kind": desired.kind.relationships[name].peer, "peer_kinds": [peer.kind for peer in peers]}
-    # Full validation sorts a list of peers. A single peer is already canonical.
-    return RelationshipReference.model_validate(values, context=DECODED if cardinality == "one" else None)
+    return RelationshipReference.model_validate(values)
+
+
+@lru_cache(maxsize=4096)
+def _build_single_reference(name: str, peer_kind: str, identity_text: str) -> RelationshipReference:
+    """Return a reference to one peer. It is cached so that the children of an object share it."""
+    values = {"field": name, "peer_kind": peer_kind, "cardinality": "one", "peers": [json.loads(identity_text)]}
+    return RelationshipReference.model_validate(values, context=DECODED)
 
 
 def _get_declared_kind(desired: DesiredObject, name: str, schema: DestinationSchema) -> str:

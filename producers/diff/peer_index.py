@@ -63,7 +63,7 @@ class PeerIndex:
         namespace = self._default_namespace
         is_null = NAMESPACE_FIELD in record.null_references and has_namespace(self.mapping.kinds[record.kind].kind)
         if is_null and namespace is not None and namespace.identity is not None:
-            record.null_references.remove(NAMESPACE_FIELD)
+            record.null_references -= {NAMESPACE_FIELD}
             record.tokens[NAMESPACE_FIELD] = (UniqueId(self.format_unique_id(namespace.kind, namespace.identity)),)
 
     def is_in_scope(self, observed: ObservedRecord) -> bool:

@@ -17,6 +17,7 @@ from ledger.ownership.model import Ownership
 from ledger.plan.format.claims import ClaimChange
 from ledger.plan.format.coverage import CoverageLine, Providers
 from ledger.plan.format.model import PlannedOperation
+from producers.compact import copy_compactly
 from producers.diff.compare import Side, compare
 from producers.diff.coverage import CoverageBuilder
 from producers.diff.dependencies import Dependencies
@@ -121,6 +122,9 @@ class Planner:
         check_duplicates(self._records, self._mapping)
         check_ambiguous(self._records, self._destination)
         check_values_without_identity(self._records, self._mapping.schema)
+        for record in self._records:
+            if not record.is_skipped:
+                record.tokens.clear()  # Only the report of an invalid row still needs them.
         matches = match_records(self._records, self._mapping, self._destination, self._index)
         resolver = ConflictResolver(self._owners, matches, force=self._force_conflicts)
         keep_owned_keys(self._records, matches, resolver)
@@ -161,8 +165,9 @@ class Planner:
         for handle, item in objects.items():
             record = item.record
             if item.observed is not None:
-                desired[record.kind][handle] = item.encode_fields(matches)
-                observed[record.kind][handle] = item.encode_observed_fields(item.observed)
+                wanted, current = item.encode_fields(matches), item.encode_observed_fields(item.observed)
+                desired[record.kind][handle] = wanted
+                observed[record.kind][handle] = wanted if current == wanted else current  # Keep one copy.
             elif self._destination.find_by_identity(record.kind, record.identity_text):
                 record.skip_reason = "it or a peer in its identity matches several objects at the destination"
             elif self._flags & DiffSyncFlags.SKIP_UNMATCHED_SRC:
@@ -279,7 +284,7 @@ class Planner:
             coverage += self._cover_unmatched_nodes(matches)
 
     def _add_operation(self, operation: PlannedOperation, tiers: Mapping[str, int]) -> PlannedOperation:
-        final = operation.model_copy(update={"tier": tiers[operation.operation_id]})
+        final = copy_compactly(operation, tier=tiers[operation.operation_id])
         self._result.operations.append(final)
         return final
 

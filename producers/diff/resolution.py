@@ -37,7 +37,7 @@ def resolve_records(records: Sequence[SourceRecord], mapping: CompiledMapping, i
                 try:
                     record.peers[field.name] = _resolve_peers(record, field, plan, index)
                 except ApplyLedgerError as exc:
-                    record.invalid_fields.add(field.name)
+                    record.invalid_fields |= {field.name}
                     _add_once(record, exc)
 
 
@@ -127,7 +127,7 @@ def _try_identify(record: SourceRecord, plan: KindMapping, index: PeerIndex) -> 
             missing.append(name)
     unexplained = [name for name in missing if name not in record.invalid_fields]
     if unexplained:
-        record.invalid_fields.update(unexplained)
+        record.invalid_fields |= set(unexplained)
         raise _missing_identifier_error(record, plan, unexplained)
     if not missing:
         record.identity = dict(sorted(identity.items()))

@@ -43,7 +43,7 @@ def assign_tiers(nodes: Mapping[str, Sequence[Edge]]) -> Tiers:
     """
     graph = {node: sorted(edge for edge in nodes[node] if edge.target in nodes) for node in sorted(nodes)}
     result = Tiers(tiers={})
-    pending = _find_cyclic_components(graph, graph)
+    pending = _find_cyclic_components(graph, _list_targets(graph))
     while pending:
         for component in pending:
             if not _drop_soft_edges(graph, component):
@@ -72,6 +72,11 @@ def follow_positions(
     ordered = sorted({*levels.values(), *((position, 0) for position in range(count))})
     ranks = {level: rank for rank, level in enumerate(ordered)}
     return {node: ranks[level] for node, level in levels.items()}
+
+
+def _list_targets(graph: Mapping[str, Sequence[Edge]]) -> list[str]:
+    """Return the nodes that others depend on. The rest, which are most of a large plan, cannot be in a cycle."""
+    return sorted({edge.target for edges in graph.values() for edge in edges})
 
 
 def _build_digraph(graph: Mapping[str, Sequence[Edge]], nodes: Collection[str]) -> nx.DiGraph:
@@ -161,6 +166,6 @@ def _find_back_edges(
 def _compute_depths(graph: Mapping[str, Sequence[Edge]]) -> dict[str, int]:
     """Return the length of the longest path from each node of an acyclic graph."""
     depths = dict.fromkeys(graph, 0)
-    for depth, generation in enumerate(nx.topological_generations(_build_digraph(graph, graph))):
+    for depth, generation in enumerate(nx.topological_generations(_build_digraph(graph, _list_targets(graph)))):
         depths.update(dict.fromkeys(generation, depth))
-    return depths
+    return {node: max((depths[edge.target] + 1 for edge in edges), default=0) for node, edges in graph.items()}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
-from functools import cache
+from functools import cache, partial
 from typing import NamedTuple
 
 from ledger.core.schema import DestinationSchema
@@ -34,8 +34,7 @@ class UniqueValues:
     ) -> None:
         self._drafts = drafts
         self._matches = matches
-        self._schema = schema
-        self._get_rules = cache(self._find_rules)
+        self._get_rules = cache(partial(_find_rules, schema))
         self._touched = {
             rule
             for draft in drafts.values()
@@ -84,13 +83,6 @@ class UniqueValues:
             return False
         return not any(value in self._before or value in self._after for value in self.get_cleared(draft, [name]))
 
-    def _find_rules(self, kind: str) -> list[_Rule]:
-        kinds = self._schema.kinds
-        scopes = [name for name in (kind, *kinds[kind].inherit_from) if name in kinds]
-        keys = [(scope, key) for scope in scopes for key in kinds[scope].uniqueness_constraints]
-        keys.append((kind, kinds[kind].human_friendly_id))
-        return sorted({(scope, tuple(sorted({path.field for path in key}))) for scope, key in keys if key})
-
     def _list_values(
         self, kind: str, node: ObservedRecord | None, draft: Draft | None = None, nulls: Collection[str] = ()
     ) -> list[UniqueValue]:
@@ -110,3 +102,11 @@ class UniqueValues:
             return encode_handles(self._matches.get_handles(draft.desired.peers.get(name, ())))
         value = None if is_null else draft.desired.values.get(name)
         return "" if attribute.read_only else canonical_json_text(attribute.default if value is None else value)
+
+
+def _find_rules(schema: DestinationSchema, kind: str) -> list[_Rule]:
+    kinds = schema.kinds
+    scopes = [name for name in (kind, *kinds[kind].inherit_from) if name in kinds]
+    keys = [(scope, key) for scope in scopes for key in kinds[scope].uniqueness_constraints]
+    keys.append((kind, kinds[kind].human_friendly_id))
+    return sorted({(scope, tuple(sorted({path.field for path in key}))) for scope, key in keys if key})

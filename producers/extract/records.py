@@ -162,7 +162,7 @@ class SourceRecord:
     values: dict[str, Any] = field(default_factory=dict)
     defaulted: tuple[str, ...] = ()
     tokens: dict[str, tuple[PeerToken, ...]] = field(default_factory=dict)
-    null_references: set[str] = field(default_factory=set)
+    null_references: frozenset[str] = frozenset()
     original_values: dict[str, str] = field(default_factory=dict)
     identity: Identity | None = None
     identity_text: str = ""
@@ -171,7 +171,7 @@ class SourceRecord:
     peers: dict[str, tuple[Peer, ...]] = field(default_factory=dict)
     dependencies: list[tuple[str, SourceRecord]] = field(default_factory=list)
     errors: list[ApplyLedgerError] = field(default_factory=list)
-    invalid_fields: set[str] = field(default_factory=set)
+    invalid_fields: frozenset[str] = frozenset()
     conflicts: tuple[FieldConflict, ...] = ()
     skip_reason: str = ""
     kind: str = field(init=False)

@@ -69,7 +69,7 @@ class SnapshotSet:
         invalid = [name for name, value in record.values.items() if value is not None and not _fits(types[name], value)]
         for name in invalid:
             record.errors.append(_type_error(record, attributes[name], record.values[name]))
-            record.invalid_fields.add(name)
+            record.invalid_fields |= {name}
         if invalid:
             return
         row: dict[str, Any] = dict(record.values)

@@ -192,7 +192,7 @@ def _build_record(
         changed = apply_transforms(entry.transforms, row) if entry.transforms else row
     except ApplyLedgerError as exc:
         record.errors.append(_add_row_context(exc, record))
-        record.invalid_fields = {mapped.name for mapped in entry.fields}
+        record.invalid_fields |= {mapped.name for mapped in entry.fields}
         return record
     for mapped in entry.fields:
         try:
@@ -200,7 +200,7 @@ def _build_record(
                 side.seen_fields.add((entry.index, mapped.name))
         except ApplyLedgerError as exc:
             record.errors.append(_add_row_context(exc, record))
-            record.invalid_fields.add(mapped.name)
+            record.invalid_fields |= {mapped.name}
     return record
 
 
@@ -236,7 +236,7 @@ def _extract(mapped: FieldMapping, row: Mapping[str, Any], record: SourceRecord,
         parse = parse_constant_tokens if mapped.is_static else parse_tokens
         tokens = parse(value, many=mapped.relationship.cardinality == "many", field=mapped.name)
         if tokens is None:
-            record.null_references.add(mapped.name)
+            record.null_references |= {mapped.name}
             return True
         for token in tokens:
             canonical_value(token.text, kind=record.kind, field=mapped.name)

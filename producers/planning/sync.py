@@ -233,6 +233,8 @@ class _Run:
             computed.coverage = await mark_protected(computed.coverage, self._reader, observed, lineage)
             self._reporter.report("writing", 0, len(computed.operations))
             source_snapshot = await self._reporter.run_in_thread(snapshots.close)
+        self.warnings += desired.collect_warnings(mapping)
+        del desired, observed  # Writing reuses their memory.
         self._write_sidecars(mapping)
         action_counts = count_by_action(computed.coverage)
         manifest = write_plan_artifact(
@@ -255,7 +257,7 @@ class _Run:
         files = (self._run_dir / OPERATIONS_FILE, self._run_dir / COVERAGE_FILE)
         await self._reporter.run_in_thread(write_plan_table, self._run_dir, *files)
         write_error_table(self._run_dir, computed.findings)
-        self.warnings = [*self._loaded.warnings, *self.warnings, *desired.collect_warnings(mapping), *computed.warnings]
+        self.warnings = [*self._loaded.warnings, *self.warnings, *computed.warnings]
         self._write_run_record("planned", action_counts)
         self._log_skips(computed)
         self._reporter.report("writing", len(computed.operations), len(computed.operations))

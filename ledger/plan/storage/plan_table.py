@@ -33,7 +33,7 @@ PLAN_COLUMNS = pa.schema(
         pa.field("conflict_class", pa.string()),
     ]
 )
-ROW_GROUP_SIZE = 50_000
+ROW_GROUP_SIZE = 10_000
 _KEY_SEPARATOR = "__"
 
 

@@ -107,7 +107,7 @@ def test_day1_plan_contains_only_changes(plans: DailyPlans) -> None:
     }
     sites = _index_by_name(stored, "LocationSite")
     references = {name: {item.field: item for item in op.relationships or []} for name, op in sites.items()}
-    assert sum(1 for fields in references.values() if fields["asns"].peers == []) == 24
+    assert [fields["asns"].peers for fields in references.values() if "asns" in fields] == [[]] * 14
     assert all(len(fields["tags"].peers) == 3 for fields in references.values())
     lines = read_coverage((run.run_dir / "plan" / "coverage.jsonl").read_bytes())
     differing = {
