@@ -299,6 +299,8 @@ class Submitter:
         elif earlier is None:
             return await self._publish(commit, row)
         row = row or await self._get_binding(await ledger.register_binding(commit.binding))
+        if earlier is not None and commit.policy == earlier.policy.model_copy(update={"on_overlap": None}):
+            commit = commit.model_copy(update={"policy": earlier.policy})  # The first commit may be from 0.1.0.
         stored = await ledger.submit_commit(row.id, commit)
         if earlier is not None and commit.policy not in (earlier.policy, Policy()):
             self._reporter.warning("The run keeps the policy of its first commit. Use `resume` to change it.")

@@ -1,4 +1,4 @@
-"""The soak test's plans, in which sources share manufacturers and device types but own their ports.
+"""The soak test's plans, in which each source rewrites its own manufacturers and device types and adds ports.
 
 Each operation writes its run id and ordinal into a text field, which identifies its request at the destination.
 """
@@ -26,8 +26,8 @@ from tests.support.plans.inventory_operations import (
     manufacturer,
 )
 
-KNOWN = tuple(f"Known {number}" for number in range(6))
-"""The seeded manufacturers."""
+KNOWN = tuple(f"Known {number}" for number in range(32))
+"""The seeded manufacturers, one for each source."""
 
 POLICY = Policy(on_unknown="converge", on_crash="resume", allow_stale=True)
 _MAKERS, _MODELS = 4, 6
@@ -55,7 +55,7 @@ def make_run(scheduled: ScheduledRun, *, known: dict[str, str], url: str, branch
 
 
 def _operations(scheduled: ScheduledRun, rng: random.Random, known: dict[str, str]) -> list[PlannedOperation]:
-    maker, model = f"Maker {rng.randrange(_MAKERS)}", f"Model {rng.randrange(_MODELS)}"
+    maker, model = f"Maker {scheduled.source}-{rng.randrange(_MAKERS)}", f"Model {rng.randrange(_MODELS)}"
     marks = (f"{scheduled.run_id} #{ordinal}" for ordinal in range(scheduled.size + 3))
     slug = f"{maker}-{model}".lower().replace(" ", "-")
     chosen = [
@@ -67,7 +67,7 @@ def _operations(scheduled: ScheduledRun, rng: random.Random, known: dict[str, st
         if number == 1:
             chosen.append(deleted_manufacturer(f"Unlisted of {scheduled.run_id}"))
         elif number == 2:
-            name = rng.choice(KNOWN)
+            name = KNOWN[scheduled.source]
             chosen.append(changed_manufacturer(name, known[name], description=marker))
         else:
             chosen.append(interface_template(maker, model, f"port {number} of {scheduled.run_id}", description=marker))
