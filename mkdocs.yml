@@ -54,6 +54,7 @@ nav:
   - Concepts:
       - concepts/plans.md
       - concepts/mapping.md
+      - concepts/freshness.md
       - concepts/lineage.md
       - concepts/writer.md
       - concepts/several-sources.md

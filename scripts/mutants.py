@@ -33,6 +33,13 @@ class Mutant:
 
 MUTANTS = (
     Mutant(
+        "a stale batch is not written",
+        "consumers/writer/apply.py",
+        "raise BatchRefusedError(findings)",
+        "pass",
+        "tests/integration/writer/test_freshness.py::test_stale_batch_ends_run_and_resume_checks_again",
+    ),
+    Mutant(
         "A computed key is never upserted",
         "ledger/core/schema.py",
         " and not self.has_generated_key",

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from benchmarks.__main__ import report_results, run_case
-from benchmarks.live import comparison, inventory, netbox
+from benchmarks.live import comparison, freshness, inventory, netbox
 from benchmarks.live.config import OURS, SYNC, LiveConfig
 from benchmarks.live.sizes import SIZES
 from benchmarks.model import Case
@@ -17,7 +17,7 @@ from tests.e2e.live.infrahub import get_live_infrahub
 from tests.e2e.sources.server import SOURCES_HOME
 
 RUNNER = "make bench-live BENCH_ARGS=--only="
-NAMES = ("sync-device-types", "sync-netbox", "real-netbox")
+NAMES = ("sync-device-types", "sync-netbox", "real-netbox", "freshness")
 
 
 def build_cases(config: LiveConfig) -> list[Case]:
@@ -30,6 +30,7 @@ def build_cases(config: LiveConfig) -> list[Case]:
         Case(
             NAMES[2], "infrahub-sync ÷ apply-ledger: sync from a real NetBox", partial(netbox.measure, config), RUNNER
         ),
+        Case("freshness", "the freshness check of 200 updates", partial(freshness.measure, config), RUNNER),
     ]
 
 

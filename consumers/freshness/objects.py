@@ -256,8 +256,11 @@ class ObjectCheck:
         expected = self._list_expected(target, name)
         if any(lookup.matches(node, name, value) for value in expected):
             return True
+        reprofiled = self._own.changed_profile(target.operation, name)
         if name in node.attributes:
-            return is_unset(node, name) and self._own.changed_profile(target.operation, name)
+            return reprofiled and is_unset(node, name)
+        if reprofiled and name in self.schema.find_suppliable_fields(node.kind, [PROFILES_FIELD]):
+            return True
         # Both ends of a link agree in a plan, so a write to the other end moves this one towards its desired value.
         identifier = self._get_kind(target).relationships[name].identifier
         current: set[str | None] = {peer.id for peer in get_pointers(node, name)}

@@ -145,6 +145,8 @@ def show_result(run: Run, name: str, *, table: bool, fresh: str = "apply-ledger 
         print_run(run)
     for finding in run.findings:
         stderr.print(Text(str(finding), style="red"))
+    if run.ending and isinstance(cut := run.ending.body.get("cut"), dict):
+        stderr.print(Text(shorten_text(f"These are the first {len(run.findings)} of {cut.get('total')} problems.")))
     if run.already_finished and run.state == "applied":
         stderr.print(f"This run was already applied at {run.ended_at}; nothing was sent again.")
     if run.already_finished and run.state == "refused":

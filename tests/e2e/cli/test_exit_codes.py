@@ -74,7 +74,7 @@ def test_update_of_deleted_node_exits_4(cli: CommandLine) -> None:
     planned = cli.plan()
     assert planned["counts"]["update"] == 1
     cli.sandbox.store.delete(tag, branch=cli.branch)
-    result = cli.apply(planned)
+    result = cli.apply(planned, "--freshness", "none")
     assert result.returncode == 4, result.stderr
     summary = json.loads(result.stdout)
     assert (summary["state"], summary["failed_operation_wrote"]) == ("failed", False)

@@ -74,10 +74,10 @@ class LiveProgram:
         predicted: dict[str, Any] = json.loads(self._run("apply", "--dry-run", planned["run"]))
         return predicted
 
-    def apply(self, planned: dict[str, Any]) -> dict[str, Any]:
+    def apply(self, planned: dict[str, Any], *, code: int = 0) -> dict[str, Any]:
         """Commit and apply a plan, and return the run summary."""
         options = ("--expected-checksum", planned["plan_checksum"])
-        summary: dict[str, Any] = json.loads(self._run("apply", planned["run"], *options))
+        summary: dict[str, Any] = json.loads(self._run("apply", planned["run"], *options, code=code))
         return summary
 
     def events(self, planned: dict[str, Any]) -> Iterator[dict[str, Any]]:
@@ -95,10 +95,10 @@ class LiveProgram:
         """Return whether the ledger passes verification."""
         return all(report["holds"] for report in json.loads(self._run("verify")))
 
-    def _run(self, *arguments: str) -> str:
+    def _run(self, *arguments: str, code: int = 0) -> str:
         command = (*arguments, "--output", "json")
         result = get_fork_server().run(command, cwd=self.folder, env=self.environment, timeout=_COMMAND_TIMEOUT)
-        if result.returncode != 0:
+        if result.returncode != code:
             output = result.stderr + result.stdout[:6000]
             raise AssertionError(f"apply-ledger {' '.join(arguments)} ended with {result.returncode}\n{output}")
         return result.stdout

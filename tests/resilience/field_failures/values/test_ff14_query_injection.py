@@ -115,8 +115,10 @@ async def test_ff14_all_values_are_sent_as_variables(lab: Pipeline) -> None:
     for name in SPECIAL_STRINGS[:3]:
         lab.add("LabSite", name=name, asset=name)
     assert (await lab.apply(await lab.plan(rows, [TAGS, SITES_WITH_ASSET, DEVICES]))).exit_code is ExitCode.DONE
-    queries = {body["query"] for body in lab.sent}
-    assert len(lab.sent) == 3 * len(SPECIAL_STRINGS), "three existing objects are looked up once each"
+    checks = [body["query"] for body in lab.sent if body["query"].startswith(("query Count", "query Find"))]
+    assert {literal for text in checks for literal in find_literals(text)} <= {"0", "1", "true", "True"}, "only paging"
+    queries = {body["query"] for body in lab.sent}.difference(checks)
+    assert len(lab.sent) - len(checks) == 3 * len(SPECIAL_STRINGS), "three existing objects are looked up once each"
     assert {text.split("(")[0] for text in queries} == {"mutation Upsert", "query Peer"}
     assert len(queries) == 4, "three kinds are written, and one is looked up"
     assert {literal for text in queries for literal in find_literals(text)} <= {"2"}, (

@@ -67,11 +67,11 @@ async def test_ff36_stale_plan_needs_override_and_notes_existing_object(
 
     stale = await sync.apply(older)
     assert stale.exit_code is ExitCode.STALE
-    assert [finding.name for finding in stale.findings] == ["StalePlanError"]
+    assert [finding.name for finding in stale.findings] == ["ObjectExistsError", "StalePlanError"]
     assert len(real.sent()) == requests
     assert descriptions(real) == {"a": "new", "c": "new"}
 
-    await real.resume(older.run_id, Policy(allow_stale=True))
+    await real.resume(older.run_id, Policy(allow_stale=True, freshness="none"))
     assert (await real.writer().drain(older.run_id, by="ada")).ending == "run.applied"
     assert descriptions(real) == {"a": "old", "b": "old", "c": "new"}
     run_notes = {
@@ -126,18 +126,18 @@ async def test_ff36_repeated_constraint_keyed_create_is_rejected_despite_overrid
     assert len(real.sent()) == 1
 
 
-@pytest.mark.rules("H27", "A22")
-async def test_ff36_manual_edit_is_overwritten_and_manual_delete_fails_run(real: RealWriter) -> None:
+@pytest.mark.rules("A22")
+async def test_ff36_unchecked_plan_overwrites_edit_and_fails_on_deleted_node(real: RealWriter) -> None:
     kept = real.sandbox.store.create(KIND, {"name": "kept", "description": "before"}, branch=real.branch)
     gone = real.sandbox.store.create(KIND, {"name": "gone", "description": "before"}, branch=real.branch)
     sync = SyncHarness(real, TAGS)
     run = await sync.plan(tags(kept="after"))
     second_run = await sync.plan(tags(gone="after"))
     real.sandbox.store.update(kept, {"description": "by hand"}, branch=real.branch)
-    assert (await sync.apply(run)).ending == "run.applied"
+    assert (await sync.apply(run, Policy(freshness="none"))).ending == "run.applied"
     assert descriptions(real)["kept"] == "after"
     real.sandbox.store.delete(gone, branch=real.branch)
-    outcome = await sync.apply(second_run, Policy(allow_stale=True))
+    outcome = await sync.apply(second_run, Policy(allow_stale=True, freshness="none"))
     assert outcome.exit_code is ExitCode.STOPPED_UNWRITTEN
     assert (await real.body(second_run.run_id, "operation.failed"))["error"] == "StaleDestinationIdError"
     assert descriptions(real) == {"kept": "after"}
