@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 import structlog
@@ -237,7 +238,8 @@ class _Run:
         del desired, observed  # Writing reuses their memory.
         self._write_sidecars(mapping)
         action_counts = count_by_action(computed.coverage)
-        manifest = write_plan_artifact(
+        write_artifact = partial(
+            write_plan_artifact,
             self._run_dir,
             operations=computed.operations,
             coverage_lines=encode_coverage(computed.coverage),
@@ -253,6 +255,8 @@ class _Run:
             partial_updates=True,
             claims=computed.claims,
         )
+        # A writer that plans again must be able to renew its lease meanwhile.
+        manifest = await self._reporter.run_in_thread(write_artifact)
         # This table is only for queries (C40) and is derived from the plan files.
         files = (self._run_dir / OPERATIONS_FILE, self._run_dir / COVERAGE_FILE)
         await self._reporter.run_in_thread(write_plan_table, self._run_dir, *files)

@@ -133,7 +133,7 @@ def test_unknown_kind_is_a_usage_error(cli: CommandLine, here: InProcessCli) -> 
 
 
 @pytest.mark.rules("G5")
-def test_only_schema_is_requested(cli: CommandLine, here: InProcessCli) -> None:
+def test_destination_is_only_read(cli: CommandLine, here: InProcessCli) -> None:
     cli.source({"name": "red"}, {"name": "blue"})
     planned = cli.plan()
     with _recording(cli.sandbox) as (url, requests):
@@ -143,7 +143,8 @@ def test_only_schema_is_requested(cli: CommandLine, here: InProcessCli) -> None:
         )
         document = _dry_run(here, planned["run"], environment={"INFRAHUB_ADDRESS": "", "INFRAHUB_DEFAULT_BRANCH": ""})
     assert _outcomes(document) == {"red": "created", "blue": "created"}
-    assert requests == [f"GET /api/schema?branch={cli.branch}"]
+    assert (requests[0], cli.mutations()) == (f"GET /api/schema?branch={cli.branch}", 0)
+    assert requests[1:] == [f"POST /graphql/{cli.branch}"], "the freshness check counts the tags"
 
 
 @pytest.mark.rules("G1")

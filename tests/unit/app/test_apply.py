@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from consumers.freshness.errors import STALE_CODES
 from consumers.infrahub.client.errors import DestinationReadError
 from consumers.writer.state import errors as writer_errors
 from consumers.writer.state.errors import DispatchRefusedError, LeaseLostError
@@ -163,6 +164,7 @@ def test_g11_suggestions_depend_on_state(
     ("name", "advice", "expected"),
     [
         ("StalePlanError", "…", ["fresh", "resume tags/r --reason TEXT --allow-stale"]),
+        ("FieldChangedError", "…", ["fresh", "resume tags/r --reason TEXT --freshness none"]),
         ("OwnershipConflictError", "…", ["fresh"]),
         ("DestinationBindingMismatchError", "…", ["fresh", "resume tags/r --reason TEXT --allow-destination-change"]),
         ("DestinationReadError", "give a valid token", ["resume tags/r --reason TEXT", "fresh"]),
@@ -177,7 +179,7 @@ def test_g11_refused_run_suggests_override_option(name: str, advice: str, expect
         command.split("   ")[0].removeprefix("apply-ledger ") for command in suggest_commands(result, "tags/r", "fresh")
     ]
     assert suggested == expected
-    assert OVERRIDE_OPTIONS.keys() <= vars(writer_errors).keys()
+    assert OVERRIDE_OPTIONS.keys() <= vars(writer_errors).keys() | STALE_CODES
 
 
 def test_queued_run_suggests_worker_unless_served() -> None:

@@ -116,7 +116,7 @@ async def test_ff14_all_values_are_sent_as_variables(lab: Pipeline) -> None:
         lab.add("LabSite", name=name, asset=name)
     assert (await lab.apply(await lab.plan(rows, [TAGS, SITES_WITH_ASSET, DEVICES]))).exit_code is ExitCode.DONE
     checks = [body["query"] for body in lab.sent if body["query"].startswith(("query Count", "query Find"))]
-    assert {literal for text in checks for literal in find_literals(text)} <= {"0", "1", "true", "True"}, "only paging"
+    assert {literal for text in checks for literal in find_literals(text)} <= {"0", "1", "True"}, "only paging"
     queries = {body["query"] for body in lab.sent}.difference(checks)
     assert len(lab.sent) - len(checks) == 3 * len(SPECIAL_STRINGS), "three existing objects are looked up once each"
     assert {text.split("(")[0] for text in queries} == {"mutation Upsert", "query Peer"}

@@ -11,6 +11,7 @@ from consumers.writer.state.ports import postgres_connector
 from consumers.writer.state.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.core.exit_codes import ExitCode
+from ledger.events.commit import Policy
 from ledger.plan.format.canonical import canonical_json_bytes, operation_id
 from producers.errors import PlanRefusedError, SourceUnreadableError
 from tests.support.fakes.memory_source import MemorySource
@@ -154,7 +155,7 @@ async def test_ff19_destination_error_text_is_escaped(lab: Pipeline) -> None:
     fault = error(HOSTILE, field_name="LabTagUpsert", code="UNDEFINED_ERROR", http_status=422)
     server.enqueue(refused("LabTagUpsert", fault))
     run = await lab.plan({"tags": [{"id": 1, "name": "a\\u0000"}]}, [TAGS])
-    assert (await lab.apply(run)).exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
+    assert (await lab.apply(run, policy=Policy(freshness="none"))).exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
     (event,) = lab.events("operation.unknown")
     assert "bad \\u0000 and \\ud800 text" in event["message"]
     json.dumps(event).encode()
@@ -166,7 +167,7 @@ async def test_ff19_unstorable_node_id_gives_unknown_outcome(lab: Pipeline, node
     lab.answered_by = server = ScriptedInfrahub(schema_document=field_schema())
     server.enqueue(applied("LabTagUpsert", node_id))
     run = await lab.plan({"tags": [{"id": 1, "name": "a"}]}, [TAGS])
-    assert (await lab.apply(run)).exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
+    assert (await lab.apply(run, policy=Policy(freshness="none"))).exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
     assert lab.operation_events() == ["operation.unknown"]
 
 
@@ -176,7 +177,7 @@ async def test_ff19_binary_response_gives_unknown_outcome(lab: Pipeline, body: b
     lab.answered_by = server = ScriptedInfrahub(schema_document=field_schema())
     server.enqueue(text(body, 500))
     run = await lab.plan({"tags": [{"id": 1, "name": "a"}]}, [TAGS])
-    assert (await lab.apply(run)).exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
+    assert (await lab.apply(run, policy=Policy(freshness="none"))).exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
     assert lab.operation_events() == ["operation.unknown"]
 
 
