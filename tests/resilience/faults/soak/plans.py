@@ -16,7 +16,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit, Policy
 from ledger.plan.format.model import PlannedOperation
 from tests.resilience.faults.facts import PlannedRun, planned_run
-from tests.resilience.faults.soak.script import ScheduledRun
+from tests.resilience.faults.soak.script import SOURCES, ScheduledRun
 from tests.support.plans.committed import commit_of, in_order, save
 from tests.support.plans.inventory_operations import (
     changed_manufacturer,
@@ -26,7 +26,7 @@ from tests.support.plans.inventory_operations import (
     manufacturer,
 )
 
-KNOWN = tuple(f"Known {number}" for number in range(32))
+KNOWN = tuple(f"Known {number}" for number in range(SOURCES))
 """The seeded manufacturers, one for each source."""
 
 POLICY = Policy(on_unknown="converge", on_crash="resume", allow_stale=True)
