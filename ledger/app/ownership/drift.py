@@ -154,7 +154,7 @@ class _Comparison:
             for node in nodes.values()
             for name, write in objects[node.id].fields.items()
             if self._is_repeated(node, name)
-            or not (self._has_value(node, name, write) or self._is_adopted(node, name, ownership.get(node.id)))
+            or not (self._has_value(node, name, write) or self._is_adopted(node, name, write, ownership.get(node.id)))
         ]
         found = []
         for (node, name), current in zip(fields, await self.lookup.describe(fields), strict=True):
@@ -180,7 +180,7 @@ class _Comparison:
             return self.lookup.matches(node, name, write.value)
         return self.links.matches((node.id, name), {peer.id for peer in get_pointers(node, name)})
 
-    def _is_adopted(self, node: ObservedObject, name: str, owned: ObjectOwnership | None) -> bool:
+    def _is_adopted(self, node: ObservedObject, name: str, write: LastWrite, owned: ObjectOwnership | None) -> bool:
         """Return whether the sources have followed a manual edit, so that no run will ever write it."""
         if owned is None:
             return False
@@ -190,4 +190,7 @@ class _Comparison:
         if name not in owned.owners:
             return False
         value = owned.claims[owned.owners[name]].get(name)
-        return self.lookup.matches(node, name, value if name in node.attributes else {"destination_id": value})
+        if name in node.attributes:
+            return self.lookup.matches(node, name, value)
+        # A claim that only repeats the write may have been overtaken from the other end.
+        return [value] != write.peers and self.lookup.matches(node, name, {"destination_id": value})

@@ -39,6 +39,14 @@ def parse_object(arguments: Sequence[str]) -> tuple[str | None, list[dict[str, A
     """
     if len(arguments) > 1:
         return arguments[0], parse_identity(arguments[1:])
+    if "=" not in arguments[0] and not _NODE_ID.fullmatch(arguments[0].lower()):
+        raise UsageError(
+            f"{arguments[0]!r} is not a node id, and no identity follows it.",
+            checked="the arguments",
+            expected="a node id, or a kind and an identity",
+            found=arguments[0],
+            next_action="name one object, for example `apply-ledger blame BuiltinTag name=prod`",
+        )
     return None, parse_identity(arguments)
 
 

@@ -97,7 +97,7 @@ async def test_object_history_is_paginated(site: Served, monkeypatch: pytest.Mon
 
 
 async def test_object_search_accepts_cli_syntax(site: Served) -> None:
-    link = f'href="/bindings/1/objects/{OBJECT_PAGES["red"]}"'
+    link = 'href="/bindings/1/objects/node-red"'
     async with visitor(site, Role.AUDITOR) as auditor:
         for identity in ("name=red", "  name=red \r\n\r\n", '{"name": "red"}'):
             page = (await auditor.get("/objects", params={"kind": f" {TAG} ", "identity": identity})).text

@@ -189,7 +189,7 @@ async def test_g08_checkpoint_detects_truncated_or_rehashed_log(
             await truncate_log(admin, 6)
         else:
             await admin.execute("delete from ledger.event where kind in ('plan.sealed', 'checkpoint.published')")
-            await admin.execute("update ledger.event set body = replace(body, 'node-1', 'node-9')")
+            await admin.execute("update ledger.event set body = replace(body, 'node-red', 'node-9')")
             await rechain(admin)
 
     without = await _verify(scenario_dsns)
@@ -205,7 +205,7 @@ async def test_g08_checkpoint_detects_truncated_or_rehashed_log(
 async def test_g08_checkpoint_detects_rewrite_of_same_length(scenario_dsns: dict[str, str], ledger: Ledger) -> None:
     published = await _publish(ledger)
     async with connection_to(scenario_dsns["admin"]) as admin, unguarded(admin):
-        await admin.execute("update ledger.event set body = replace(body, 'node-1', 'node-9')")
+        await admin.execute("update ledger.event set body = replace(body, 'node-red', 'node-9')")
         await rechain(admin)
     names = [finding.name for finding in (await _verify(scenario_dsns, _trust(published))).findings]
     # Once for the recorded checkpoint, once for the external one.

@@ -97,7 +97,7 @@ async def test_g08_events_appended_during_signing_are_signed_next(ledger: Ledger
 async def _rewrite_log(dsns: dict[str, str]) -> None:
     async with connection_to(dsns["admin"]) as admin, unguarded(admin):
         await admin.execute("delete from ledger.event where kind in ('plan.sealed', 'checkpoint.published')")
-        await admin.execute("update ledger.event set body = replace(body, 'node-1', 'node-9')")
+        await admin.execute("update ledger.event set body = replace(body, 'node-red', 'node-9')")
         await rechain(admin)
 
 

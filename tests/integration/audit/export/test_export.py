@@ -221,7 +221,7 @@ _EDITS: dict[str, tuple[Callable[[Path], None], Level]] = {
         _edit_table("events.parquet", "body", lambda text: text.replace("tests", "nobody")),
         Level.CHAIN,
     ),
-    "a line of events": (_edit_text("events.ndjson", "node-1", "node-9"), Level.TABLES),
+    "a line of events": (_edit_text("events.ndjson", "node-red", "node-rod"), Level.TABLES),
     "a line of a plan": (_edit_text(f"plans/{UPDATED.checksum}/operations.jsonl", "warm", "wart"), Level.PLANS),
     "coverage": (_edit_text(f"plans/{UPDATED.checksum}/coverage.jsonl", "warm", "wart"), Level.PLANS),
     "the body of a plan": (_edit_text(f"plans/{UPDATED.checksum}/body.json", "v1", "v2"), Level.PLANS),
