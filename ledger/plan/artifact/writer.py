@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
+from io import BytesIO
 from pathlib import Path
 from typing import Any
 
@@ -99,7 +100,7 @@ def write_plan_artifact(
         "created_at": _to_utc(created_at).isoformat(timespec="microseconds"),
         "config_version": config_version,
         "source_snapshot": [dict(record) for record in _sort_snapshots(source_snapshot)],
-        "operations_count": len(lines),
+        "operations_count": len(ordered),
         "delete_operations_computed": delete_operations_computed,
         **_omit_if_none("source", source),
         **_omit_if_none("destination_binding", None if binding is None else dict(binding)),
@@ -115,7 +116,7 @@ def write_plan_artifact(
         document["coverage"] = _write_coverage(run_dir, coverage_lines, coverage_counts)
     if claims is not None:
         document["claims"] = write_claims(run_dir, claims)
-    return _finish_plan(run_dir, document, b"".join(lines))
+    return _finish_plan(run_dir, document, lines)
 
 
 def _finish_plan(run_dir: Path, document: dict[str, Any], operations_bytes: bytes) -> PlanManifest:
@@ -138,7 +139,7 @@ def _check_directory_name(run_dir: Path, run_id: str) -> None:
         )
 
 
-def _encode_operations(ordered: Sequence[PlannedOperation]) -> list[bytes]:
+def _encode_operations(ordered: Sequence[PlannedOperation]) -> bytes:
     seen: dict[str, PlannedOperation] = {}
     for operation in ordered:
         other = seen.setdefault(operation.operation_id, operation)
@@ -160,7 +161,9 @@ def _encode_operations(ordered: Sequence[PlannedOperation]) -> list[bytes]:
             )
     for _, error in check_steps(ordered):
         raise error
-    return [_encode_operation(operation) for operation in ordered]
+    buffer = BytesIO()  # Joining a list would hold the file in memory twice.
+    buffer.writelines(map(_encode_operation, ordered))
+    return buffer.getvalue()
 
 
 def _encode_operation(operation: PlannedOperation) -> bytes:
