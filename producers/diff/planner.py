@@ -14,6 +14,7 @@ from diffsync.enum import DiffSyncFlags
 
 from ledger.core.errors import Finding
 from ledger.ownership.model import Ownership
+from ledger.plan.artifact.claims import encode_claims
 from ledger.plan.format.claims import ClaimChange
 from ledger.plan.format.coverage import CoverageLine, Providers
 from ledger.plan.format.model import PlannedOperation
@@ -139,11 +140,13 @@ class Planner:
         self._report_phase("ordering operations", len(self._drafts))
         skipped = find_skipped_nodes(self._records, matches, self._owners, self._mapping)
         self._deletes = [(node, operation) for node, operation in self._deletes if node.id not in skipped]
-        self._emit(tiers, matches)
         if self._ownership is not None:
-            self._result.claims = ClaimChanges(
-                stated, skipped, index=self._owners, resolver=resolver, matches=matches, mapping=self._mapping
+            self._result.claims = encode_claims(
+                ClaimChanges(
+                    stated, skipped, index=self._owners, resolver=resolver, matches=matches, mapping=self._mapping
+                )
             )
+        self._emit(tiers, matches)
         self._result.warnings += _warn_about_unwritable(objects.values())
         return self._result
 

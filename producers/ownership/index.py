@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection
-from functools import cache, lru_cache
+from collections.abc import Callable, Collection
+from functools import cache, lru_cache, partial
 from typing import Any
 
 from ledger.core.schema import DestinationSchema, Relationship
@@ -41,10 +41,8 @@ class OwnershipIndex:
         self.nodes = {node.id: node for nodes in destination.by_id.values() for node in nodes.values()}
         self.claimed: set[str] = set()
         self.shared: set[str] = set()
-        self.get = lru_cache(_CACHED_OBJECTS)(self._find)
-        self.get_reverse = cache(self._find_reverse)
-        self._objects = ownership.objects
-        self._schema = schema
+        self.get: Callable[[str], ObjectOwnership | None] = lru_cache(_CACHED_OBJECTS)(ownership.objects.get)
+        self.get_reverse = cache(partial(_find_reverse, schema))
         self._listed: set[str] = set()
         self._peers: dict[End, list[str]] = defaultdict(list)
         for node_id, state in ownership.objects.items():
@@ -102,13 +100,6 @@ class OwnershipIndex:
             return {"identity": state.claims[state.claimants[0]].identity, "peer_kind": state.kind}
         return node_id
 
-    def _find(self, node_id: str) -> ObjectOwnership | None:
-        return self._objects.get(node_id)
-
-    def _find_reverse(self, kind: str, name: str, peer_kind: str) -> Relationship | None:
-        relationship = self._schema.kinds[kind].relationships.get(name)
-        return None if relationship is None else self._schema.find_reverse(relationship, peer_kind)
-
     def _add_other_claim(self, node_id: str, claim: Claim) -> None:
         self.shared.add(node_id)
         node = self.nodes.get(node_id)
@@ -120,3 +111,8 @@ class OwnershipIndex:
                 self._peers[node.id, name].append(peer.id)
                 if reverse := self.get_reverse(node.kind, name, peer.kind):
                     self._peers[peer.id, reverse.name].append(node.id)
+
+
+def _find_reverse(schema: DestinationSchema, kind: str, name: str, peer_kind: str) -> Relationship | None:
+    relationship = schema.kinds[kind].relationships.get(name)
+    return None if relationship is None else schema.find_reverse(relationship, peer_kind)

@@ -27,7 +27,7 @@ from ledger.plan.storage.private_copy import PrivateCopy
 
 @dataclass(frozen=True, slots=True)
 class StoredClaims(Collection[ClaimChange]):
-    """The claims of a verified plan, parsed on each iteration."""
+    """Valid, ordered claims, which are parsed on each iteration."""
 
     lines: Collection[bytes]
 
@@ -41,11 +41,11 @@ class StoredClaims(Collection[ClaimChange]):
         return any(change == value for change in self)
 
 
-def write_claims(run_dir: Path, claims: Iterable[ClaimChange]) -> dict[str, Any]:
-    """Write the claims in the order of their nodes, and return the manifest's ``claims`` value.
+def encode_claims(claims: Iterable[ClaimChange]) -> StoredClaims:
+    """Return the claims as lines in the order of their nodes.
 
     Raises:
-        PlanArtifactError: An object has two claims, a line is too long, or the write fails.
+        PlanArtifactError: An object has two claims, or a line is too long.
     """
     lines: dict[str, bytes] = {}
     for change in claims:
@@ -54,7 +54,17 @@ def write_claims(run_dir: Path, claims: Iterable[ClaimChange]) -> dict[str, Any]
             raise _claims_error(label, "a second claim on the same object")
         lines[change.node] = change.line()
         require_bounded_line(lines[change.node], label)
-    data = b"".join(lines[node] for node in sorted(lines))
+    return StoredClaims([lines[node] for node in sorted(lines)])
+
+
+def write_claims(run_dir: Path, claims: Iterable[ClaimChange]) -> dict[str, Any]:
+    """Write the claims and return the manifest's ``claims`` value.
+
+    Raises:
+        PlanArtifactError: The claims cannot be encoded, or the write fails.
+    """
+    lines = (claims if isinstance(claims, StoredClaims) else encode_claims(claims)).lines
+    data = b"".join(lines)
     write_durably(run_dir / CLAIMS_FILE, data, replace=False)
     return {"digest": hashlib.sha256(data).hexdigest(), "count": len(lines)}
 

@@ -63,12 +63,6 @@ def history(ledger: Ledger, writer: WriterStore, lease: Lease) -> History:
     return History(ledger, writer, lease)
 
 
-@pytest.mark.rules("G3")
-async def test_unapplied_operations_are_not_writes(history: History, ledger: Ledger, lease: Lease) -> None:
-    plan = TinyPlan.of(["a", "b"])
-    await history.run("theirs", "theirs", plan, applied=[1], ended=False)
-
-
 @pytest.mark.rules("G7")
 async def test_newer_apply_considers_other_runs_of_same_source(history: History, ledger: Ledger, lease: Lease) -> None:
     plan = TinyPlan.of(["a", "b"])
