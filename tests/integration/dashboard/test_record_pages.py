@@ -116,8 +116,9 @@ async def test_object_search_accepts_cli_syntax(site: Served) -> None:
             assert len(expected) == 5, expected
             assert all(expected), expected
         recent = await _page(auditor, "/objects")
+        linked = [await _page(auditor, path) for path in re.findall(r'href="(/bindings/1/objects/[^"]+)"', recent)]
         for name in ("red", "blue", "green", *HOSTILE):
-            assert f'href="/bindings/1/objects/{OBJECT_PAGES[name]}"' in recent
+            assert any(f">{OBJECT_PAGES[name][:16]}" in page for page in linked), name
     async with visitor(site, Role.READER) as reader:
         page = (await reader.get("/objects", params={"kind": TAG, "identity": "name=red"})).text
         assert ("Found" in _extract_text(page), "red" in _extract_text(page), link in page) == (True, True, False)
