@@ -70,6 +70,7 @@ nav:
       - reference/errors.md
       - reference/settings.md
       - reference/sources.md
+      - reference/schema-support.md
       - reference/python-api.md
       - reference/api.md
       - reference/messages/README.md
