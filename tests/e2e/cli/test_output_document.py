@@ -102,6 +102,10 @@ def _list_calls(scenario: Scenario) -> Mapping[str, tuple[Call, Call]]:
         "doctor": twice("doctor"),
         "token create": new("token", "create", f"*-{scenario.destination[-1]}", "--role", "reader"),
         "token list": twice("token", "list"),
+        "ownership release": (
+            ("ownership", "release", "rival", "--yes", *scenario.destination),
+            ("ownership", "release", "tags", "--yes", *scenario.destination),
+        ),
     }
 
 

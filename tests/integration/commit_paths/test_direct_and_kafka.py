@@ -105,16 +105,17 @@ async def test_g01_plan_modified_after_commit_is_refused(commit_path: CommitPath
     assert writer.sent() == []
 
 
-async def test_sources_apply_in_commit_order_and_share_objects(commit_path: CommitPath, writer: RealWriter) -> None:
+async def test_later_commit_cannot_overwrite_earlier_source(commit_path: CommitPath, writer: RealWriter) -> None:
     first = save_and_build_commit(writer, RUN, "a", "b")
     second = save_and_build_commit(writer, OTHER, "b", "c", source="from-library")
     assert [await commit_path.commit(first), await commit_path.commit(second)] == ["taken", "taken"]
 
-    await writer.writer().drain(OTHER, by="grace")
+    outcome = await writer.writer().drain(OTHER, by="grace")
 
-    assert [event.run_id for event in await writer.events() if event.kind == "run.started"] == [RUN, OTHER]
-    ownership = await writer.ledger.read_ownership(await writer.binding_id())
-    assert [item.owners["name"] for item in ownership.objects.values() if len(item.claimants) == 2] == ["from-netbox"]
+    assert [event.run_id for event in await writer.events() if event.kind == "run.started"] == [RUN]
+    assert [(finding.name, finding.checked) for finding in outcome.findings] == [
+        ("OwnershipConflictError", 'description of BuiltinTag(name="b")')
+    ]
 
 
 @pytest.mark.rules("G3")
