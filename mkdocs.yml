@@ -58,6 +58,7 @@ nav:
       - concepts/lineage.md
       - concepts/writer.md
       - concepts/several-sources.md
+      - concepts/renames.md
       - concepts/ledger.md
       - concepts/service.md
       - concepts/kafka.md

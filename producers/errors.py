@@ -49,6 +49,10 @@ class ConflictsRefusedError(PlanRefusedError):
     """The plan has open conflicts, and was made with --on-conflict fail."""
 
 
+class SuspiciousRenameError(PlanningError):
+    """A rename suggests that the source has reassigned its row ids."""
+
+
 class AmbiguousDestinationObjectError(PlanningError):
     """Several objects at the destination have the same identity, so an update is ambiguous."""
 

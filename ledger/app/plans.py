@@ -145,6 +145,8 @@ class Plans:
         concurrent_load: bool = True,
         on_conflict: OnConflict = "skip",
         force_conflicts: bool = False,
+        confirm_renames: bool = False,
+        rebind_rows: bool = False,
         apply_here: bool = False,
     ) -> Plan:
         """Compare a source with its destination and save the differences as a plan.
@@ -160,6 +162,8 @@ class Plans:
             apply_here: This process will apply the plan, so a precedence that only the ledger has no longer counts.
             on_conflict: ``skip`` leaves a field that another source owns out of the plan. ``fail`` refuses the plan.
             force_conflicts: Take such fields over, unless their owner has precedence.
+            confirm_renames: Accept renames that look like reassigned row ids.
+            rebind_rows: Forget the tracked row ids and match rows by key.
 
         Raises:
             ConfigurationError: The file is invalid, or its destination is not declared.
@@ -194,6 +198,8 @@ class Plans:
                 concurrent_load=concurrent_load,
                 on_conflict=on_conflict,
                 force_conflicts=force_conflicts,
+                confirm_renames=confirm_renames,
+                rebind_rows=rebind_rows,
                 baseline=baseline,
                 ledger_position=ownership.position if position is None and ownership else position,
                 ownership=ownership,

@@ -95,6 +95,8 @@ class SourceReplanner:
         options = PlanOptions(
             continue_on_error=True,
             allow_rowcount_drop=True,
+            confirm_renames=True,
+            rebind_rows=reviewed.manifest.rebind_rows,
             force_conflicts=await asyncio.to_thread(_has_forced_conflict, reviewed),
             ownership=None if reviewed.claims is None else await OwnershipService(self.context).read(self.binding),
         )

@@ -71,6 +71,8 @@ class Syncs:
         concurrent_load: bool = True,
         on_conflict: OnConflict = "skip",
         force_conflicts: bool = False,
+        confirm_renames: bool = False,
+        rebind_rows: bool = False,
         reason: str = "",
         actor: str | None = None,
         policy: Policy | None = None,
@@ -96,6 +98,8 @@ class Syncs:
             apply_here=True,
             on_conflict=on_conflict,
             force_conflicts=force_conflicts,
+            confirm_renames=confirm_renames,
+            rebind_rows=rebind_rows,
         )
         review = await self._plans.review(plan.run)
         if not plan.needs_apply and await self._is_recorded(review.plan):

@@ -118,6 +118,7 @@ class SyncConfiguration(Table):
     adapters_path: list[str] | None = None
     diffsync_flags: list[str] = Field(default_factory=list)
     ignore_unclaimed: bool = False
+    track_renames: bool | None = None
     incremental: dict[str, Any] | None = None
 
     @field_validator("order", "diffsync_flags", mode="before")
@@ -132,6 +133,13 @@ class SyncConfiguration(Table):
         for name in self.diffsync_flags:
             combined |= DiffSyncFlags[name]
         return combined
+
+    @property
+    def is_tracking_renames(self) -> bool:
+        """Whether row ids identify objects. By default only those of servers do: a file's may be line numbers."""
+        return (
+            self.source.name in ("netbox", "nautobot", "infrahub") if self.track_renames is None else self.track_renames
+        )
 
     @property
     def kinds(self) -> tuple[str, ...]:

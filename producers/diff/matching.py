@@ -1,13 +1,14 @@
 """Matching of source rows to destination nodes.
 
-A row matches the node that has its identifiers or, failing that, its key in the destination's schema. Peers inside
-identifiers and keys are compared by node, so the children of a re-keyed object still match.
+A row matches by its tracked id, then by its source's claim, then by its identifiers, and last by a key of the
+destination's schema. Peers are compared by node, so the children of a renamed object still match.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
 
 from ledger.destination import PeerPointer
 from ledger.plan.format.canonical import canonical_json_text
@@ -21,6 +22,23 @@ Handle = str
 """The name of an object during planning: its node id or, if it does not exist yet, its kind and identity."""
 
 _Key = tuple[str, ...]
+
+
+@dataclass(slots=True)
+class PreviousMatches:
+    """What the ledger remembers of a source's rows.
+
+    Attributes:
+        rows: Node ids by kind and endpoint, and then by row id. Empty unless renames are tracked.
+        identities: The identity that the source claimed for a node, if the node has another one now.
+    """
+
+    rows: dict[tuple[str, str], dict[str, tuple[str, ...]]] = field(default_factory=lambda: defaultdict(dict))
+    identities: dict[str, str] = field(default_factory=dict)
+
+    def get_node_ids(self, record: SourceRecord) -> tuple[str, ...]:
+        """Return the nodes that a row became. There are several if several mapping entries selected it."""
+        return self.rows[record.kind, record.entry.endpoint].get(record.local_id or "", ())
 
 
 class Matches:
@@ -80,54 +98,86 @@ def encode_observed(node: ObservedRecord, name: str) -> str:
     return encode_handles(pointer.id for pointer in node.get_pointers(name))
 
 
-def match_records(
-    records: Sequence[SourceRecord], mapping: CompiledMapping, destination: DestinationSide, index: PeerIndex
-) -> Matches:
-    """Return the matches of resolved records. A row that fits several nodes has no match."""
-    matcher = _Matcher(records, mapping, destination, index)
-    matcher.match_by_identifiers()
-    # A match by key can complete the identifiers and keys of other rows.
-    while matcher.match_by_key():
-        matcher.match_by_identifiers()
-    return matcher.matches
-
-
-class _Matcher:
+class Matcher:
     """The ways to match a row, each of which considers only the rows and nodes that are still unmatched."""
 
     def __init__(
-        self, records: Sequence[SourceRecord], mapping: CompiledMapping, destination: DestinationSide, index: PeerIndex
+        self,
+        records: Sequence[SourceRecord],
+        mapping: CompiledMapping,
+        destination: DestinationSide,
+        index: PeerIndex,
+        previous: PreviousMatches,
     ) -> None:
         self.matches = Matches(destination, index)
         self._mapping = mapping
         self._destination = destination
         self._index = index
         self._nodes: dict[tuple[str, tuple[str, ...]], dict[_Key, list[ObservedRecord]]] = {}
+        self._previous = previous
+        self._claimed: dict[str, list[str]] = defaultdict(list)
+        for node_id, identity_text in previous.identities.items():
+            self._claimed[identity_text].append(node_id)
         # An identity contains those of its peers, so sorting by length puts peers first.
         self._pending = sorted(
             (record for record in records if record.is_comparable), key=lambda record: len(record.identity_text)
         )
 
-    def match_by_identifiers(self) -> None:
+    def match(self, *, rebind: bool = False) -> Matches:
+        """Return the matches. A row that fits several nodes has none. With ``rebind``, current keys come first."""
+        if rebind:
+            self._match_by_identifiers()
+        self._pair(self._find_by_row_id)
+        self._pair(self._find_by_claim)
+        self._match_by_identifiers()
+        # Each match can complete the identifiers and keys of other rows, or leave them only one candidate.
+        while self._pair(self._find_by_row_id) or self._pair(self._find_by_key):
+            self._match_by_identifiers()
+        return self.matches
+
+    def find_by_identifiers(self, record: SourceRecord) -> Sequence[ObservedRecord]:
+        """Return the nodes that have the identifiers of a row."""
+        return self._find_nodes(record, self._mapping.kinds[record.kind].identifiers)
+
+    def iter_ambiguous(self) -> Iterator[tuple[SourceRecord, list[ObservedRecord]]]:
+        """Yield each unmatched row with the unmatched nodes that it may have described before."""
+        for record in self._pending:
+            if not record.is_skipped and (nodes := self._find_by_row_id(record) or self._find_by_claim(record)):
+                yield record, nodes
+
+    def _match_by_identifiers(self) -> None:
         """Match each row to the only node that has its identifiers."""
         for record in self._pending:
-            nodes = self._find_nodes(record, self._mapping.kinds[record.kind].identifiers)
+            nodes = self.find_by_identifiers(record)
             if len(nodes) == 1 and self.matches.get_row(nodes[0].id) is None and not self.matches.get_node(record):
                 self.matches.add(record, nodes[0])
         self._pending = [record for record in self._pending if self.matches.get_node(record) is None]
 
-    def match_by_key(self) -> bool:
-        """Match the rows and nodes that a destination key pairs one to one, and return whether there were any."""
-        candidates: dict[str, list[tuple[SourceRecord, ObservedRecord]]] = defaultdict(list)
+    def _pair(self, find: Callable[[SourceRecord], list[ObservedRecord]]) -> bool:
+        """Match the rows and nodes that ``find`` pairs one to one, and return whether there were any."""
+        rows: dict[str, SourceRecord | None] = {}
         for record in self._pending:
-            nodes = {node.id: node for names in self._list_keys(record) for node in self._find_nodes(record, names)}
-            if len(nodes) == 1:
-                (node,) = nodes.values()
-                candidates[node.id].append((record, node))
-        pairs = [group[0] for group in candidates.values() if len(group) == 1 and self._is_free(group[0][1])]
-        for record, node in pairs:
-            self.matches.add(record, node)
-        return bool(pairs)
+            if len(nodes := find(record)) == 1:
+                rows[nodes[0].id] = None if nodes[0].id in rows else record
+        for node_id, row in rows.items():
+            if row is not None and self.matches.get_node(row) is None:
+                self.matches.add(row, self._destination.by_id[row.kind][node_id])
+        self._pending = [record for record in self._pending if self.matches.get_node(record) is None]
+        return any(rows.values())
+
+    def _find_by_row_id(self, record: SourceRecord) -> list[ObservedRecord]:
+        return self._list_unmatched(record.kind, self._previous.get_node_ids(record))
+
+    def _find_by_claim(self, record: SourceRecord) -> list[ObservedRecord]:
+        return self._list_unmatched(record.kind, self._claimed.get(record.identity_text, ()))
+
+    def _find_by_key(self, record: SourceRecord) -> list[ObservedRecord]:
+        nodes = {node.id: node for names in self._list_keys(record) for node in self._find_nodes(record, names)}
+        return list(filter(self._is_free, nodes.values())) if len(nodes) == 1 else []
+
+    def _list_unmatched(self, kind: str, node_ids: Iterable[str]) -> list[ObservedRecord]:
+        nodes = self._destination.by_id.get(kind, {})
+        return [nodes[node_id] for node_id in node_ids if node_id in nodes and self.matches.get_row(node_id) is None]
 
     def _list_keys(self, record: SourceRecord) -> list[tuple[str, ...]]:
         """Return the fields of each destination key for which the row has all values."""

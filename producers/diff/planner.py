@@ -24,7 +24,7 @@ from producers.diff.coverage import CoverageBuilder
 from producers.diff.dependencies import Dependencies
 from producers.diff.desired import DesiredObject, build_desired_objects
 from producers.diff.drafts import Draft, draft_change, draft_delete
-from producers.diff.matching import Handle, Matches, match_records
+from producers.diff.matching import Handle, Matcher, Matches
 from producers.diff.ordering import Delete, compute_kind_tiers, order_operations
 from producers.diff.peer_index import PeerIndex
 from producers.diff.resolution import resolve_records
@@ -44,6 +44,7 @@ from producers.ownership.conflicts import ConflictResolver
 from producers.ownership.index import OwnershipIndex
 from producers.ownership.keys import keep_owned_keys
 from producers.ownership.peer_sets import PeerSets
+from producers.ownership.renames import find_renames, require_stable_ids, skip_ambiguous
 
 _MISSING_PEER = "{field} refers to {other}, which is left out and not at the destination"
 _MISSING_RELEASE = "{field} must first be released by {other}, which is left out"
@@ -75,6 +76,9 @@ class Planner:
         progress: Called with a phase, the number done and the total.
         ownership: The claims of all sources, or None if they are unknown.
         force_conflicts: Take over the fields of open conflicts.
+        track_renames: Match rows by their ids, and record the ids in the claims.
+        confirm_renames: Accept renames that look like reassigned row ids.
+        rebind_rows: Forget the tracked row ids and match rows by key.
         ignore_unclaimed: Record deletes only for the objects that this source has dropped.
     """
 
@@ -91,6 +95,9 @@ class Planner:
         progress: Callable[[str, int, int], None],
         ownership: Ownership | None = None,
         force_conflicts: bool = False,
+        track_renames: bool = False,
+        confirm_renames: bool = False,
+        rebind_rows: bool = False,
         ignore_unclaimed: bool = False,
     ) -> None:
         self._name = name
@@ -103,6 +110,9 @@ class Planner:
         self._ownership = ownership
         self._owners = OwnershipIndex(name, ownership, mapping.schema, destination)
         self._force_conflicts = force_conflicts
+        self._track_renames = track_renames
+        self._confirm_renames = confirm_renames
+        self._rebind_rows = rebind_rows
         self._ignore_unclaimed = ignore_unclaimed
         self._kind_tiers = compute_kind_tiers(mapping)
         self._lines = CoverageBuilder(mapping, destination, providers, self._kind_tiers)
@@ -126,7 +136,7 @@ class Planner:
         for record in self._records:
             if not record.is_skipped:
                 record.tokens.clear()  # Only the report of an invalid row still needs them.
-        matches = match_records(self._records, self._mapping, self._destination, self._index)
+        matches = self._match()
         resolver = ConflictResolver(self._owners, matches, force=self._force_conflicts)
         keep_owned_keys(self._records, matches, resolver)
         stated = build_desired_objects(self._records, matches, self._mapping.schema)
@@ -143,7 +153,13 @@ class Planner:
         if self._ownership is not None:
             self._result.claims = encode_claims(
                 ClaimChanges(
-                    stated, skipped, index=self._owners, resolver=resolver, matches=matches, mapping=self._mapping
+                    stated,
+                    skipped,
+                    index=self._owners,
+                    resolver=resolver,
+                    matches=matches,
+                    mapping=self._mapping,
+                    track_renames=self._track_renames,
                 )
             )
         self._emit(tiers, matches)
@@ -152,6 +168,24 @@ class Planner:
 
     def _report_phase(self, name: str, done: int) -> None:
         self._progress(name, done, len(self._records))
+
+    def _match(self) -> Matches:
+        """Match rows to nodes, and check the renames that result."""
+        previous = self._owners.previous
+        if self._rebind_rows or not self._track_renames:
+            previous.rows.clear()
+        matcher = Matcher(self._records, self._mapping, self._destination, self._index, previous)
+        matches = matcher.match(rebind=self._rebind_rows)
+        renames = find_renames(self._records, matcher)
+        if not self._confirm_renames:
+            require_stable_ids(self._name, renames, self._records, matcher, previous)
+        self._result.warnings += skip_ambiguous(renames, matcher)
+        return matches
+
+    def _is_identity_taken(self, record: SourceRecord, matches: Matches) -> bool:
+        """Return whether a node has the identity of an unmatched row, and no other row renames it."""
+        nodes = self._destination.find_by_identity(record.kind, record.identity_text)
+        return any(matches.get_row(node.id) is None for node in nodes)
 
     def _yield_to_other_sources(
         self, stated: Mapping[Handle, DesiredObject], resolver: ConflictResolver, matches: Matches
@@ -171,7 +205,7 @@ class Planner:
                 wanted, current = item.encode_fields(matches), item.encode_observed_fields(item.observed)
                 desired[record.kind][handle] = wanted
                 observed[record.kind][handle] = wanted if current == wanted else current  # Keep one copy.
-            elif self._destination.find_by_identity(record.kind, record.identity_text):
+            elif self._is_identity_taken(record, matches):
                 record.skip_reason = "it or a peer in its identity matches several objects at the destination"
             elif self._flags & DiffSyncFlags.SKIP_UNMATCHED_SRC:
                 record.skip_reason = "not at the destination, and diffsync_flags has SKIP_UNMATCHED_SRC"

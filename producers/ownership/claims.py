@@ -25,9 +25,9 @@ def find_skipped_nodes(
     A row without a match may describe any unmatched node that has its row id or the known parts of its identity.
     """
     skipped: set[str] = set()
-    row_ids: set[tuple[str, str, str | None]] = set()
     keys: dict[str, dict[tuple[str, ...], set[str]]] = defaultdict(lambda: defaultdict(set))
     for record in (record for record in records if record.is_skipped):
+        skipped.update(node_id for node_id in index.previous.get_node_ids(record) if matches.get_row(node_id) is None)
         if node := matches.get_node(record):
             skipped.add(node.id)
             continue
@@ -35,12 +35,11 @@ def find_skipped_nodes(
         identifiers = mapping.kinds[record.kind].identifiers
         names = tuple(name for name in identifiers if name not in record.invalid_fields and is_usable(parts.get(name)))
         keys[record.kind][names].add(_encode_parts(parts, names))
-        row_ids.add((record.kind, record.entry.endpoint, record.local_id))
     for node in filter(None, map(index.nodes.get, index.claimed if keys else ())):
         claim = index.get_own_claim(node.id) if node.kind in keys and matches.get_row(node.id) is None else None
         if claim is not None and claim.identity is not None:
             has_key = any(_encode_parts(claim.identity, names) in texts for names, texts in keys[node.kind].items())
-            if has_key or any((node.kind, *row) in row_ids for row in claim.rows.items()):
+            if has_key:
                 skipped.add(node.id)
     return skipped
 
@@ -59,6 +58,7 @@ class ClaimChanges:
         resolver: The resolved conflicts.
         matches: The node of each row.
         mapping: The compiled mapping.
+        track_renames: Record the id of each row.
     """
 
     def __init__(
@@ -70,7 +70,9 @@ class ClaimChanges:
         resolver: ConflictResolver,
         matches: Matches,
         mapping: CompiledMapping,
+        track_renames: bool,
     ) -> None:
+        self._track_renames = track_renames
         self._objects = {handle: item for handle, item in objects.items() if not item.record.is_skipped}
         self._skipped = skipped
         self._index = index
@@ -128,7 +130,9 @@ class ClaimChanges:
         item = self._objects.get(handle)
         if item is None:
             return Claim(links=links) if links else None
+        row_id = item.record.local_id if self._track_renames else None
         return Claim(
+            rows={} if row_id is None else {item.record.entry.endpoint: row_id},
             identity=item.record.stated_identity or item.record.identity,
             values={name: value for name, value in item.values.items() if value is not None},
             links=links,

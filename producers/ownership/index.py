@@ -11,8 +11,9 @@ from ledger.core.schema import DestinationSchema, Relationship
 from ledger.events.precedence import Precedence
 from ledger.ownership.model import ObjectOwnership, Ownership
 from ledger.ownership.precedence import resolve_precedence
+from ledger.plan.format.canonical import canonical_json_text
 from ledger.plan.format.claims import Claim
-from producers.diff.matching import Handle
+from producers.diff.matching import Handle, PreviousMatches
 from producers.extract.destination import DestinationSide
 
 End = tuple[Handle, str]
@@ -28,6 +29,7 @@ class OwnershipIndex:
         nodes: The destination objects that were read, by id.
         claimed: The nodes on which this source has a claim.
         shared: The nodes on which another source has a claim.
+        previous: The row ids and identities under which this source claimed existing nodes.
         get: Returns the ownership of a node, or None.
         get_reverse: Returns the other end of a relationship, given its kind, its name and the peer's kind.
     """
@@ -41,6 +43,7 @@ class OwnershipIndex:
         self.nodes = {node.id: node for nodes in destination.by_id.values() for node in nodes.values()}
         self.claimed: set[str] = set()
         self.shared: set[str] = set()
+        self.previous = PreviousMatches()
         self.get: Callable[[str], ObjectOwnership | None] = lru_cache(_CACHED_OBJECTS)(ownership.objects.get)
         self.get_reverse = cache(partial(_find_reverse, schema))
         self._listed: set[str] = set()
@@ -48,9 +51,10 @@ class OwnershipIndex:
         for node_id, state in ownership.objects.items():
             for name, claim in state.claims.items():
                 if name == source:
-                    self.claimed.add(node_id)
+                    self._add_own_claim(node_id, claim)
                 else:
                     self._add_other_claim(node_id, claim)
+        self._forget_recreated(destination)
 
     def get_shared(self, handle: Handle) -> ObjectOwnership | None:
         """Return the ownership of an object if another source has a claim on it."""
@@ -99,6 +103,25 @@ class OwnershipIndex:
         if state is not None and state.claimants:
             return {"identity": state.claims[state.claimants[0]].identity, "peer_kind": state.kind}
         return node_id
+
+    def _add_own_claim(self, node_id: str, claim: Claim) -> None:
+        self.claimed.add(node_id)
+        node = self.nodes.get(node_id)
+        if node is None or claim.identity is None:
+            return
+        if claim.identity != node.identity:
+            self.previous.identities[node.id] = canonical_json_text(claim.identity)
+        for endpoint, row_id in claim.rows.items():
+            rows = self.previous.rows[node.kind, endpoint]
+            rows[row_id] = (*rows.get(row_id, ()), node.id)
+
+    def _forget_recreated(self, destination: DestinationSide) -> None:
+        """Forget the renamed nodes that a plan without claims has created again under their old identity."""
+        renamed = dict(self.previous.identities)
+        for node_id, identity_text in renamed.items():
+            for holder in destination.find_by_identity(self.nodes[node_id].kind, identity_text):
+                if holder.id in self.claimed and holder.id not in renamed:
+                    self.previous.identities.pop(node_id, None)
 
     def _add_other_claim(self, node_id: str, claim: Claim) -> None:
         self.shared.add(node_id)

@@ -93,6 +93,8 @@ class PlanOptions:
         ownership: The claims of all sources, read before the destination. None plans as if this were the only source.
         on_conflict: Whether an open conflict is left out of the plan or refuses it.
         force_conflicts: Take over the fields of open conflicts.
+        confirm_renames: Accept renames that look like reassigned row ids.
+        rebind_rows: Forget the tracked row ids and match rows by key.
     """
 
     continue_on_error: bool = False
@@ -104,6 +106,8 @@ class PlanOptions:
     ownership: Ownership | None = None
     on_conflict: OnConflict = "skip"
     force_conflicts: bool = False
+    confirm_renames: bool = False
+    rebind_rows: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,6 +248,7 @@ class _Run:
             operations=computed.operations,
             coverage_lines=encode_coverage(computed.coverage),
             coverage_counts=action_counts,
+            rebind_rows=self._options.rebind_rows,
             run_id=self._run_dir.name,
             created_at=self._clock(),
             config_version=self._loaded.config_version,
@@ -303,6 +308,9 @@ class _Run:
             progress=self._reporter.report,
             ownership=self._options.ownership,
             force_conflicts=self._options.force_conflicts,
+            track_renames=self._config.is_tracking_renames,
+            confirm_renames=self._options.confirm_renames,
+            rebind_rows=self._options.rebind_rows,
             ignore_unclaimed=self._config.ignore_unclaimed,
         ).compute()
 

@@ -8,6 +8,8 @@ from typing import cast
 import pytest
 import structlog
 
+from ledger.plan.artifact import verify
+from ledger.plan.storage.snapshot_process import digest_in_process
 from scripts.servers.kafka_broker import KafkaCluster, broker_jars
 from tests.e2e.live.infrahub import LiveBranch, LiveInfrahub, get_live_infrahub
 from tests.support.servers.postgres import ROLES, VERSION_PARAMS, PostgresServer, Version, migrate_fully
@@ -121,3 +123,17 @@ def _provide_database(server: PostgresServer, template: str) -> Iterator[str]:
 def _build_dsns(server: PostgresServer, admin_dsn: str) -> dict[str, str]:
     name = server.get_database_name(admin_dsn)
     return {"admin": admin_dsn} | {key: server.dsn(name, user=role) for key, role in ROLES.items()}
+
+
+@pytest.fixture
+def in_process_digests(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Digest snapshots without a subprocess, for tests that verify hundreds of times."""
+    monkeypatch.setattr(verify, "digest_in_subprocess", lambda paths: [digest_in_process(path) for path in paths])
+
+
+@pytest.fixture(autouse=True)
+def _limit_digest_processes(request: pytest.FixtureRequest) -> None:
+    """Save a process start per plan in the suites that are not about hostile or damaged snapshots."""
+    suites = ("integration", "unit/consumers", "unit/producers", "unit/review", "unit/simulation")
+    if request.node.nodeid.removeprefix("tests/").startswith(suites):
+        request.getfixturevalue("in_process_digests")

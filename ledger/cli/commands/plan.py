@@ -14,12 +14,14 @@ from ledger.cli.terminal.options import (
     AllowDropOption,
     ConcurrentLoadOption,
     ConfigFileOption,
+    ConfirmRenamesOption,
     ContinueOnErrorOption,
     DirectoryOption,
     ForceConflictsOption,
     NameOption,
     OnConflictOption,
     OutputOption,
+    RebindRowsOption,
     RunArgument,
     SourceSettingOption,
     SyncBranchOption,
@@ -64,6 +66,8 @@ def plan(
     concurrent_load: ConcurrentLoadOption = True,
     on_conflict: OnConflictOption = "skip",
     force_conflicts: ForceConflictsOption = False,
+    confirm_renames: ConfirmRenamesOption = False,
+    rebind_rows: RebindRowsOption = False,
     detailed_exitcode: Annotated[
         bool, typer.Option("--detailed-exitcode", help="Exit with 2 if the plan contains a create or an update.")
     ] = False,
@@ -82,6 +86,8 @@ def plan(
             concurrent_load=concurrent_load,
             on_conflict=on_conflict,
             force_conflicts=force_conflicts,
+            confirm_renames=confirm_renames,
+            rebind_rows=rebind_rows,
         )
         if output is OutputFormat.TABLE:
             print_summary(await app.plans.review(saved.run), get_stdout_console())

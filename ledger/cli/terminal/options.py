@@ -55,6 +55,12 @@ OnConflictOption = Annotated[
 ForceConflictsOption = Annotated[
     bool, typer.Option("--force-conflicts", help="Take over conflicting fields, unless their owner has precedence.")
 ]
+ConfirmRenamesOption = Annotated[
+    bool, typer.Option("--confirm-renames", help="Accept renames that look like reassigned row ids.")
+]
+RebindRowsOption = Annotated[
+    bool, typer.Option("--rebind-rows", help="Match rows by key, after the source has reassigned its ids.")
+]
 AllowDropOption = Annotated[
     bool, typer.Option("--allow-rowcount-drop", help="Plan even if a kind lost more than half of its rows.")
 ]

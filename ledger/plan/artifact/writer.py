@@ -64,6 +64,7 @@ def write_plan_artifact(
     source_snapshot: Sequence[SourceSnapshotRecord],
     delete_operations_computed: bool,
     partial_updates: bool = False,
+    rebind_rows: bool = False,
     lineage: Lineage | None = None,
     claims: Iterable[ClaimChange] | None = None,
     extra: Mapping[str, Any] | None = None,
@@ -83,6 +84,7 @@ def write_plan_artifact(
         source_snapshot: One record per source snapshot, in any order.
         delete_operations_computed: False if the destination was not read completely (A63, C37).
         partial_updates: True if the coverage lines list every field that an update changes, identity fields included.
+        rebind_rows: True if rows were matched by key in spite of their tracked ids.
         lineage: The source and owner to record on written values.
         claims: The changed claims in any order, or None if the plan was made without knowledge of ownership.
         extra: Additional manifest keys. The checksum covers them, so they must be equal for equal plans.
@@ -109,6 +111,8 @@ def write_plan_artifact(
     }
     if partial_updates and any(operation.action == "update" for operation in ordered):
         document["partial_updates"] = True
+    if rebind_rows:
+        document["rebind_rows"] = True
     # Validate with a placeholder checksum, so that an invalid manifest fails before anything is written.
     parse_manifest({**document, "plan_checksum": "0" * 64})
     _create_plan_directory(run_dir)

@@ -399,6 +399,7 @@ class PlanManifest(BaseModel):
     coverage: Annotated[CoverageRecord, BeforeValidator(limit_keys)] | None = None
     claims: Annotated[ClaimsRecord, BeforeValidator(limit_keys)] | None = None
     partial_updates: bool = False
+    rebind_rows: bool = False
     config_id: NonEmptyText | None = None
     registry_version: int | None = Field(default=None, ge=0)
     package_checksum: NonEmptyText | None = None

@@ -15,7 +15,7 @@ from ledger.events.precedence import Precedence
 from ledger.ownership.model import ObjectOwnership, Ownership
 from ledger.plan import read_saved_plan
 from ledger.review.document import build_review_document
-from producers.errors import ConflictsRefusedError
+from producers.errors import ConflictsRefusedError, PlanRefusedError
 from producers.planning.sync import PlannedRun
 from tests.support.harness.pipeline import Pipeline, operations
 from tests.support.plans.planning import entry, mapped, write_config
@@ -81,7 +81,9 @@ class Lab:
         identifiers = {"Port": ["host", "name"], "Host": ["place", "name"] if by_place else ["name"]}
         mapping = []
         for name, items in rows.items():
-            fields = [mapped(field, reference=REFERENCES.get(field)) for field in sorted({"name"}.union(*items))]
+            fields = [
+                mapped(field, reference=REFERENCES.get(field)) for field in sorted({"name"}.union(*items) - {"id"})
+            ]
             mapping.append(entry(f"Lab{name}", name, identifiers.get(name, ["name"]), *fields))
         loaded = write_config(self.pipeline.folder, rows, mapping, name=source, **(config or {}))
         return await self.pipeline.plan_loaded(loaded, **{"ownership": await self.read_ownership(), **options})
@@ -286,3 +288,73 @@ async def test_deletes_are_orphans_and_unclaimed_objects(lab: Lab) -> None:
     assert 'orphans of a, which no longer maps them\n    - LabTag(name="dropped")' in render_text(run.run_dir)
     for source, expected in (("a", {"dropped": "a"}), ("c", {})):
         assert get_deletes(await lab.plan(source, {"Tag": {}}, config={"ignore_unclaimed": True})) == expected
+
+
+TRACKED = {"track_renames": True}
+
+
+def numbered(*names: str, first_id: int = 1) -> Inventory:
+    """Return hosts whose ids are their positions, each with one port."""
+    ids = range(first_id, first_id + len(names))
+    return {
+        "Host": {name: {"id": row_id} for row_id, name in zip(ids, names, strict=True)},
+        "Port": {f"port{row_id}": {"id": row_id, "name": "eth0", "host": {"id": row_id}} for row_id in ids},
+    }
+
+
+def count_changes(run: PlannedRun) -> dict[str, int]:
+    return {action: count for action, count in run.counts.items() if count and action != "none"}
+
+
+async def test_rename_keeps_node_id_and_children(lab: Lab) -> None:
+    await lab.sync("a", numbered("old"), config=TRACKED)
+    before = lab.find("old").id, lab.find("eth0").id
+    assert count_changes(await lab.plan("a", numbered("new"))) == {"create": 2, "remove": 2}
+    assert count_changes(await lab.sync("a", numbered("new"), config=TRACKED)) == {"update": 1}
+    assert (lab.find("new").id, lab.find("eth0").id) == before
+
+
+async def test_other_source_does_not_create_old_name_again(lab: Lab) -> None:
+    await lab.sync("a", numbered("old"), config=TRACKED)
+    await lab.sync("b", numbered("old"))
+    await lab.sync("a", numbered("new"), config=TRACKED)
+    assert count_changes(await lab.sync("b", numbered("old"))) == {"skip": 1}
+    (conflict,) = (await lab.get_state("new")).iter_conflicts()
+    assert (conflict.field, conflict.source, conflict.value) == ("name", "b", "old")
+
+
+async def test_row_with_new_id_and_same_key_keeps_its_node(lab: Lab) -> None:
+    await lab.sync("a", numbered("old"), config=TRACKED)
+    assert count_changes(await lab.sync("a", numbered("old", first_id=7), config=TRACKED)) == {}
+    assert count_changes(await lab.sync("a", numbered("new", first_id=7), config=TRACKED)) == {"update": 1}
+
+
+@pytest.mark.parametrize("names", ["yxz", "yz", "nxyz"], ids=["swapped", "line removed", "line inserted"])
+async def test_reassigned_ids_are_refused_until_rebound(lab: Lab, names: str) -> None:
+    await lab.sync("a", numbered(*"xyz"), config=TRACKED)
+    with pytest.raises(PlanRefusedError, match="--rebind-rows"):
+        await lab.plan("a", numbered(*names), config=TRACKED)
+    assert (await lab.sync("a", numbered(*names), config=TRACKED, rebind_rows=True)).counts["update"] == 0
+    assert is_settled(await lab.plan("a", numbered(*names), config=TRACKED))
+
+
+async def test_renaming_most_objects_needs_confirmation(lab: Lab) -> None:
+    await lab.sync("a", numbered(*"abcdefghij"), config=TRACKED)
+    with pytest.raises(PlanRefusedError, match="10 of 10"):
+        await lab.plan("a", numbered(*"klmnopqrst"), config=TRACKED)
+
+
+async def test_confirmed_renames_pass_names_on(lab: Lab) -> None:
+    await lab.sync("a", numbered("x", "y"), config=TRACKED)
+    before = lab.find("x").id, lab.find("y").id
+    run = await lab.sync("a", numbered("y", "z", "x"), config=TRACKED, confirm_renames=True)
+    assert count_changes(run) == {"create": 2, "update": 2}
+    assert (lab.find("y").id, lab.find("z").id) == before
+
+
+async def test_row_that_fits_two_nodes_is_skipped_with_its_dependants(lab: Lab) -> None:
+    await lab.sync("a", numbered("x"), config=TRACKED)
+    await lab.sync("b", {"Host": {"y": {}}})
+    run = await lab.sync("a", numbered("y"), config=TRACKED)
+    assert count_changes(run) == {"skip": 2}
+    assert any(lab.find("x").id in warning and lab.find("y").id in warning for warning in run.warnings)
