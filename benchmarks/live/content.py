@@ -18,7 +18,8 @@ async def read_objects(branch: LiveBranch, mapping: Sequence[Mapping[str, Any]])
 
     Duplicate keys get a numeric suffix.
     """
-    content = await BranchContent.read(branch, {entry["name"] for entry in mapping})
+    fields = {f"{entry['name']}.{field['name']}" for entry in mapping for field in entry["fields"]}
+    content = await BranchContent.read(branch, {entry["name"] for entry in mapping}, fields)
     reader = _NodeReader(content, mapping)
     objects: dict[tuple[str, Any], dict[str, Any]] = {}
     seen: Counter[tuple[str, Any]] = Counter()

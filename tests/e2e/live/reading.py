@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from ipaddress import IPv4Interface, IPv4Network, IPv6Interface, IPv6Network
 from typing import Any
@@ -45,8 +45,11 @@ class BranchContent:
     """Human-friendly ids by node id, as the server makes them."""
 
     @classmethod
-    async def read(cls, branch: LiveBranch, kinds: Iterable[str]) -> BranchContent:
-        """Read all objects of these kinds, with attributes and relationships."""
+    async def read(cls, branch: LiveBranch, kinds: Iterable[str], only: Container[str] | None = None) -> BranchContent:
+        """Read all objects of these kinds, with attributes and relationships.
+
+        Relationships are slow to read. ``only`` limits them, by names like ``DcimDevice.tags``.
+        """
         config = Config(
             address=branch.url,
             api_token=branch.token,
@@ -57,8 +60,9 @@ class BranchContent:
         client, content = InfrahubClient(config=config), cls()
         for kind in sorted(kinds):
             content.schemas[kind] = schema = await client.schema.get(kind, branch=branch.name)
-            many = [relationship.name for relationship in schema.relationships if _is_writable_set(relationship)]
-            nodes = await client.all(kind, branch=branch.name, include=many, populate_store=False)
+            skipped = [name for name in schema.relationship_names if only is not None and f"{kind}.{name}" not in only]
+            many = [link.name for link in schema.relationships if _is_writable_set(link) and link.name not in skipped]
+            nodes = await client.all(kind, branch=branch.name, include=many, exclude=skipped, populate_store=False)
             content.nodes |= {str(node.id): node for node in nodes}
             content._fetch_counts(branch, kind, [str(node.id) for node in nodes], many)
         return content
