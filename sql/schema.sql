@@ -7,6 +7,20 @@ CREATE SCHEMA ledger;
 
 ALTER SCHEMA ledger OWNER TO ledger_owner;
 
+-- Name: add_plan_claims_v1(bytea, bigint, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+
+CREATE FUNCTION ledger.add_plan_claims_v1(p_checksum bytea, p_first_ordinal bigint, p_lines text) RETURNS void
+    LANGUAGE plpgsql SECURITY DEFINER
+    SET search_path TO 'pg_catalog', 'pg_temp'
+    AS $$
+begin
+    perform ledger.require_open_plan(p_checksum);
+    insert into ledger.plan_claims (plan_checksum, ordinal, lines) values (p_checksum, p_first_ordinal, p_lines);
+end
+$$;
+
+ALTER FUNCTION ledger.add_plan_claims_v1(p_checksum bytea, p_first_ordinal bigint, p_lines text) OWNER TO ledger_owner;
+
 -- Name: add_plan_coverage_v1(bytea, bigint, text[]); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
 CREATE FUNCTION ledger.add_plan_coverage_v1(p_checksum bytea, p_first_ordinal bigint, p_lines text[]) RETURNS void
@@ -1777,6 +1791,23 @@ COMMENT ON TABLE ledger.plan IS 'The checksummed body of a manifest: without run
 
 COMMENT ON COLUMN ledger.plan.coverage_count IS 'NULL: this plan recorded no coverage.';
 
+-- Name: plan_claims; Type: TABLE; Schema: ledger; Owner: ledger_owner
+
+CREATE TABLE ledger.plan_claims (
+    plan_checksum bytea NOT NULL,
+    ordinal bigint NOT NULL,
+    lines text NOT NULL COLLATE pg_catalog."C",
+    CONSTRAINT plan_claims_lines_check CHECK (("right"(lines, 1) = '
+'::text)),
+    CONSTRAINT plan_claims_ordinal_check CHECK ((ordinal >= 0))
+);
+
+ALTER TABLE ledger.plan_claims OWNER TO ledger_owner;
+
+-- Name: TABLE plan_claims; Type: COMMENT; Schema: ledger; Owner: ledger_owner
+
+COMMENT ON TABLE ledger.plan_claims IS 'Consecutive lines of plan/claims.jsonl. The ordinal is that of the first line.';
+
 -- Name: plan_coverage; Type: TABLE; Schema: ledger; Owner: ledger_owner
 
 CREATE TABLE ledger.plan_coverage (
@@ -1960,6 +1991,11 @@ ALTER TABLE ONLY ledger.inbox
 ALTER TABLE ONLY ledger.intake_refusal
     ADD CONSTRAINT intake_refusal_pkey PRIMARY KEY (topic, partition, "offset", digest);
 
+-- Name: plan_claims plan_claims_pkey; Type: CONSTRAINT; Schema: ledger; Owner: ledger_owner
+
+ALTER TABLE ONLY ledger.plan_claims
+    ADD CONSTRAINT plan_claims_pkey PRIMARY KEY (plan_checksum, ordinal);
+
 -- Name: plan_coverage plan_coverage_pkey; Type: CONSTRAINT; Schema: ledger; Owner: ledger_owner
 
 ALTER TABLE ONLY ledger.plan_coverage
@@ -2021,6 +2057,10 @@ CREATE INDEX event_by_kind ON ledger.event USING btree (binding_id, kind, "posit
 
 CREATE INDEX event_checkpoint ON ledger.event USING btree (binding_id, "position") WHERE (kind = ANY (ARRAY['plan.sealed'::text, 'checkpoint.published'::text]));
 
+-- Name: event_of_node; Type: INDEX; Schema: ledger; Owner: ledger_owner
+
+CREATE INDEX event_of_node ON ledger.event USING btree ("left"(split_part(split_part(body, '"node_id":"'::text, 2), '"'::text, 1), 200)) WHERE (kind ~~ 'operation.applied'::text);
+
 -- Name: event_of_run; Type: INDEX; Schema: ledger; Owner: ledger_owner
 
 CREATE INDEX event_of_run ON ledger.event USING btree (binding_id, run_id, "position");
@@ -2081,6 +2121,10 @@ CREATE INDEX inbox_open ON ledger.inbox USING btree (binding_id, inbox_id) WHERE
 
 CREATE INDEX intake_refusal_by_time ON ledger.intake_refusal USING btree (recorded_at, ((topic || ''::text)), ((partition + 0)), (("offset" + 0)));
 
+-- Name: plan_operation_of_node; Type: INDEX; Schema: ledger; Owner: ledger_owner
+
+CREATE INDEX plan_operation_of_node ON ledger.plan_operation USING btree ("left"(split_part(line, '"'::text, 8), 200)) WHERE (line ~~ '{"action":"update","destination\_id":"%'::text);
+
 -- Name: plan_operation_of_object; Type: INDEX; Schema: ledger; Owner: ledger_owner
 
 CREATE INDEX plan_operation_of_object ON ledger.plan_operation USING btree (object_key, plan_checksum);
@@ -2132,6 +2176,12 @@ ALTER TABLE ledger.intake_refusal ENABLE ALWAYS TRIGGER refuse_row_change;
 CREATE TRIGGER refuse_row_change BEFORE DELETE OR UPDATE ON ledger.plan FOR EACH ROW EXECUTE FUNCTION ledger.refuse_change();
 
 ALTER TABLE ledger.plan ENABLE ALWAYS TRIGGER refuse_row_change;
+
+-- Name: plan_claims refuse_row_change; Type: TRIGGER; Schema: ledger; Owner: ledger_owner
+
+CREATE TRIGGER refuse_row_change BEFORE DELETE OR UPDATE ON ledger.plan_claims FOR EACH ROW EXECUTE FUNCTION ledger.refuse_change();
+
+ALTER TABLE ledger.plan_claims ENABLE ALWAYS TRIGGER refuse_row_change;
 
 -- Name: plan_coverage refuse_row_change; Type: TRIGGER; Schema: ledger; Owner: ledger_owner
 
@@ -2205,6 +2255,12 @@ CREATE TRIGGER refuse_truncate BEFORE TRUNCATE ON ledger.plan FOR EACH STATEMENT
 
 ALTER TABLE ledger.plan ENABLE ALWAYS TRIGGER refuse_truncate;
 
+-- Name: plan_claims refuse_truncate; Type: TRIGGER; Schema: ledger; Owner: ledger_owner
+
+CREATE TRIGGER refuse_truncate BEFORE TRUNCATE ON ledger.plan_claims FOR EACH STATEMENT EXECUTE FUNCTION ledger.refuse_change();
+
+ALTER TABLE ledger.plan_claims ENABLE ALWAYS TRIGGER refuse_truncate;
+
 -- Name: plan_coverage refuse_truncate; Type: TRIGGER; Schema: ledger; Owner: ledger_owner
 
 CREATE TRIGGER refuse_truncate BEFORE TRUNCATE ON ledger.plan_coverage FOR EACH STATEMENT EXECUTE FUNCTION ledger.refuse_change();
@@ -2269,6 +2325,11 @@ ALTER TABLE ONLY ledger.relay
 GRANT USAGE ON SCHEMA ledger TO ledger_writer;
 GRANT USAGE ON SCHEMA ledger TO ledger_projector;
 GRANT USAGE ON SCHEMA ledger TO ledger_reader;
+
+-- Name: FUNCTION add_plan_claims_v1(p_checksum bytea, p_first_ordinal bigint, p_lines text); Type: ACL; Schema: ledger; Owner: ledger_owner
+
+REVOKE ALL ON FUNCTION ledger.add_plan_claims_v1(p_checksum bytea, p_first_ordinal bigint, p_lines text) FROM PUBLIC;
+GRANT ALL ON FUNCTION ledger.add_plan_claims_v1(p_checksum bytea, p_first_ordinal bigint, p_lines text) TO ledger_writer;
 
 -- Name: FUNCTION add_plan_coverage_v1(p_checksum bytea, p_first_ordinal bigint, p_lines text[]); Type: ACL; Schema: ledger; Owner: ledger_owner
 
@@ -2595,6 +2656,12 @@ GRANT SELECT ON TABLE ledger.intake_refusal TO ledger_reader;
 GRANT SELECT ON TABLE ledger.plan TO ledger_writer;
 GRANT SELECT ON TABLE ledger.plan TO ledger_projector;
 GRANT SELECT ON TABLE ledger.plan TO ledger_reader;
+
+-- Name: TABLE plan_claims; Type: ACL; Schema: ledger; Owner: ledger_owner
+
+GRANT SELECT ON TABLE ledger.plan_claims TO ledger_writer;
+GRANT SELECT ON TABLE ledger.plan_claims TO ledger_projector;
+GRANT SELECT ON TABLE ledger.plan_claims TO ledger_reader;
 
 -- Name: TABLE plan_coverage; Type: ACL; Schema: ledger; Owner: ledger_owner
 
