@@ -80,10 +80,12 @@ def test_review_repeats_planning_warnings(cli: CommandLine, here: InProcessCli) 
     assert all(f"* {warning}" in shown.stdout for warning in warnings)
 
 
-def test_plan_without_writes_does_not_suggest_apply(cli: CommandLine, here: InProcessCli) -> None:
+def test_plan_without_writes_suggests_apply_only_for_changed_claims(cli: CommandLine, here: InProcessCli) -> None:
     cli.source({"name": "a"}, {"name": "b"})
     assert cli.apply(create_plan(here)).returncode == 0
     cli.source({"name": "a"})
+    assert "apply-ledger apply" in here.run(*PLAN).stderr
+    assert cli.apply(create_plan(here)).returncode == 0
     planning = here.run(*PLAN)
     assert "1 remove" in planning.stdout
     shown = here.run("show", create_plan(here)["run"])

@@ -22,6 +22,8 @@ def test_plan_and_show_warn_about_unreachable_ledger(cli: CommandLine) -> None:
     planning = cli.run("plan", "--config-file", "config.yml", "--output", "json", **unreachable)
     assert planning.returncode == 0, planning.stderr
     planned = json.loads(planning.stdout)
+    assert "Planning without ownership" in planning.stderr
+    assert planned["claims_count"] is None
     record = json.loads((cli.folder / "runs" / planned["run"] / "run.json").read_text())
     assert record["ledger_position"] is None
     shown = cli.run("show", planned["run"], **unreachable)
