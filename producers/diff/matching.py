@@ -54,6 +54,8 @@ class Matches:
         """Record that a row describes a node."""
         self._nodes[record.kind][record.identity_text] = node
         self._rows.setdefault(node.id, record)
+        if node.identity_text == record.identity_text:
+            node.identity = record.identity  # Keep one copy.
 
     def add_alias(self, peer: Peer, node: ObservedRecord) -> None:
         """Record another name by which the plan refers to a node."""

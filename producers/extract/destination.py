@@ -106,6 +106,8 @@ class _Extraction:
         self._snapshots = snapshots
         self._progress = progress
         self._side = side
+        self._pointers: dict[PeerPointer | None, PeerPointer | None] = {}
+        self._texts: dict[str, str] = {}
         self._done = 0
         self._total = 0
 
@@ -157,7 +159,10 @@ class _Extraction:
                 found=exc.found,
                 next_action="correct that object at the destination, or remove the field from the mapping",
             ) from exc
-        return ObservedRecord(item.kind, item.id, values, item.one, item.many, inherited=item.inherited)
+        # Many objects have the same texts and peers, so keep one copy of each.
+        values |= {name: self._texts.setdefault(text, text) for name, text in values.items() if isinstance(text, str)}
+        one = {name: self._pointers.setdefault(pointer, pointer) for name, pointer in item.one.items()}
+        return ObservedRecord(item.kind, item.id, values, one, item.many, inherited=item.inherited)
 
     def iter_pointers(self) -> Iterable[PeerPointer]:
         """Yield the peer pointers of every object read so far."""
