@@ -33,7 +33,7 @@ def test_case_prints_and_saves_results(name: str, folder: Path, capsys: pytest.C
     for figure in case["figures"]:
         for series in (figure["value"], *figure["details"]):
             (value,) = series["rounds"]
-            assert value > 0 or series["unit"] == "scans"
+            assert value > 0 or series["unit"] in ("scans", "kB")  # A small run can fit in existing pages.
     assert "noise: fixed loop" in (folder / "bench.txt").read_text(encoding="utf-8")
     assert list((folder / "scratch").iterdir()) == []
 

@@ -61,6 +61,13 @@ MUTANTS = (
         "tests/integration/producers/test_ownership.py::test_owner_keeps_its_field_and_tags_are_merged",
     ),
     Mutant(
+        "pooled coverage lines return to their places",
+        "ledger/store/coverage.py",
+        "while position < ordinal and",
+        "while position <= ordinal and",
+        "tests/integration/store/queries/test_coverage.py::test_plan_stores_only_its_changed_lines",
+    ),
+    Mutant(
         "a claim waits for its operation",
         "ledger/projections/ownership/progress.py",
         "if change.node in self.pending and change.node not in self.written:",

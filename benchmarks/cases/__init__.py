@@ -12,6 +12,7 @@ from benchmarks.cases import (
     pages,
     plan_ownership,
     plan_rows,
+    storage,
 )
 from benchmarks.model import Case
 
@@ -25,4 +26,5 @@ CASES: tuple[Case, ...] = (
     million.CASE,
     plan_rows.CASE,
     plan_ownership.CASE,
+    storage.CASE,
 )

@@ -198,7 +198,7 @@ async def run_planner(
     scratch: Path, *, destination: str = _DESTINATION, ownership: Ownership | None = None
 ) -> PlannedRun:
     """Plan the rows in ``scratch`` against the objects in its folder ``destination``."""
-    _silence_logs()
+    silence_logs()
     return await make_plan(
         _write_configuration(scratch),
         _FileDestination(scratch / destination),
@@ -219,7 +219,7 @@ def _write_configuration(scratch: Path) -> LoadedConfiguration:
 
 def time_diff(scratch: Path) -> tuple[float, int]:
     """Return the duration of the baseline diff in seconds, and the number of objects."""
-    _silence_logs()
+    silence_logs()
     destination = _FileDestination(scratch / _DESTINATION)
     started = time.perf_counter()
     mapping = compile_mapping(_write_configuration(scratch).config, real_schema())
@@ -280,7 +280,7 @@ def _iter_source_fields(
             yield row["id"], fields
 
 
-def _silence_logs() -> None:
+def silence_logs() -> None:
     """Suppress diffsync's log output, which would distort the timing."""
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
 

@@ -10,6 +10,8 @@ from functools import partial
 from pathlib import Path
 from typing import Literal, cast
 
+import structlog
+
 from consumers.freshness.monitor import FreshnessMonitor
 from consumers.freshness.replan import Replanner
 from consumers.writer.admission.admit import Admission, AdmittedPlan, read_committed_plan, validate_location
@@ -52,6 +54,10 @@ from ledger.runtime.resources import ResourceExhaustedError, find_resource_error
 from ledger.runtime.spans import Attributes, Span, span
 from ledger.store.db.errors import StoreError
 from ledger.store.queries.records import RunCommand
+
+_log = structlog.get_logger(__name__)
+_MIN_OPERATIONS_TO_POOL = 50
+"""A smaller run leaves its few coverage lines to the next plan, and saves the round trips."""
 
 RETRYABLE_ERRORS = (
     WriterConfigurationError,
@@ -266,7 +272,17 @@ class _Execution:
         except BatchRefusedError as error:
             return await self._refuse(error.findings)
         self._executor.observe(WriterProgress("ended", self._command.run_id, detail=ending))
+        if ending != "left_open" and self._commit.operations_count >= _MIN_OPERATIONS_TO_POOL:
+            await self._pool_next_coverage()
         return RunOutcome(self._command.run_id, ending)
+
+    async def _pool_next_coverage(self) -> None:
+        """Store the future coverage lines of the written objects. The run has ended, so a failure is only logged."""
+        binding_id, run_id = self._executor.keeper.lease.binding_id, self._command.run_id
+        try:
+            await self._executor.ledger.pool_next_coverage(binding_id, run_id, self._commit.plan_checksum)
+        except (StoreError, KeyError, TypeError, ValueError) as exc:  # Another tool's lines may be malformed.
+            _log.warning("coverage lines are left to the next plan", run_id=run_id, error=get_error_code(exc))
 
     async def _refuse(self, findings: Sequence[Finding]) -> RunOutcome:
         return await self._executor.refuse(self._command, self._recorder, findings, self._freshness.result)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Self
 
+from ledger.store.coverage import pool_next_lines
 from ledger.store.db.connect import Timeouts
 from ledger.store.db.pool import Session
 from ledger.store.db.sql_functions import SqlFunction, load_expected_functions
@@ -94,6 +95,10 @@ class Ledger(
     async def find_missing_keys(self) -> list[tuple[str, str]]:
         """Return ``(table, columns)`` for each unique key without a valid index (G8)."""
         return [(row["name"], row["columns"]) for row in await self._session.fetch_all("missing_keys")]
+
+    async def pool_next_coverage(self, binding_id: int, run_id: str, checksum: str) -> None:
+        """Store the coverage lines that the objects written by a run will have in later plans. Repeating is safe."""
+        await pool_next_lines(self._session, bytes.fromhex(checksum), self.iter_events(binding_id, run_id=run_id))
 
     async def close(self) -> None:
         """Close the connection pool."""

@@ -4,7 +4,7 @@
 -- since DISABLE TRIGGER ALL also turns off foreign keys.
 select t.name
 from (values
-    ('plan_claims', 'refuse_change'),
+    ('plan_claims', 'refuse_change'), ('coverage_pool', 'refuse_change'), ('plan_coverage_range', 'refuse_change'),
     ('event', 'refuse_change'), ('binding', 'refuse_binding_change'), ('inbox', 'refuse_command_change'),
     ('intake_refusal', 'refuse_change'), ('plan', 'refuse_change'), ('plan_seal', 'refuse_change'),
     ('plan_operation', 'refuse_change'), ('plan_coverage', 'refuse_change'), ('artifact', 'refuse_change'),
@@ -100,6 +100,8 @@ from (values
     ('plan_seal', '(checksum)'),
     ('plan_operation', '(plan_checksum, ordinal)'),
     ('plan_coverage', '(plan_checksum, ordinal)'),
+    ('plan_coverage_range', '(plan_checksum, tier)'),
+    ('coverage_pool', '(id)'),
     ('artifact', '(binding_id, run_id)'),
     ('detail', '(sha256)'),
     ('relay', '(binding_id, topic)'),
@@ -133,17 +135,21 @@ where projection = $1 and version = $2 and slot = 'live' and binding_id = $3;
 
 -- name: plan_rows
 -- The numbers of operation and coverage rows, and of rows whose ordinal differs from their rank. Pagination alone would
--- miss a renumbered row, or a duplicate at a page boundary.
+-- miss a renumbered row, or a duplicate at a page boundary. Pooled lines may move a coverage row past its rank.
 select o.stored as operations, o.misplaced as operations_misplaced,
        (select coalesce(sum(octet_length(lines) - octet_length(replace(lines, E'\n', ''))), 0)
         from ledger.plan_claims where plan_checksum = $1) as claims,
-       c.stored as coverage, c.misplaced as coverage_misplaced
+       (c.stored + p.pooled)::bigint as coverage, c.misplaced as coverage_misplaced
 from (select count(*) as stored, count(*) filter (where r.ordinal is distinct from r.row_number) as misplaced
       from (select ordinal, row_number() over (order by ordinal) - 1 as row_number
             from ledger.plan_operation where plan_checksum = $1) r) o
-cross join (select count(*) as stored, count(*) filter (where r.ordinal is distinct from r.row_number) as misplaced
-            from (select ordinal, row_number() over (order by ordinal) - 1 as row_number
-                  from ledger.plan_coverage where plan_checksum = $1) r) c;
+cross join (select coalesce(sum(upper(s.span) - lower(s.span)), 0) as pooled
+            from ledger.plan_coverage_range r cross join unnest(r.ids) as s (span) where r.plan_checksum = $1) p
+cross join lateral (
+    select count(*) as stored,
+           count(*) filter (where (r.ordinal > r.previous and r.ordinal <= r.row_number + p.pooled) is not true) as misplaced
+    from (select ordinal, row_number() over w - 1 as row_number, lag(ordinal, 1, -1::bigint) over w as previous
+          from ledger.plan_coverage where plan_checksum = $1 window w as (order by ordinal)) r) c;
 
 -- name: audited_commands
 -- Commands after inbox ID $2, each with its run's lifecycle events up to the next resume. This needs one snapshot,

@@ -7,8 +7,16 @@ select ledger.open_plan_v1($1, $2, $3, $4, $5);
 select ledger.add_plan_lines_v1($1, $2, $3, $4);
 
 -- name: add_plan_coverage
--- Add coverage lines to an open plan.
+-- Add coverage lines to an open plan. A null leaves its ordinal to a pooled line.
 select ledger.add_plan_coverage_v1($1, $2, $3);
+
+-- name: pool_coverage
+-- Return the pool IDs of coverage lines, adding those that are missing.
+select ledger.pool_coverage_v1($1, $2);
+
+-- name: add_plan_coverage_range
+-- Add the pooled lines of one tier to an open plan.
+select ledger.add_plan_coverage_range_v1($1, $2, $3);
 
 -- name: seal_plan
 -- Check the plan's counts and checksum, and close it.
@@ -35,8 +43,22 @@ select textsend(line), textsend(operation_id), object_key
 from ledger.plan_operation where plan_checksum = $1 and ordinal >= $2 order by ordinal limit $3;
 
 -- name: coverage_lines
--- One page of a plan's coverage lines, starting at ordinal $2.
-select line from ledger.plan_coverage where plan_checksum = $1 and ordinal >= $2 order by ordinal limit $3;
+-- One page of a plan's own coverage lines, starting at ordinal $2.
+select ordinal, line from ledger.plan_coverage where plan_checksum = $1 and ordinal >= $2 order by ordinal limit $3;
+
+-- name: pooled_coverage_ids
+-- The IDs of a plan's pooled lines by tier, in order. "offset 0" forces one index scan per range.
+select r.tier, array(
+    select p.id from unnest(r.ids) as s (span)
+    cross join lateral (select id, sort_key from ledger.coverage_pool
+                        where id >= lower(s.span) and id < upper(s.span) offset 0) p
+    order by p.sort_key) as ids
+from ledger.plan_coverage_range r where r.plan_checksum = $1 order by r.tier;
+
+-- name: pooled_coverage
+-- The pooled lines with the IDs $1, in that order.
+select (select p.prefix from ledger.coverage_pool p where p.id = n.id limit 1)
+from unnest($1::bigint[]) with ordinality as n (id, place) order by n.place;
 
 -- name: store_artifact
 -- Store a run's manifest.
@@ -64,8 +86,8 @@ select ledger.store_detail_v1($1);
 select data from ledger.detail where sha256 = $1;
 
 -- name: coverage_line
--- The line of a plan's coverage at ordinal $2.
-select line from ledger.plan_coverage where plan_checksum = $1 and ordinal = $2;
+-- The first of a plan's own coverage lines from ordinal $2 on.
+select line from ledger.plan_coverage where plan_checksum = $1 and ordinal >= $2 order by ordinal limit 1;
 
 -- name: coverage_of_update
 -- The line of a plan's coverage for the update of node $2. Only steps need this scan; other lines are found by order.

@@ -40,11 +40,10 @@ async def find_coverage(
     while low < high:
         record = await _fetch_record(ledger, checksum, guess)
         sort_key = None if record is None else get_sort_key(record)
-        if record is None or sort_key is None:
-            return None
-        if sort_key == target and record.get("operation_id") == target[1]:
+        if record is not None and sort_key == target and record.get("operation_id") == target[1]:
             return record
-        low, high = (guess + 1, high) if sort_key < target else (low, guess)
+        # Without a record, only pooled lines follow, and they have no operation.
+        low, high = (guess + 1, high) if sort_key is not None and sort_key < target else (low, guess)
         guess = (low + (min(high, max_index + 1) if low <= max_index else high)) // 2
     return None
 

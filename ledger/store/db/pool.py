@@ -26,6 +26,8 @@ QUERY_ACTIONS: Mapping[str, str] = {
     "applied_and_next": "append events",
     "append_control": "append control events",
     "add_plan_coverage": "store the plan",
+    "add_plan_coverage_range": "store the plan",
+    "pool_coverage": "store the coverage lines",
     "add_plan_lines": "store the plan",
     "add_plan_claims": "store the plan",
     "open_plan": "store the plan",

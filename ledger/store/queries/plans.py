@@ -9,6 +9,7 @@ from contextlib import aclosing
 from itertools import islice
 from typing import Any
 
+from ledger.store.coverage import iter_coverage, store_coverage
 from ledger.store.db.errors import InvalidCallError, PlanNotStoredError
 from ledger.store.db.pool import PAGE_SIZE, Session, read_ahead, transaction
 from ledger.store.db.sql_files import get_query
@@ -64,7 +65,8 @@ class PlanQueries:
         async def insert(connection: Any) -> None:
             async with transaction(connection):
                 if await connection.fetchval(get_query("open_plan"), *header):
-                    await _add_lines(connection, header[0], lines, object_keys, coverage or ())
+                    await _add_lines(connection, header[0], lines, object_keys)
+                    await store_coverage(connection, header[0], _read_chunks(coverage or ()))
                     async for first, texts in _read_chunks(claims or ()):
                         await connection.execute(get_query("add_plan_claims"), header[0], first, "".join(texts))
                     await connection.execute(get_query("seal_plan"), header[0])
@@ -121,8 +123,8 @@ class PlanQueries:
     async def iter_coverage_lines(self, checksum: str) -> AsyncIterator[bytes]:
         """Yield the coverage lines of a plan in order, if it has any."""
         await self._require_plan(checksum)
-        async for row in self._iter_rows("coverage_lines", checksum):
-            yield row["line"].encode()
+        async for line in iter_coverage(self._session, bytes.fromhex(checksum)):
+            yield line
 
     async def iter_claim_lines(self, checksum: str) -> AsyncIterator[bytes]:
         """Yield the lines of a plan's claims file in order, if it has any."""
@@ -143,7 +145,7 @@ class PlanQueries:
         return {row["ordinal"]: (row["object_key"], row["line"].encode()) for row in rows}
 
     async def get_coverage_line(self, checksum: str, ordinal: int) -> bytes | None:
-        """Return the coverage line with this ordinal, or None."""
+        """Return the first coverage line from this ordinal on, or None. Pooled lines are passed over."""
         line: str | None = await self._session.fetch_value("coverage_line", bytes.fromhex(checksum), ordinal)
         return None if line is None else line.encode()
 
@@ -217,15 +219,11 @@ def _hash_lines(lines: Iterable[bytes]) -> bytes:
     return digest.digest()
 
 
-async def _add_lines(
-    connection: Any, checksum: bytes, lines: Iterable[bytes], keys: Iterable[bytes], coverage: Iterable[bytes]
-) -> None:
+async def _add_lines(connection: Any, checksum: bytes, lines: Iterable[bytes], keys: Iterable[bytes]) -> None:
     remaining_keys = iter(keys)
     async for first, texts in _read_chunks(lines):
         chunk_keys = await asyncio.to_thread(list, islice(remaining_keys, len(texts)))
         await connection.execute(get_query("add_plan_lines"), checksum, first, texts, chunk_keys)
-    async for first, texts in _read_chunks(coverage):
-        await connection.execute(get_query("add_plan_coverage"), checksum, first, texts)
 
 
 async def _read_chunks(lines: Iterable[bytes]) -> AsyncIterator[tuple[int, list[str]]]:

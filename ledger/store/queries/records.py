@@ -171,7 +171,7 @@ class StoredOperation:
 
 @dataclass(frozen=True, slots=True)
 class PlanRows:
-    """The row counts of a plan. A row is misplaced if its ordinal differs from its zero-based rank."""
+    """The row counts of a plan, including pooled lines. A row is misplaced if its ordinal is not its line number."""
 
     operations: int
     operations_misplaced: int

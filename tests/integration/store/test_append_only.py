@@ -23,6 +23,8 @@ APPEND_ONLY = (
     "plan_claims",
     "plan_operation",
     "plan_coverage",
+    "plan_coverage_range",
+    "coverage_pool",
     "artifact",
     "intake_refusal",
     "detail",
@@ -71,7 +73,8 @@ async def populated_dsns(
 ) -> dict[str, str]:
     """Add a row to every guarded table, and migrate again to set the database-level privileges."""
     plan = TinyPlan.of(["a"])
-    await plan.store(ledger, [b"{}\n"], [b"{}\n"])
+    pooled = b'{"action":"none","entry":{"index":0},"identity":{},"kind":"K","tier":0}\n'
+    await plan.store(ledger, [b"{}\n", pooled], [b"{}\n"])
     await ledger.store_artifact(
         binding_id=lease.binding_id, run_id="r", checksum=plan.checksum, source="s", manifest=b"{}", digest="0" * 64
     )

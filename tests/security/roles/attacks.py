@@ -83,6 +83,8 @@ TABLES = {
     "plan_seal": "checksum",
     "plan_operation": "line",
     "plan_coverage": "line",
+    "plan_coverage_range": "tier",
+    "coverage_pool": "prefix",
     "artifact": "manifest",
     "detail": "data",
     "relay": "position",

@@ -10,6 +10,7 @@ EXPECTED: dict[str, str] = {
             "api_token",
             "artifact",
             "binding",
+            "coverage_pool",
             "detail",
             "event",
             "event_kind",
@@ -18,6 +19,7 @@ EXPECTED: dict[str, str] = {
             "plan",
             "plan_claims",
             "plan_coverage",
+            "plan_coverage_range",
             "plan_operation",
             "plan_seal",
             "relay",
@@ -33,6 +35,7 @@ EXPECTED: dict[str, str] = {
     **dict.fromkeys(
         (
             "add_plan_coverage_v1",
+            "add_plan_coverage_range_v1",
             "add_plan_claims_v1",
             "add_plan_lines_v1",
             "advance_relay_v1",
@@ -44,6 +47,7 @@ EXPECTED: dict[str, str] = {
             "close_command_v1",
             "create_api_token_v1",
             "open_plan_v1",
+            "pool_coverage_v1",
             "refuse_message_v1",
             "register_binding_v1",
             "release_relay_v1",

@@ -219,6 +219,9 @@ class MemoryLedger:
         self.claims[checksum] = list(claims or ())
         self.bodies[checksum] = body
 
+    async def pool_next_coverage(self, binding_id: int, run_id: str, checksum: str) -> None:
+        """Do nothing, because reports are kept whole."""
+
     async def get_plan(self, checksum: str) -> StoredPlan | None:
         body = self.bodies.get(checksum)
         return None if body is None else StoredPlan(checksum, body, len(self.plans[checksum]), None, None)

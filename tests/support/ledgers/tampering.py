@@ -21,6 +21,8 @@ TABLES = (
     "plan_claims",
     "plan_operation",
     "plan_coverage",
+    "plan_coverage_range",
+    "coverage_pool",
     "artifact",
     "detail",
 )
@@ -205,6 +207,7 @@ async def _edit_plan(admin: Any, random: Random, signed: int) -> str | None:
             "update ledger.plan_operation set object_key = sha256('x') where ordinal = $1",
             "update ledger.plan_operation set operation_id = operation_id || '0' where ordinal = $1",
             "update ledger.plan_coverage set line = replace(line, 'node-', 'edon-') where ordinal >= $1",
+            "update ledger.coverage_pool set prefix = replace(prefix, 'node-', 'edon-') where id > $1",
             "delete from ledger.plan_coverage where ordinal = $1",
             # The offset avoids key conflicts and preserves the order of the lines.
             "update ledger.plan_operation set ordinal = ordinal + 1000 where ordinal >= $1",

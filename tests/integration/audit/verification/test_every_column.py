@@ -39,6 +39,7 @@ _UNCHECKED_COLUMNS = {
     },
     "inbox": {"command_id", "received_at", "received_by", "closed_at"},
     "plan": {"stored_at"},
+    "coverage_pool": {"sort_key"},
     "artifact": {"stored_at"},
     "detail": {"sha256", "data", "stored_at"},
 }
@@ -48,6 +49,7 @@ _EDITS = {
     "bigint": "{column} + 1000",
     "integer": "{column} + 1000",
     "text": "{column} || 'x'",
+    "int8multirange": "{column} + int8multirange(int8range(1000, 1001))",
     "uuid": "gen_random_uuid()",
     "bytea": "sha256('other')",
     "timestamp with time zone": "{column} + interval '1 second'",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from structlog.testing import capture_logs
@@ -20,6 +21,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.events.commit import Policy
 from ledger.plan.format.model import PlannedOperation
+from ledger.store.db.errors import TransientStoreError
 from ledger.store.queries.records import InFlight
 from tests.support.fakes.scripted_destination import refused, unknown
 from tests.support.harness.memory_writer import WriterHarness
@@ -48,6 +50,14 @@ async def test_g03_operations_are_applied_in_stored_order_with_one_outcome_each(
     assert (ended["applied"], ended["skipped"], ended["not_attempted"]) == (3, 0, 0)
     assert ended["failed_operation"] is None
     assert harness.ledger.get_state(harness.ledger.commands[0]) == "done"
+
+
+async def test_failure_to_pool_coverage_keeps_outcome(harness: WriterHarness, monkeypatch: pytest.MonkeyPatch) -> None:
+    pool = AsyncMock(side_effect=TransientStoreError("Gone.", checked="c", expected="e", found="f", next_action="n"))
+    monkeypatch.setattr(harness.ledger, "pool_next_coverage", pool)
+    harness.commit([tag(f"tag-{number}") for number in range(50)])
+    assert (await harness.drain()).exit_code is ExitCode.DONE
+    pool.assert_awaited_once()
 
 
 @pytest.mark.rules("G4", "P124")
