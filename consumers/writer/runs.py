@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, asyncc
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Literal, cast
+from typing import Any, Literal, cast
 
 import structlog
 
@@ -205,7 +205,7 @@ class CommandExecutor:
         return RunOutcome(command.run_id, "plan.refused", tuple(findings))
 
 
-def _get_attribution(command: RunCommand) -> dict[str, str]:
+def _get_attribution(command: RunCommand) -> dict[str, Any]:
     """Return the actor and reason of a resume command. A commit has its own event for them."""
     return {name: str(command.body[name]) for name in ("by", "reason")} if command.kind == "resume" else {}
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypedDict, Unpack
 
 from pydantic import BaseModel, ConfigDict
 
@@ -121,6 +121,30 @@ class Review:
         return format_plan_command(self.origin)
 
 
+class PlanArguments(TypedDict, total=False):
+    """Keyword arguments of ``plans.create`` and ``syncs.run``.
+
+    Attributes:
+        continue_on_error: Skip invalid rows instead of failing.
+        allow_rowcount_drop: Plan even if a kind lost more than half of its rows.
+        allow_rowcount_drop_of: Allow such a drop for these kinds only.
+        concurrent_load: Read source and destination at the same time.
+        on_conflict: ``skip`` leaves a field that another source owns out of the plan. ``fail`` refuses the plan.
+        force_conflicts: Take such fields over, unless their owner has precedence.
+        confirm_renames: Accept renames that look like reassigned row ids.
+        rebind_rows: Forget the tracked row ids and match rows by key.
+    """
+
+    continue_on_error: bool
+    allow_rowcount_drop: bool
+    allow_rowcount_drop_of: Collection[str]
+    concurrent_load: bool
+    on_conflict: OnConflict
+    force_conflicts: bool
+    confirm_renames: bool
+    rebind_rows: bool
+
+
 class Plans:
     """Creates and reviews plans. Available as ``app.plans``."""
 
@@ -139,15 +163,8 @@ class Plans:
         *,
         branch: str | None = None,
         source_settings: Mapping[str, str] | None = None,
-        continue_on_error: bool = False,
-        allow_rowcount_drop: bool = False,
-        allow_rowcount_drop_of: Collection[str] = (),
-        concurrent_load: bool = True,
-        on_conflict: OnConflict = "skip",
-        force_conflicts: bool = False,
-        confirm_renames: bool = False,
-        rebind_rows: bool = False,
         apply_here: bool = False,
+        **arguments: Unpack[PlanArguments],
     ) -> Plan:
         """Compare a source with its destination and save the differences as a plan.
 
@@ -155,15 +172,8 @@ class Plans:
             config_file: The sync's configuration file.
             branch: The destination's branch, unless the file sets one.
             source_settings: Overrides for the source's settings.
-            continue_on_error: Skip invalid rows instead of failing.
-            allow_rowcount_drop: Plan even if a kind lost more than half of its rows.
-            allow_rowcount_drop_of: Allow such a drop for these kinds only.
-            concurrent_load: Read source and destination at the same time.
             apply_here: This process will apply the plan, so a precedence that only the ledger has no longer counts.
-            on_conflict: ``skip`` leaves a field that another source owns out of the plan. ``fail`` refuses the plan.
-            force_conflicts: Take such fields over, unless their owner has precedence.
-            confirm_renames: Accept renames that look like reassigned row ids.
-            rebind_rows: Forget the tracked row ids and match rows by key.
+            **arguments: See :class:`PlanArguments`.
 
         Raises:
             ConfigurationError: The file is invalid, or its destination is not declared.
@@ -178,7 +188,7 @@ class Plans:
         require_source(loaded.config.source.name)
         for warning in loaded.warnings:
             self._reporter.warning(warning)
-        for kind in allow_rowcount_drop_of:
+        for kind in arguments.get("allow_rowcount_drop_of", ()):
             require_kind(kind, loaded.config.kinds, option="--allow-rowcount-drop-of", scope="this configuration")
         self._warn_about_overridden_url(loaded, branch)
         destination = self._context.resolve_destination(loaded.config, branch)
@@ -192,17 +202,10 @@ class Plans:
             position, baseline = await self._read_baseline(reader.binding, loaded.config.name)
             ownership = await self._read_ownership(reader.binding, loaded.config.name, apply_here=apply_here)
             options = PlanOptions(
-                continue_on_error=continue_on_error,
-                allow_rowcount_drop=allow_rowcount_drop,
-                allow_rowcount_drop_of=frozenset(allow_rowcount_drop_of),
-                concurrent_load=concurrent_load,
-                on_conflict=on_conflict,
-                force_conflicts=force_conflicts,
-                confirm_renames=confirm_renames,
-                rebind_rows=rebind_rows,
                 baseline=baseline,
                 ledger_position=ownership.position if position is None and ownership else position,
                 ownership=ownership,
+                **arguments,
             )
             with self._reporter.progress("objects") as report:
                 planned = await make_plan(

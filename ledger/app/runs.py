@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from ledger.app.commands import validate_command
 from ledger.app.lookup import RunNotFoundError, find_run_binding, parse_run_id
 from ledger.app.queries.errors import build_not_found_error
 from ledger.app.queries.models import BindingHead, Receipt
@@ -15,7 +16,6 @@ from ledger.app.queries.run_models import Run, RunView
 from ledger.app.queries.runs import add_operation_ids, load_run_detail, load_run_views
 from ledger.app.queries.views import build_binding_head
 from ledger.app.submit import Submitter, get_current_user
-from ledger.app.validation import validate_command
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode

@@ -15,6 +15,7 @@ from pathlib import Path
 from uuid import UUID
 
 from consumers.writer.state.errors import AliasRecordedError, DestinationBindingMismatchError
+from ledger.app.commands import validate_command
 from ledger.app.context import Context, LogReporter, ledger_exists
 from ledger.app.lookup import (
     RunNotFoundError,
@@ -27,7 +28,6 @@ from ledger.app.lookup import (
 from ledger.app.queries.errors import IdempotencyConflictError, build_not_found_error
 from ledger.app.queries.models import Receipt
 from ledger.app.queries.runs import build_open_command, is_served
-from ledger.app.validation import validate_command
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
@@ -41,7 +41,7 @@ from producers.runs.commit import build_commit, store_run
 class Submitter:
     """Submits commit, resume and stop commands. Submitting the same command twice is safe (G7).
 
-    Every method checks ``reason`` and ``actor`` with :func:`ledger.app.validation.validate_command`. The actor defaults
+    Every method checks ``reason`` and ``actor`` with :func:`ledger.app.commands.validate_command`. The actor defaults
     to the current user.
 
     With ``remote``, commands come from another machine: this process's environment does not select their destination,

@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Literal
+from typing import Literal, Unpack
 
 from pydantic import BaseModel, ConfigDict
 
+from ledger.app.commands import validate_command
 from ledger.app.context import Context
 from ledger.app.ownership.service import OwnershipService
-from ledger.app.plans import Plan, Plans, Review
+from ledger.app.plans import Plan, PlanArguments, Plans, Review
 from ledger.app.queries.run_models import Run
 from ledger.app.runs import Runs
-from ledger.app.validation import validate_command
 from ledger.events.commit import Policy
 from ledger.plan import SavedPlan
-from ledger.plan.format.coverage import OnConflict
 from ledger.plan.format.manifest import decode_manifest, parse_manifest
 from producers.config.starter import StarterSource, write_starter
 from producers.errors import PlanRefusedError
@@ -65,20 +64,13 @@ class Syncs:
         confirm: Callable[[Review], bool] | None = None,
         branch: str | None = None,
         source_settings: Mapping[str, str] | None = None,
-        continue_on_error: bool = False,
-        allow_rowcount_drop: bool = False,
-        allow_rowcount_drop_of: Collection[str] = (),
-        concurrent_load: bool = True,
-        on_conflict: OnConflict = "skip",
-        force_conflicts: bool = False,
-        confirm_renames: bool = False,
-        rebind_rows: bool = False,
         reason: str = "",
         actor: str | None = None,
         policy: Policy | None = None,
         wait_timeout: float | None = None,
         stop: asyncio.Event | None = None,
         detach: asyncio.Event | None = None,
+        **arguments: Unpack[PlanArguments],
     ) -> SyncResult:
         """Plan and apply. A pass with nothing new sends no mutation and appends no event (H30).
 
@@ -88,18 +80,7 @@ class Syncs:
         # Planning can take minutes, so report a missing reason first.
         await asyncio.to_thread(validate_command, self._context.settings, reason=reason, actor=actor)
         plan = await self._plans.create(
-            config_file,
-            branch=branch,
-            source_settings=source_settings,
-            continue_on_error=continue_on_error,
-            allow_rowcount_drop=allow_rowcount_drop,
-            allow_rowcount_drop_of=allow_rowcount_drop_of,
-            concurrent_load=concurrent_load,
-            apply_here=True,
-            on_conflict=on_conflict,
-            force_conflicts=force_conflicts,
-            confirm_renames=confirm_renames,
-            rebind_rows=rebind_rows,
+            config_file, branch=branch, source_settings=source_settings, apply_here=True, **arguments
         )
         review = await self._plans.review(plan.run)
         if not plan.needs_apply and await self._is_recorded(review.plan):

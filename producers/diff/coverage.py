@@ -139,7 +139,7 @@ class CoverageBuilder:
     def _get_template(self, entry: EntryMapping) -> CoverageLine:
         """Return the parts that all unchanged lines of an entry share, which halves their memory."""
         if entry.index not in self._templates:
-            values = {"kind": entry.kind, "action": "none", "tier": self._kind_tiers[entry.kind]}
+            values: dict[str, Any] = {"kind": entry.kind, "action": "none", "tier": self._kind_tiers[entry.kind]}
             self._templates[entry.index] = CoverageLine.model_construct(set(), **values | self._describe_entry(entry))
         return self._templates[entry.index]
 

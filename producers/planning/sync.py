@@ -10,7 +10,7 @@ import gc
 import hashlib
 import os
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
@@ -99,7 +99,7 @@ class PlanOptions:
 
     continue_on_error: bool = False
     allow_rowcount_drop: bool = False
-    allow_rowcount_drop_of: frozenset[str] = frozenset()
+    allow_rowcount_drop_of: Collection[str] = ()
     concurrent_load: bool = True
     baseline: Mapping[str, int] | None = None
     ledger_position: int | None = None

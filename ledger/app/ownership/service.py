@@ -107,8 +107,8 @@ class OwnershipService(OwnershipReports):
             UsageError: The source claims nothing, or a name or the reason is invalid.
             DestinationBusyError: A run is queued or in progress.
         """
+        from ledger.app.commands import validate_command
         from ledger.app.submit import get_current_user
-        from ledger.app.validation import validate_command
 
         await asyncio.to_thread(validate_command, self._settings, reason=reason, actor=actor)
         body = build_transfer_event(source, to, by=actor or get_current_user(), reason=reason)

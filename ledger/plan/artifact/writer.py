@@ -107,12 +107,11 @@ def write_plan_artifact(
         **_omit_if_none("source", source),
         **_omit_if_none("destination_binding", None if binding is None else dict(binding)),
         **_omit_if_none("lineage", None if lineage is None else lineage.model_dump()),
+        **_omit_if_none("rebind_rows", rebind_rows or None),
         **_validate_extra_keys(extra or {}),
     }
     if partial_updates and any(operation.action == "update" for operation in ordered):
         document["partial_updates"] = True
-    if rebind_rows:
-        document["rebind_rows"] = True
     # Validate with a placeholder checksum, so that an invalid manifest fails before anything is written.
     parse_manifest({**document, "plan_checksum": "0" * 64})
     _create_plan_directory(run_dir)

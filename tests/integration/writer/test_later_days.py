@@ -134,7 +134,9 @@ async def test_drift_lists_only_changes_from_outside(
         update("LabSite", z, z | {"status": None}, many("children", "LabSite"), destination_id=a),
         create("LabSite", c, c | {"asset": "3"}, one("parent", "LabSite", **z)),
     ]
-    changes = {a: {"name": ("a", "z"), "status": ("drained", None), "children": (children.value, [])}}
+    changes: dict[Any, dict[str, tuple[Any, Any]]] = {
+        a: {"name": ("a", "z"), "status": ("drained", None), "children": (children.value, [])}
+    }
     _, child = await _apply(real, "day2", operations, changes)
     await _apply(real, "day3", [update("LabSite", A, A, destination_id=a)], {a: {"name": ("z", "a")}})
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from ledger.app.validation import validate_command
+from ledger.app.commands import validate_command
 from ledger.core.errors import SecretInTextError
 from ledger.settings.installation import DestinationSettings, Settings
 from tests.support.harness.cli import CONFIGURATION

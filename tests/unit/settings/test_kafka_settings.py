@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from ledger.app.validation import validate_command
+from ledger.app.commands import validate_command
 from ledger.core.errors import ConfigurationError, SecretInTextError
 from ledger.settings.installation import Settings, load_settings
 
