@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import Callable, Container, Mapping, Sequence
 
@@ -28,7 +29,7 @@ class FreshnessMonitor:
         node_ids: See :class:`ObjectCheck`.
         in_doubt: See :class:`ObjectCheck`.
         replan: Makes a fresh plan, if this process can.
-        batch_size: The number of operations that one check covers during the run.
+        batch_size: The maximum number of operations that one check covers during the run.
         clock: Returns monotonic seconds.
     """
 
@@ -50,7 +51,7 @@ class FreshnessMonitor:
         self._batch_size = batch_size
         self._clock = clock
         self._check: ObjectCheck | None = None
-        self._checked_until = 0
+        self._batch = range(0)
         self._checked_at = 0.0
         self.result: Freshness | None = None
         """The mode in force and the result of the last check, or None before the first."""
@@ -89,24 +90,30 @@ class FreshnessMonitor:
                 raise self._build_error("this writer cannot read the source")
             findings += await compare_plans(self._check, start, await self._replan(self._commit, artifact))
         # The first batch is read first, so its age counts from here.
-        self._checked_until, self._checked_at = start + self._batch_size, self._clock()
+        self._batch, self._checked_at = range(start, start + self._batch_size), self._clock()
         findings += await self._check.check(start)
         self._record(findings)
         return findings
 
     def is_due(self, ordinal: int) -> bool:
         """Return whether the operation must be checked again before it is sent."""
-        return self._check is not None and (
-            ordinal >= self._checked_until or self._clock() - self._checked_at > MAX_AGE
-        )
+        return self._check is not None and (ordinal not in self._batch or self._clock() - self._checked_at > MAX_AGE)
 
     async def check_batch(self, start: int) -> list[Finding]:
         """Return the findings for the batch that begins at ordinal ``start``. Errors of the reader propagate."""
         self._record(None)
-        findings = await self._check.check(start, start + self._batch_size) if self._check else []
-        self._checked_until, self._checked_at = start + self._batch_size, self._clock()
+        stop = start + self._choose_batch_size(start)
+        findings = await self._check.check(start, stop) if self._check else []
+        self._batch, self._checked_at = range(start, stop), self._clock()
         self._record(findings)
         return findings
+
+    def _choose_batch_size(self, start: int) -> int:
+        """Return no more operations than the run, at its current rate, will send before the check expires."""
+        done, seconds = start - self._batch.start, self._clock() - self._checked_at
+        if not done or seconds <= 0:
+            return self._batch_size
+        return min(self._batch_size, math.ceil(done / seconds * MAX_AGE))
 
     def _record(self, findings: Sequence[Finding] | None) -> None:
         self.result = Freshness(

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from consumers.freshness.monitor import MAX_AGE
 from consumers.sandbox import FaultAnswer, FaultRule, RunningSandbox
 from consumers.writer.runs import RunOutcome
 from ledger.core.exit_codes import ExitCode
@@ -175,6 +176,19 @@ async def test_reads_are_batched_and_narrow(lab: Pipeline) -> None:
     reads = [body for body in lab.sent if body["query"].startswith("query Find")]
     assert [len(body["variables"]["v0"]) for body in reads] == [20, 10]
     assert "place" not in reads[0]["query"]
+
+
+async def test_slow_run_checks_only_what_it_will_send_soon(lab: Pipeline) -> None:
+    await sync(lab, hosts(a="old", b="old", c="old"))
+    lab.freshness_batch_size = 100
+    lab.sent.clear()
+
+    def delay() -> None:
+        lab.ledger.clock.now += MAX_AGE + 1
+
+    during_next_write(lab, delay)
+    await sync(lab, hosts(a="new", b="new", c="new"))
+    assert [len(body["variables"]["v0"]) for body in lab.sent if body["query"].startswith("query Find")] == [3, 1, 1]
 
 
 async def test_plan_that_sends_unchanged_fields_has_them_checked(lab: Pipeline) -> None:
