@@ -143,6 +143,7 @@ class Protection:
     """A protected value. ``peer_id`` names the link in a peer list. ``owner`` is None if it is unset or hidden."""
 
     node_id: str
+    field: str
     peer_id: str | None
     owner: Account | None
 
@@ -176,12 +177,12 @@ class DestinationReader(Protocol):
         ...
 
     async def read_protections(
-        self, kind: str, field: str, ids: Sequence[str], *, exclude_owner: str | None
+        self, kind: str, fields: Mapping[str, Sequence[str]], *, exclude_owner: str | None
     ) -> list[Protection]:
-        """Return the protected values of one field of some objects, except those of the owner with the given id.
+        """Return the protected values among ``fields`` (names by node id), except those of the owner with this id.
 
         Raises:
-            IncompleteExtractionError: The field is a peer list that does not match its count (FF01).
+            IncompleteExtractionError: A peer list does not match its count (FF01).
         """
         ...
 

@@ -154,7 +154,7 @@ class _FileDestination:
         return None
 
     async def read_protections(
-        self, kind: str, field: str, ids: Sequence[str], *, exclude_owner: str | None
+        self, kind: str, fields: Mapping[str, Sequence[str]], *, exclude_owner: str | None
     ) -> list[Protection]:
         return []
 

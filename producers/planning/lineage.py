@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 
 from ledger.core.errors import ConfigurationError
-from ledger.destination import DestinationReader
+from ledger.destination import DestinationReader, Protection
 from ledger.plan.format.coverage import CoverageLine
 from ledger.plan.format.model import Account, Lineage
 from producers.config.model import SyncConfiguration
@@ -19,7 +19,7 @@ async def resolve_lineage(
 ) -> Lineage | None:
     """Return the source and owner of the values that a sync writes, or None if it has neither.
 
-    As in infrahub-sync, each is the account group that its setting names, or else the account named like the source.
+    Each is the account group or account that its setting names, or else the account named like the source.
 
     Raises:
         ConfigurationError: A setting is not a name.
@@ -27,16 +27,21 @@ async def resolve_lineage(
     default = await reader.find_account(config.source.name, group=False)
     accounts: dict[str, Account | None] = {}
     for role in ("source", "owner"):
-        name = _get_group_name(config, role, environ)
-        group = await reader.find_account(name, group=True) if name else None
-        if name and group is None:
+        name = _get_setting(config, role, environ)
+        named = await _find_group_or_account(reader, name) if name else None
+        if name and named is None:
             effect = f"the account {default.name!r} is used instead" if default else f"no {role} is written"
-            warn(f"destination.settings.{role}: Infrahub has no account group {name!r}, so {effect}")
-        accounts[role] = group or default
+            warn(f"destination.settings.{role}: Infrahub has no account or account group {name!r}, so {effect}")
+        accounts[role] = named or default
     return Lineage(**accounts) if any(accounts.values()) else None
 
 
-def _get_group_name(config: SyncConfiguration, role: str, environ: Mapping[str, str]) -> str | None:
+async def _find_group_or_account(reader: DestinationReader, name: str) -> Account | None:
+    """Look up a name. A group comes first, because infrahub-sync looks only for groups."""
+    return await reader.find_account(name, group=True) or await reader.find_account(name, group=False)
+
+
+def _get_setting(config: SyncConfiguration, role: str, environ: Mapping[str, str]) -> str | None:
     name = expand_variables({role: config.destination.settings.get(role)}, environ)[role]
     if name is None or isinstance(name, str):
         return name
@@ -45,7 +50,7 @@ def _get_group_name(config: SyncConfiguration, role: str, environ: Mapping[str, 
         checked=f"destination.settings.{role}",
         expected="text",
         found=type(name).__name__,
-        next_action="set it to the name of an account group, in quotes",
+        next_action="set it to the name of an account or account group, in quotes",
     )
 
 
@@ -53,20 +58,20 @@ async def mark_protected(
     coverage: Sequence[CoverageLine], reader: DestinationReader, observed: DestinationSide, lineage: Lineage | None
 ) -> list[CoverageLine]:
     """Return the coverage lines, with ``protected`` set where an update overwrites another owner's protected value."""
-    changes: dict[tuple[str, str], dict[str, CoverageLine]] = defaultdict(dict)
+    updates: dict[str, dict[str, CoverageLine]] = defaultdict(dict)
     for line in coverage:
         if line.action == "update" and line.destination_id is not None:
-            for field in line.differences:
-                changes[line.kind, field][line.destination_id] = line
+            updates[line.kind][line.destination_id] = line
     owner_id = lineage.owner.id if lineage and lineage.owner else None
     marks: dict[str | None, dict[str, list[str]]] = defaultdict(dict)
-    for (kind, field), lines in changes.items():
-        for item in await reader.read_protections(kind, field, list(lines), exclude_owner=owner_id):
+    for kind, lines in updates.items():
+        fields = {node_id: sorted(line.differences) for node_id, line in lines.items()}
+        for item in await reader.read_protections(kind, fields, exclude_owner=owner_id):
             line = lines[item.node_id]
             # A sync that has only a source protects its own values without an owner.
             is_own = lineage is not None and lineage.owner is None and item.owner is None
-            if not is_own and not _keeps_peer(line, field, item.peer_id, observed):
-                owners = marks[line.operation_id].setdefault(field, [])
+            if not is_own and not _keeps_peer(line, item, observed):
+                owners = marks[line.operation_id].setdefault(item.field, [])
                 if item.owner is not None:
                     owners[:] = sorted({*owners, item.owner.name})
     return [
@@ -75,7 +80,8 @@ async def mark_protected(
     ]
 
 
-def _keeps_peer(line: CoverageLine, field: str, peer_id: str | None, observed: DestinationSide) -> bool:
-    pointers = observed.by_id[line.kind][line.destination_id or ""].many.get(field, ())
-    peer = next((observed.get_peer(pointer) for pointer in pointers if pointer.id == peer_id), None)
-    return peer is not None and peer.to_pair() in line.differences[field].desired
+def _keeps_peer(line: CoverageLine, item: Protection, observed: DestinationSide) -> bool:
+    """Return whether a protected value is a link that stays in its peer list."""
+    pointers = observed.by_id[line.kind][item.node_id].many.get(item.field, ())
+    peer = next((observed.get_peer(pointer) for pointer in pointers if pointer.id == item.peer_id), None)
+    return peer is not None and peer.to_pair() in line.differences[item.field].desired

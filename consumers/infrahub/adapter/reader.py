@@ -167,18 +167,19 @@ class InfrahubReader:
         return await find_account(self._gateway, kind, name) if (await self.schema()).node(kind) else None
 
     async def read_protections(
-        self, kind: str, field: str, ids: Sequence[str], *, exclude_owner: str | None
+        self, kind: str, fields: Mapping[str, Sequence[str]], *, exclude_owner: str | None
     ) -> list[Protection]:
-        """Return the protected values of one field of some objects, except those of the owner with the given id.
+        """Return the protected values among ``fields`` (names by node id), except those of the owner with this id.
 
         Raises:
-            IncompleteExtractionError: The field is a peer list that does not match its count.
+            IncompleteExtractionError: A peer list does not match its count.
             DestinationReadError: A request failed.
         """
-        query = ProtectionQuery(self._gateway, await self._require_kind(kind), field)
+        query = ProtectionQuery(self._gateway, await self._require_kind(kind))
+        objects = list(fields.items())
         protections: list[Protection] = []
-        for start in range(0, len(ids), self._page_size):
-            protections += await query.read(ids[start : start + self._page_size], exclude_owner)
+        for start in range(0, len(objects), self._page_size):
+            protections += await query.read(dict(objects[start : start + self._page_size]), exclude_owner)
         return protections
 
     def _check_total(self, kind: str, page: Page, total: int | None) -> int:

@@ -36,7 +36,7 @@ async def create_site_and_tags(lab: Lab) -> str:
 
 async def check_peer_count(lab: Lab, operation: PlannedOperation) -> None:
     async with lab.reader() as reader:
-        await reader.read_protections("LabSite", "tags", [str(operation.destination_id)], exclude_owner=None)
+        await reader.read_protections("LabSite", {str(operation.destination_id): ["tags"]}, exclude_owner=None)
 
 
 @pytest.mark.rules("G4")

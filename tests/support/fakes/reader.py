@@ -54,8 +54,8 @@ class FakeDestination:
         self.objects: dict[str, dict[str, StoredObject]] = {}
         self.accounts: set[str] = set()
         self.groups: set[str] = set()
-        self.protections: dict[str, list[Protection]] = {}
-        self.protection_requests: list[tuple[str, list[str]]] = []
+        self.protections: list[Protection] = []
+        self.protection_requests: list[Mapping[str, Sequence[str]]] = []
         self.requested: dict[str, FieldSelection] = {}
         self._by_identity: dict[bytes, StoredObject] = {}
         for name in namespaces:
@@ -86,11 +86,11 @@ class FakeDestination:
         return Account(id=f"id-{name}", name=name) if name in (self.groups if group else self.accounts) else None
 
     async def read_protections(
-        self, kind: str, field: str, ids: Sequence[str], *, exclude_owner: str | None
+        self, kind: str, fields: Mapping[str, Sequence[str]], *, exclude_owner: str | None
     ) -> list[Protection]:
-        """Return the matching items of ``protections``, which is keyed by field."""
-        self.protection_requests.append((field, list(ids)))
-        items = (item for item in self.protections.get(field, ()) if item.node_id in ids)
+        """Return the matching items of ``protections``."""
+        self.protection_requests.append(fields)
+        items = (item for item in self.protections if item.field in fields.get(item.node_id, ()))
         return [item for item in items if item.owner is None or item.owner.id != exclude_owner]
 
     def _project(self, item: StoredObject, fields: FieldSelection, kind: Kind) -> ObservedObject:

@@ -135,7 +135,7 @@ async def test_ff01_row_count_mismatch_fails_extraction(
 async def test_ff01_peer_list_to_change_must_match_its_count(listed: str) -> None:
     tags = {"count": 3, "edges": [{"node": {"id": tag}, "properties": None} for tag in listed]}
     server = ScriptedInfrahub()
-    server.enqueue(graphql({"data": {"LabDevice": {"edges": [{"node": {"id": "d-1", "tags": tags}}]}}}))
+    server.enqueue(graphql({"data": {"page0": {"edges": [{"node": {"id": "d-1", "tags": tags}}]}}}))
     async with lab_reader(server) as reader:
         with pytest.raises(IncompleteExtractionError, match="tags of LabDevice d-1"):
-            await reader.read_protections("LabDevice", "tags", ["d-1"], exclude_owner=None)
+            await reader.read_protections("LabDevice", {"d-1": ["tags"]}, exclude_owner=None)

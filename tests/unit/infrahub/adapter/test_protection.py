@@ -18,9 +18,9 @@ THEIRS = {**PROTECTED, "owner": {"id": NOC.id, "display_label": NOC.name}}
 OURS = {**PROTECTED, "owner": {"id": "us", "display_label": "sync"}}
 
 
-def page(field: str, **values: Any) -> httpx.Response:
+def page(field: str, alias: str = "page0", **values: Any) -> httpx.Response:
     edges = [{"node": {"id": node_id, field: value}} for node_id, value in values.items()]
-    return graphql({"data": {"LabDevice": {"edges": edges}}})
+    return graphql({"data": {alias: {"edges": edges}}})
 
 
 async def read(field: str, ids: str, *responses: httpx.Response) -> tuple[list[Protection], list[str]]:
@@ -28,9 +28,9 @@ async def read(field: str, ids: str, *responses: httpx.Response) -> tuple[list[P
     server = ScriptedInfrahub()
     server.enqueue(*responses)
     async with lab_reader(server, page_size=3, attempts=1) as reader:
-        protections = await reader.read_protections("LabDevice", field, list(ids), exclude_owner="us")
+        protections = await reader.read_protections("LabDevice", {key: [field] for key in ids}, exclude_owner="us")
     assert "owner" not in server.sent[0]["query"]
-    return protections, ["".join(body["variables"]["ids"]) for body in server.sent]
+    return protections, ["".join(next(iter(body["variables"].values()))) for body in server.sent]
 
 
 async def test_unprotected_values_cost_one_request_per_batch() -> None:
@@ -38,21 +38,32 @@ async def test_unprotected_values_cost_one_request_per_batch() -> None:
 
 
 async def test_owner_is_read_only_for_protected_values_of_others() -> None:
-    responses = page("mtu", a=FREE, b=PROTECTED, c=PROTECTED), page("mtu", b=None), page("mtu", c=THEIRS)
-    assert await read("mtu", "abc", *responses) == ([Protection("c", None, NOC)], ["abc", "abc", "c"])
+    responses = page("mtu", a=FREE, b=PROTECTED, c=PROTECTED), page("mtu", "mtu", b=None), page("mtu", c=THEIRS)
+    assert await read("mtu", "abc", *responses) == ([Protection("c", "mtu", None, NOC)], ["abc", "bc", "c"])
+
+
+async def test_changed_fields_of_a_kind_share_one_request() -> None:
+    both = [{"node": {"id": key, "mtu": FREE, "name": FREE}} for key in "ab"]
+    moved = [{"node": {"id": "b", "site": {"properties": FREE}}}]
+    server = ScriptedInfrahub()
+    server.enqueue(graphql({"data": {"page0": {"edges": both}, "page1": {"edges": moved}}}))
+    fields = {"a": ["mtu", "name"], "b": ["mtu", "name", "site"]}
+    async with lab_reader(server, attempts=1) as reader:
+        assert await reader.read_protections("LabDevice", fields, exclude_owner="us") == []
+    assert [body["variables"] for body in server.sent] == [{"page0": ["a", "b"], "page1": ["b"]}]
 
 
 async def test_own_link_is_not_reported() -> None:
     links = {"a": {"properties": OURS}, "b": {"properties": THEIRS}, "c": {"properties": None}}
     protections, _ = await read("site", "abc", page("site", **links), page("site", **links))
-    assert protections == [Protection("b", None, NOC)]
+    assert protections == [Protection("b", "site", None, NOC)]
 
 
 async def test_hidden_owner_does_not_hide_protection() -> None:
     tags = {"count": 1, "edges": [{"node": {"id": "t"}, "properties": PROTECTED}]}
     denied = graphql({"data": None, "errors": [{"message": "You do not have one of the following permissions"}]})
     protections, _ = await read("tags", "a", page("tags", a=tags), denied)
-    assert protections == [Protection("a", "t", None)]
+    assert protections == [Protection("a", "tags", "t", None)]
 
 
 async def test_malformed_response_is_not_read_as_unprotected() -> None:

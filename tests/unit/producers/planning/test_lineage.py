@@ -42,18 +42,19 @@ async def plan_with(destination: FakeDestination, folder: Path, **settings: Any)
         ({}, set(), {}),
         ({}, {"jsonl"}, {"source": "jsonl", "owner": "jsonl"}),
         ({"source": "ops", "owner": "noc"}, {"jsonl"}, {"source": "ops", "owner": "noc"}),
+        ({"source": "ada", "owner": "noc"}, {"jsonl", "ada"}, {"source": "ada", "owner": "noc"}),
         ({"source": "typo", "owner": "noc"}, {"jsonl"}, {"source": "jsonl", "owner": "noc"}),
         ({"source": "ops", "owner": "typo"}, set(), {"source": "ops"}),
     ],
 )
-async def test_group_falls_back_to_account_of_source(
+async def test_setting_names_group_or_account_and_falls_back_to_source(
     tmp_path: Path, settings: dict[str, str], accounts: set[str], expected: dict[str, str]
 ) -> None:
     destination = FakeDestination()
     destination.accounts = accounts
     run = await plan_with(destination, tmp_path, **settings)
     assert {role: account.name for role, account in run.manifest.lineage or () if account} == expected
-    assert any("no account group 'typo'" in warning for warning in run.warnings) == ("typo" in settings.values())
+    assert any("account group 'typo'" in warning for warning in run.warnings) == ("typo" in settings.values())
 
 
 async def test_setting_must_be_text(tmp_path: Path) -> None:
@@ -85,12 +86,13 @@ async def test_review_marks_overwritten_values_of_other_owners(
     destination = FakeDestination()
     kept, removed = (destination.add("BuiltinTag", name=name) for name in ("kept", "removed"))
     site = destination.add("LocationSite", name="ams", facility="old", tags=[kept, removed])
-    destination.protections = {
-        "facility": [Protection(site.id, None, None)],
-        "tags": [Protection(site.id, kept.id, OPS), Protection(site.id, removed.id, NOC)],
-    }
+    destination.protections = [
+        Protection(site.id, "facility", None, None),
+        Protection(site.id, "tags", kept.id, OPS),
+        Protection(site.id, "tags", removed.id, NOC),
+    ]
     saved = read_saved_plan((await plan_with(destination, tmp_path, **settings)).run_dir)
-    assert sorted(destination.protection_requests) == [("facility", [site.id]), ("tags", [site.id])]
+    assert destination.protection_requests == [{site.id: ["facility", "tags"]}]
     (resource,) = build_review_document(saved, kind="LocationSite")["resources"]
     changes = resource["changes"]
     assert {item["field"]: item["protected"]["owners"] for item in changes if "protected" in item} == expected
