@@ -1,4 +1,4 @@
-"""Escaping, truncation and spelling suggestions for displayed text.
+"""Escaping, truncation, rates and spelling suggestions for displayed text.
 
 Text from a source, a file or a destination is never printed raw. Control characters, bidirectional overrides and
 zero-width characters are escaped, so that a value cannot hide or overwrite the output around it.
@@ -122,3 +122,8 @@ def _find_affix_matches(name: str, known: Iterable[str]) -> list[str]:
         for candidate in known
         if candidate.casefold().startswith(affix) or candidate.casefold().endswith(affix)
     ]
+
+
+def format_rate(per_second: float) -> str:
+    """Format a rate, with decimals only if it is low."""
+    return f"{per_second:,.0f}" if per_second >= 10 else f"{round(per_second, 2):.2g}"

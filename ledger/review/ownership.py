@@ -64,9 +64,22 @@ def print_shared(page: Page, resources: Sequence[Resource]) -> None:
     shared = [resource.line.shared_with for resource in resources if resource.line and resource.line.shared_with]
     if shared:
         counts = Counter(source for sources in shared for source in sources)
-        by_source = ", ".join(f"{format_name(source)} {count:,}" for source, count in sorted(counts.items()))
+        by_source = ", ".join(f"{format_name(source)} ({count:,})" for source, count in sorted(counts.items()))
         subject = "update affects an object" if len(shared) == 1 else "updates affect objects"
         page.add_line(Text(f"{len(shared):,} {subject} shared with another source: {by_source}"))
+        page.add_blank()
+
+
+def print_released(page: Page, saved: SavedPlan, kind: str | None) -> None:
+    """Print how many objects of each kind the source has dropped, if no recorded deletes can show them."""
+    if saved.manifest.delete_operations_computed:
+        return
+    counts = Counter(item.kind for item in saved.claims or () if item.claim is None and kind in (None, item.kind))
+    if counts:
+        title = f"No longer mapped by this source ({counts.total():,}). These objects stay at the destination."
+        page.add_line(Text(title, style="bold"))
+        for name, count in sorted(counts.items()):
+            page.add_line(Text(f"{count:,} {format_name(name)}"), 2)
         page.add_blank()
 
 

@@ -14,7 +14,7 @@ from ledger.plan.format.describe import SecretFields
 from ledger.review.context import NO_LEDGER, ReviewContext
 from ledger.review.lineage import print_protected
 from ledger.review.origin import PlanOrigin, print_filtered_rows, print_warnings
-from ledger.review.ownership import print_conflicts, print_shared
+from ledger.review.ownership import print_conflicts, print_released, print_shared
 from ledger.review.page import Page
 from ledger.review.resources import SUMMARY_LIMIT, ResourceLists
 from ledger.review.summary import (
@@ -65,5 +65,6 @@ def render_review(
     if listed:
         lists.print_groups(resources)
     lists.print_deletes(resources)
+    print_released(page, saved, kind)
     print_notes(page, saved, resources, kind)
     page.finish(Text(saved.summary.line, style="bold"))

@@ -129,6 +129,9 @@ def print_notes(page: Page, saved: SavedPlan, resources: Sequence[Resource], kin
         notes.append(f"Deletes were computed: {found}.")
     if not summary.coverage_recorded:
         notes.append("Coverage not recorded: the numbers of unchanged and skipped resources are unknown.")
+    if count := sum(1 for resource in resources if resource.steps):
+        subject = "object needs" if count == 1 else "objects need"
+        notes.append(f"{count:,} {subject} more than one operation, for example to break a cycle.")
     if summary.in_sync:
         notes.append("Nothing to write: this plan has no creates or updates.")
         if saved.claims:

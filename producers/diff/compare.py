@@ -25,23 +25,23 @@ BATCH_SIZE = 2_000
 class ComparedObject(DiffSyncModel):
     """An object prepared for comparison. Each kind has a subclass."""
 
-    _identifiers = ("identity",)
+    _identifiers = ("handle",)
     _attributes = ("fields",)
 
-    identity: str
+    handle: str
     fields: dict[str, str]
 
     def get_unique_id(self) -> str:
         """Return the object's handle."""
-        return self.identity
+        return self.handle
 
     def get_shortname(self) -> str:
         """Return the key of the object's diff element."""
-        return self.identity
+        return self.handle
 
     def get_identifiers(self) -> dict[str, Any]:
-        """Return the identity without the cost of dumping the model."""
-        return {"identity": self.identity}
+        """Return the handle without the cost of dumping the model."""
+        return {"handle": self.handle}
 
     def get_attrs(self) -> dict[str, Any]:
         """Return only the fields that the object has, so that absent fields are not compared."""
@@ -53,14 +53,14 @@ class ObjectDiff:
     """The change to one object and, for an update, the fields that differ."""
 
     kind: str
-    identity: str
+    handle: str
     change: Change
     fields: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Side:
-    """The objects of one side, as ``{kind: {identity: {field: canonical JSON}}}``."""
+    """The objects of one side, as ``{kind: {handle: {field: canonical JSON}}}``."""
 
     name: str
     objects: Mapping[str, Mapping[str, Mapping[str, str]]]
@@ -74,7 +74,7 @@ def compare(
     flags: DiffSyncFlags,
     progress: Callable[[int, int], None] | None = None,
 ) -> list[ObjectDiff]:
-    """Return one diff for each identity on either side, including unchanged ones (H11), in no particular order.
+    """Return one diff for each handle on either side, including unchanged ones (H11), in no particular order.
 
     Args:
         source: The desired objects.
@@ -89,8 +89,8 @@ def compare(
     for kind in models:
         desired, observed = source.objects.get(kind, {}), destination.objects.get(kind, {})
         equal = _find_unchanged(desired, observed)
-        diffs += [ObjectDiff(kind, identity, "none", ()) for identity in equal]
-        pending += [(kind, identity) for identity in {**desired, **observed} if identity not in equal]
+        diffs += [ObjectDiff(kind, handle, "none", ()) for handle in equal]
+        pending += [(kind, handle) for handle in {**desired, **observed} if handle not in equal]
     for start in range(0, len(pending), BATCH_SIZE):
         batch = pending[start : start + BATCH_SIZE]
         differ = DiffSyncDiffer(
@@ -105,9 +105,7 @@ def compare(
 def _convert_element(element: Any) -> ObjectDiff:
     change: Change = element.action or "none"
     differing = element.get_attrs_diffs().get("+", {}) if change == "update" else {}
-    return ObjectDiff(
-        kind=element.type, identity=element.keys["identity"], change=change, fields=tuple(sorted(differing))
-    )
+    return ObjectDiff(kind=element.type, handle=element.keys["handle"], change=change, fields=tuple(sorted(differing)))
 
 
 def _build_model(kind: str) -> type[ComparedObject]:
@@ -115,14 +113,14 @@ def _build_model(kind: str) -> type[ComparedObject]:
 
 
 def _find_unchanged(desired: _Objects, observed: _Objects) -> set[str]:
-    """Return the identities whose common fields are all equal.
+    """Return the handles whose common fields are all equal.
 
     Most objects are unchanged in a typical run, and building diffsync models for them would dominate planning time.
     """
     return {
-        identity
-        for identity, fields in desired.items()
-        if (current := observed.get(identity)) is not None
+        handle
+        for handle, fields in desired.items()
+        if (current := observed.get(handle)) is not None
         and all(current.get(name, text) == text for name, text in fields.items())
     }
 
@@ -130,8 +128,8 @@ def _find_unchanged(desired: _Objects, observed: _Objects) -> set[str]:
 def _build_adapter(side: Side, models: Mapping[str, type[ComparedObject]], batch: Iterable[tuple[str, str]]) -> Adapter:
     adapter_class = type("ComparedSide", (Adapter,), {"top_level": list(models), **models})
     adapter: Adapter = adapter_class(name=side.name)
-    for kind, identity in batch:
-        fields = side.objects.get(kind, {}).get(identity)
+    for kind, handle in batch:
+        fields = side.objects.get(kind, {}).get(handle)
         if fields is not None:
-            adapter.add(models[kind](identity=identity, fields=dict(fields)))
+            adapter.add(models[kind](handle=handle, fields=dict(fields)))
     return adapter

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ledger.plan.format.canonical import canonical_value
+from ledger.plan.format.canonical import canonical_json_bytes, canonical_value
 from ledger.plan.format.coverage import CoverageLine, Difference, MappingEntry, Providers
 from ledger.plan.format.model import DECODED, PlannedOperation
 from producers.compact import copy_compactly
 from producers.diff.desired import DesiredObject
-from producers.diff.drafts import Draft, get_observed_values
+from producers.diff.drafts import Draft
 from producers.extract.destination import DestinationSide
 from producers.extract.mapping import CompiledMapping, EntryMapping
-from producers.extract.records import LocalId, ObservedRecord, SourceRecord
+from producers.extract.records import LocalId, ObservedRecord, Peer, SourceRecord
 
 SOURCE_ID = "_source_id"
 DESTINATION_ID = "_destination_id"
@@ -41,7 +41,7 @@ class CoverageBuilder:
         """Return the line of a create or update, with observed and desired values of changed fields (H7, H8, H16)."""
         operation, differences = draft.operation, {}
         if draft.observed is not None:
-            observed = get_observed_values(draft.observed, draft.changed, self._destination)
+            observed = _get_observed_values(draft.observed, draft.changed, self._destination)
             desired = operation.field_values | (draft.step.field_values if draft.step else {})
             differences = {name: Difference(observed=observed[name], desired=desired[name]) for name in draft.changed}
         return _build_line(
@@ -95,7 +95,7 @@ class CoverageBuilder:
     ) -> CoverageLine:
         """Return the line of a recorded delete, with the object's current values (H9)."""
         plan = self._mapping.kinds[observed.kind]
-        values = get_observed_values(observed, plan.fields, self._destination)
+        values = _get_observed_values(observed, plan.fields, self._destination)
         entry = plan.entries[0] if len(plan.entries) == 1 else None
         selected = {"providers": self._providers} if entry is None else self._describe_entry(entry)
         return CoverageLine(
@@ -125,7 +125,7 @@ class CoverageBuilder:
     def cover_unmatched(self, observed: ObservedRecord, reason: str) -> CoverageLine:
         """Return the line of a destination object that has no usable identity."""
         names = self._mapping.kinds[observed.kind].identifiers
-        values = get_observed_values(observed, names, self._destination)
+        values = _get_observed_values(observed, names, self._destination)
         return CoverageLine(
             kind=observed.kind,
             identity={**values, DESTINATION_ID: observed.id},
@@ -193,3 +193,30 @@ def _build_line(**values: Any) -> CoverageLine:
     """Build a line from values that are already canonical."""
     line = CoverageLine.model_validate(values, context=DECODED)
     return copy_compactly(line, identity=values["identity"], filters=values["filters"])
+
+
+def _get_observed_values(record: ObservedRecord, names: tuple[str, ...], side: DestinationSide) -> dict[str, Any]:
+    """Return the observed values of the named fields that were read. Peers are given by kind and identity."""
+    values: dict[str, Any] = {}
+    for name in names:
+        if name in record.values:
+            values[name] = record.values[name]
+        elif name in record.one:
+            pointer = record.one[name]
+            values[name] = None if pointer is None else _encode_pointer(pointer.kind, pointer.id, side)
+        elif name in record.many:
+            pairs = (_encode_pointer(pointer.kind, pointer.id, side) for pointer in record.many[name])
+            values[name] = sorted(pairs, key=_peer_sort_key)
+    return values
+
+
+def _encode_pointer(kind: str, node_id: str, side: DestinationSide) -> dict[str, Any]:
+    """Encode a peer by kind and identity. A peer without an identity uses its id and matches no source row."""
+    peer = side.by_id[kind][node_id]
+    if peer.identity is None:
+        return {"destination_id": node_id, "peer_kind": kind}
+    return Peer(kind, peer.identity, peer.identity_text).to_pair()
+
+
+def _peer_sort_key(pair: Mapping[str, Any]) -> tuple[str, bytes]:
+    return pair["peer_kind"], canonical_json_bytes(pair.get("identity", pair.get("destination_id")))

@@ -203,16 +203,21 @@ class Dependencies:
         leavers = {change.draft.desired.handle: change for change in changes if not change.is_added}
         final = (holders - leavers.keys()) | takers.keys() if stated is None else stated
         mover = None if stated is None else self._drafts.get(peer)
-        for change in leavers.values() if capacity == 1 and not reverse.optional else ():
-            if mover is not None:
-                self._wait(change, mover, reverse.name)
-            else:
-                problem = f"{self._describe(peer)} would lose its mandatory {reverse.name}"
-                _reject(change.draft, change.field, problem, f"map {reverse.name} on the peer instead of this field")
-        for handle, change in takers.items() if len(holders | takers.keys()) > capacity else ():
+        if capacity == 1 and not reverse.optional:
+            for change in leavers.values():
+                if mover is not None:
+                    self._wait(change, mover, reverse.name)
+                else:
+                    problem = f"{self._describe(peer)} would lose its mandatory {reverse.name}"
+                    next_action = f"map {reverse.name} on the peer instead of this field"
+                    _reject(change.draft, change.field, problem, next_action)
+        if len(holders | takers.keys()) <= capacity:
+            return
+        for handle, change in takers.items():
             if len(final) > capacity:
                 rival = self._describe(min(final - {handle}))
-                problem = f"{self._describe(peer)} has no room in {reverse.name}, which also links to {rival}"
+                limit = f"one {reverse.name}" if capacity == 1 else f"{capacity} peers in {reverse.name}"
+                problem = f"{self._describe(peer)} can have only {limit}, and is also linked to {rival}"
                 _reject(change.draft, change.field, problem, "remove the other link in the source or in Infrahub")
                 continue
             # If both ends have a limit, each would wait for the other to move the link.

@@ -121,7 +121,9 @@ def _drop_nulls_set_by_peers(
     for item in objects.values():
         for name, peers in item.peers.items():
             relationship = item.kind.relationships[name]
-            for handle in matches.get_handles(peers) if relationship.identifier in links else ():
+            if relationship.identifier not in links:
+                continue
+            for handle in matches.get_handles(peers):
                 other = objects.get(handle)
                 if other is not None and other.record.null_references:
                     reverse = schema.find_reverse(relationship, other.record.kind)

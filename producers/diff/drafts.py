@@ -9,12 +9,11 @@ from functools import lru_cache
 from typing import Any
 
 from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
-from ledger.plan.format.canonical import canonical_json_bytes, canonical_operation_id
+from ledger.plan.format.canonical import canonical_operation_id
 from ledger.plan.format.model import DECODED, PlannedOperation, RelationshipReference
 from producers.compact import copy_compactly
 from producers.diff.desired import DesiredObject
-from producers.extract.destination import DestinationSide
-from producers.extract.records import ObservedRecord, Peer, SourceRecord
+from producers.extract.records import ObservedRecord, SourceRecord
 
 
 @dataclass(slots=True)
@@ -141,30 +140,3 @@ def draft_delete(record: ObservedRecord) -> PlannedOperation:
         identity=identity,
         tier=0,
     )
-
-
-def get_observed_values(record: ObservedRecord, names: tuple[str, ...], side: DestinationSide) -> dict[str, Any]:
-    """Return the observed values of the named fields that were read. Peers are given by kind and identity."""
-    values: dict[str, Any] = {}
-    for name in names:
-        if name in record.values:
-            values[name] = record.values[name]
-        elif name in record.one:
-            pointer = record.one[name]
-            values[name] = None if pointer is None else _encode_pointer(pointer.kind, pointer.id, side)
-        elif name in record.many:
-            pairs = (_encode_pointer(pointer.kind, pointer.id, side) for pointer in record.many[name])
-            values[name] = sorted(pairs, key=_peer_sort_key)
-    return values
-
-
-def _encode_pointer(kind: str, node_id: str, side: DestinationSide) -> dict[str, Any]:
-    """Encode a peer by kind and identity. A peer without an identity uses its id and matches no source row."""
-    peer = side.by_id[kind][node_id]
-    if peer.identity is None:
-        return {"destination_id": node_id, "peer_kind": kind}
-    return Peer(kind, peer.identity, peer.identity_text).to_pair()
-
-
-def _peer_sort_key(pair: Mapping[str, Any]) -> tuple[str, bytes]:
-    return pair["peer_kind"], canonical_json_bytes(pair.get("identity", pair.get("destination_id")))

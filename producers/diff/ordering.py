@@ -38,7 +38,7 @@ def order_operations(
         by_id |= _add_steps(graph, tiers, by_id, dependencies, mapping)
         tiers = assign_tiers({node: [edge.as_mandatory() for edge in edges] for node, edges in graph.items()})
     for cycle in tiers.cycles:
-        _report_cycle(list({by_id[node].id: by_id[node] for node in cycle}.values()))
+        _report_cycle(list({by_id[node].id: by_id[node] for node in cycle}.values()), dependencies)
     if tiers.cycles:
         return None
     return follow_positions(graph, tiers.tiers, positions, len(mapping.order)) if positions else tiers.tiers
@@ -101,27 +101,36 @@ def compute_kind_tiers(mapping: CompiledMapping) -> dict[str, int]:
     return assign_tiers(nodes).tiers
 
 
-def _report_cycle(drafts: Sequence[Draft]) -> None:
+def _report_cycle(drafts: Sequence[Draft], dependencies: Dependencies) -> None:
     path = " -> ".join(draft.record.label for draft in [*drafts, drafts[0]])
     only_creates = all(draft.observed is None for draft in drafts)
-    for record in (draft.record for draft in drafts):
-        record.errors.append(
-            ReferenceCycleError(
-                f"{record.label} is part of a cycle of mandatory references.",
-                checked=f"the references of {record.label}",
-                expected="an order in which each create finds its mandatory peers",
-                found=f"a cycle: {path}",
-                next_action="make a reference optional in the schema, or break the cycle in the source",
-            )
-            if only_creates
-            else UnwritableChangeError(
-                f"{record.label} swaps a unique value or a peer with another object, and neither can be left empty.",
-                checked=f"the changes of {record.label}",
-                expected="an order in which each value is released before it is taken",
-                found=f"a cycle: {path}",
-                next_action="give one of the objects a temporary value in Infrahub, and plan again",
-            )
-        )
+    members = {draft.id for draft in drafts}
+    for draft in drafts:
+        label = draft.record.label
+        fields = sorted({name for name, other in dependencies.get_releasers(draft) if other.id in members})
+        error = _build_cycle_error(label, path) if only_creates else _build_swap_error(label, fields, path)
+        draft.record.errors.append(error)
+
+
+def _build_cycle_error(label: str, path: str) -> ReferenceCycleError:
+    return ReferenceCycleError(
+        f"{label} is part of a cycle of mandatory references.",
+        checked=f"the references of {label}",
+        expected="an order in which each create finds its mandatory peers",
+        found=f"a cycle: {path}",
+        next_action="make a reference optional in the schema, or break the cycle in the source",
+    )
+
+
+def _build_swap_error(label: str, fields: Sequence[str], path: str) -> UnwritableChangeError:
+    swapped = f"its {' and '.join(fields)}" if fields else "a unique value or a peer"
+    return UnwritableChangeError(
+        f"{label} swaps {swapped} with another object, and neither can be left empty.",
+        checked=f"the changes of {label}",
+        expected="an order in which each value is released before it is taken",
+        found=f"a cycle: {path}",
+        next_action="give one of the objects a temporary value in Infrahub, and plan again",
+    )
 
 
 def _build_delete_edges(drafts: Sequence[Draft], deletes: Sequence[Delete]) -> _Graph:

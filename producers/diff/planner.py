@@ -221,14 +221,14 @@ class Planner:
             flags=self._flags,
             progress=lambda done, total: self._progress("comparing", done, total),
         )
-        for diff in sorted(diffs, key=lambda diff: (diff.kind, diff.identity)):
+        for diff in sorted(diffs, key=lambda diff: (diff.kind, diff.handle)):
             if diff.change == "delete":
-                node = self._destination.by_id[diff.kind][diff.identity]
+                node = self._destination.by_id[diff.kind][diff.handle]
                 self._deletes.append((node, draft_delete(node)))
             elif diff.change == "none":
-                self._unchanged.append(objects[diff.identity])
+                self._unchanged.append(objects[diff.handle])
             else:
-                self._drafts.append(draft_change(objects[diff.identity], diff.fields, self._mapping.schema))
+                self._drafts.append(draft_change(objects[diff.handle], diff.fields, self._mapping.schema))
 
     def _iter_unmatched_nodes(self, matches: Matches) -> Iterable[ObservedRecord]:
         for kind in self._mapping.kinds:

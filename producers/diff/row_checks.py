@@ -33,9 +33,10 @@ def check_duplicates(records: Sequence[SourceRecord], mapping: CompiledMapping) 
     for record in records:
         if record.identity is not None:
             groups.setdefault((record.kind, record.identity_text), []).append(record)
-    duplicates = {id(record) for group in groups.values() if len(group) > 1 for record in group}
-    for group in groups.values():
-        for record in group if len(group) > 1 else ():
+    shared = [group for group in groups.values() if len(group) > 1]
+    duplicates = {id(record) for group in shared for record in group}
+    for group in shared:
+        for record in group:
             peer = _check_duplicate_peer(record, group, duplicates, mapping)
             record.errors.append(_duplicate_error(record, group) if peer is None else peer)
 
@@ -91,8 +92,10 @@ def check_ambiguous(records: Iterable[SourceRecord], destination: DestinationSid
 def check_values_without_identity(records: Iterable[SourceRecord], schema: DestinationSchema) -> None:
     """Validate the values of unidentified rows, so that one attempt reports all of their errors."""
     for record in records:
+        if record.identity is not None:
+            continue
         kind = schema.kinds[record.kind]
-        for name, value in record.values.items() if record.identity is None else ():
+        for name, value in record.values.items():
             if name in record.invalid_fields:
                 continue
             for problem in check_value(kind.attributes[name], value):

@@ -236,7 +236,7 @@ class _Run:
             if self._options.on_conflict == "fail":
                 require_no_conflicts(self._config.name, computed.coverage)
             computed.coverage = await mark_protected(computed.coverage, self._reader, observed, lineage)
-            self._reporter.report("writing", 0, len(computed.operations))
+            self._reporter.report("saving the plan", 0, len(computed.operations))
             source_snapshot = await self._reporter.run_in_thread(snapshots.close)
         self.warnings += desired.collect_warnings(mapping)
         del desired, observed  # Writing reuses their memory.
@@ -269,7 +269,7 @@ class _Run:
         self.warnings = [*self._loaded.warnings, *self.warnings, *computed.warnings]
         self._write_run_record("planned", action_counts)
         self._log_skips(computed)
-        self._reporter.report("writing", len(computed.operations), len(computed.operations))
+        self._reporter.report("saving the plan", len(computed.operations), len(computed.operations))
         return PlannedRun(
             run_dir=self._run_dir,
             run_id=self._run_dir.name,

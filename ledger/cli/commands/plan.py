@@ -129,7 +129,7 @@ def show(
     return ExitCode.REFUSED if saved.problems else ExitCode.DONE
 
 
-def print_summary(review: Review, console: Console, *, detail: bool = False) -> None:
+def print_summary(review: Review, console: Console, *, detail: bool = False, listed: bool = False) -> None:
     """Print a new plan, without the warnings that planning has just printed."""
     origin = replace(review.origin, warnings=())
-    render_review(review.plan, console, detail=detail, listed=detail, ledger=review.ledger, origin=origin)
+    render_review(review.plan, console, detail=detail, listed=detail or listed, ledger=review.ledger, origin=origin)

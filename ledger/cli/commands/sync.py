@@ -26,6 +26,9 @@ if TYPE_CHECKING:
     from ledger.app.plans import Review
     from ledger.app.sync import SyncResult
 
+MAX_LISTED = 50
+"""The summary names the objects to write if there are at most this many."""
+
 
 def register(app: typer.Typer) -> None:
     """Add the commands of this module."""
@@ -66,7 +69,9 @@ def sync(
 
     def confirm(review: Review) -> bool:
         if output is OutputFormat.TABLE or detail or not yes:
-            print_summary(review, get_stdout_console() if output is OutputFormat.TABLE else stderr, detail=detail)
+            console = get_stdout_console() if output is OutputFormat.TABLE else stderr
+            counts = review.plan.summary.counts
+            print_summary(review, console, detail=detail, listed=counts["create"] + counts["update"] <= MAX_LISTED)
         if not (yes or ask(f"Apply this plan to {review.plan.manifest.destination_binding}?")):
             return False
         stderr.print(f"Using {describe_ledger(get_settings(context))}", style="dim")

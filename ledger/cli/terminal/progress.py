@@ -20,6 +20,7 @@ from rich.progress import (
 from rich.text import Text
 
 from ledger.cli.terminal.output import print_warning, stderr
+from ledger.core.text import format_rate
 
 if TYPE_CHECKING:
     from ledger.app.context import ProgressCallback
@@ -52,7 +53,7 @@ class TerminalReporter:
 
 class _RateColumn(ProgressColumn):
     def render(self, task: Task) -> Text:
-        return Text(f"{task.speed or 0:,.0f}/s", style="dim")
+        return Text(f"{format_rate(task.speed or 0)}/s", style="dim")
 
 
 class _ProgressBars:
@@ -79,13 +80,15 @@ class _ProgressLines:
             return
         self._printed_at = now
         count = f"{done:,}" if total is None else f"{done:,} of {total:,}"
-        rate = _format_rate(done - done_at_start, None if total is None else total - done, now - started_at)
+        rate = _format_estimate(done - done_at_start, None if total is None else total - done, now - started_at)
         stderr.print(f"{phase}: {count} {self._unit}{rate}", style="dim")
 
 
-def _format_rate(done: int, remaining: int | None, seconds: float) -> str:
+def _format_estimate(done: int, remaining: int | None, seconds: float) -> str:
     """Format the rate and the remaining time. The first second is too short for an estimate."""
     if seconds < 1.0 or not done:
         return ""
     rate = done / seconds
-    return f", {rate:,.0f}/s" + ("" if remaining is None else f", about {max(remaining, 0) / rate:,.0f} s to go")
+    return f", {format_rate(rate)}/s" + (
+        "" if remaining is None else f", about {max(remaining, 0) / rate:,.0f} s to go"
+    )

@@ -10,7 +10,7 @@ from rich.text import Text
 
 from ledger.cli.terminal.output import get_stdout_console, print_next, stderr
 from ledger.core.exit_codes import ExitCode
-from ledger.core.text import shorten_text
+from ledger.core.text import format_rate, shorten_text
 
 if TYPE_CHECKING:
     from ledger.app.queries.models import BindingHead
@@ -57,7 +57,7 @@ def _format_header(run: Run) -> Iterator[Text]:
     )
     counts = [f"{getattr(run, name) or 0:,} {name.replace('_', ' ')}" for name in COUNTS]
     if run.operations_per_second is not None:
-        counts.append(f"{run.operations_per_second:,.0f} operations/s")
+        counts.append(f"{format_rate(run.operations_per_second)} operations/s")
     yield Text("  " + " · ".join(counts))
     yield Text(f"  {_format_positions(run)} · plan {run.plan_checksum}", style="dim")
     if run.freshness is not None:
@@ -76,7 +76,9 @@ def _format_activity(run: Run) -> Iterator[Text]:
     if run.running and run.writer is not None:
         line = f"  writer: {shorten_text(run.writer.host or '?')}, since {_format_time(run.writer.since)}"
         if run.progress is not None:
-            line += f" · {run.progress.operations_per_second:,.0f}/s, about {run.progress.seconds_to_go:,} s to go"
+            line += (
+                f" · {format_rate(run.progress.operations_per_second)}/s, about {run.progress.seconds_to_go:,} s to go"
+            )
         yield Text(line)
     elif run.running:
         yield Text("  no active writer; the next writer will continue this run", style="yellow")

@@ -153,7 +153,7 @@ async def test_owner_keeps_its_field_and_tags_are_merged(lab: Lab) -> None:
     assert lab.get_peers("h", "tags") == {"red", "both", "blue"}
     text = render_text(run.run_dir)
     assert '* LabHost(name="h") note: this source has "b", the owner a has "a"' in text
-    assert "1 update affects an object shared with another source: a 1" in text
+    assert "1 update affects an object shared with another source: a (1)" in text
     assert is_settled(await lab.plan("a", host(note="a", tags=["red", "both"])))
     await lab.sync("a", host(note="a", tags=[]))
     assert lab.get_peers("h", "tags") == {"both", "blue"}
@@ -358,3 +358,11 @@ async def test_row_that_fits_two_nodes_is_skipped_with_its_dependants(lab: Lab) 
     run = await lab.sync("a", numbered("y"), config=TRACKED)
     assert count_changes(run) == {"skip": 2}
     assert any(lab.find("x").id in warning and lab.find("y").id in warning for warning in run.warnings)
+
+
+async def test_review_counts_dropped_rows_when_deletes_are_off(lab: Lab) -> None:
+    config = {"diffsync_flags": ["SKIP_UNMATCHED_DST"]}
+    first = await lab.sync("a", {"Host": {"g": {}, "h": {}, "i": {}}}, config=config)
+    assert "No longer mapped" not in render_text(first.run_dir)
+    run = await lab.plan("a", {"Host": {"g": {}, "h": {}}}, config=config)
+    assert "by this source (1). These objects stay at the destination.\n  1 LabHost" in render_text(run.run_dir)

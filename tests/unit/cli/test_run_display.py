@@ -101,3 +101,7 @@ def test_g03_attempts_of_failed_and_retried_operations_are_listed(capsys: pytest
     assert "operation 3 (" not in output  # its only attempt is already shown as the failure
     many = _render(capsys, attempts=[_operation(number, "unknown", "applied") for number in range(MAX_ITEMS + 3)])
     assert any("3 more; see --output json" in line for line in many)
+
+
+def test_slow_rate_is_not_rounded_to_zero(capsys: pytest.CaptureFixture[str]) -> None:
+    assert "· 0.42 operations/s" in " ".join(_render(capsys, operations_per_second=0.417))

@@ -22,7 +22,7 @@ def _compare(
 
     return sorted(
         compare(make_side("s", source), make_side("d", destination), kinds=["K"], flags=flags),
-        key=lambda item: item.identity,
+        key=lambda item: item.handle,
     )
 
 
@@ -56,7 +56,7 @@ def test_field_missing_on_one_side_is_ignored() -> None:
 @pytest.mark.rules("H5", "H11")
 def test_each_object_has_exactly_one_result() -> None:
     diffs = _compare({"a": {"f": 1}, "b": {"f": 1}, "c": {"f": 1}}, {"b": {"f": 2}, "c": {"f": 1}, "d": {}})
-    assert [(item.identity, item.change) for item in diffs] == [
+    assert [(item.handle, item.change) for item in diffs] == [
         ("a", "create"),
         ("b", "update"),
         ("c", "none"),
