@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import structlog
+
 from consumers.writer.state.errors import WriterConfigurationError
 from consumers.writer.state.lease import LeaseKeeper, run_to_completion
 from consumers.writer.state.ports import LedgerPort
@@ -10,6 +12,8 @@ from ledger.core.errors import ConfigurationError
 from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import PolicyChanged, new_event
 from ledger.ownership.precedence import resolve_precedence
+
+_log = structlog.get_logger(__name__)
 
 
 async def record_policy(
@@ -32,3 +36,5 @@ async def record_policy(
         body = PolicyChanged(precedence=precedence)
         event = new_event("policy.changed", body, url=lease.url, branch=lease.branch, n=recorded.position)
         await run_to_completion(keeper.append([event]))
+        if recorded.precedence.source_names and not precedence.source_names:
+            _log.warning("the recorded precedence was removed, because this writer's settings have none")

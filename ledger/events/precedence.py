@@ -51,3 +51,7 @@ class Precedence(BaseModel):
         """Return a sort key that is smaller for a source with higher precedence."""
         orders = (self.fields.get(f"{kind}.{field}", []), self.kinds.get(kind, []), self.sources)
         return tuple(order.index(source) if source in order else len(order) for order in orders)
+
+    def outranks(self, source: str, other: str, kind: str, field: str) -> bool:
+        """Return whether ``source`` has precedence over ``other`` for a field."""
+        return self.rank(source, kind, field) < self.rank(other, kind, field)

@@ -40,6 +40,7 @@ class ObjectOwnership(BaseModel):
         owners: The owning source of each asserted field.
         created_by: The source that created the object, or None if it was not created through this ledger.
         orphan_of: The last source that mapped the object, if none maps it now.
+        former_identities: The identities that sources have replaced with another one.
     """
 
     model_config = ConfigDict(extra="forbid")
@@ -49,6 +50,7 @@ class ObjectOwnership(BaseModel):
     owners: dict[str, str] = Field(default_factory=dict)
     created_by: str | None = None
     orphan_of: str | None = None
+    former_identities: list[dict[str, Any]] = Field(default_factory=list)
 
     @property
     def claimants(self) -> list[str]:
@@ -64,7 +66,7 @@ class ObjectOwnership(BaseModel):
         if value is None:
             others = (claim.get(field) for name, claim in self.claims.items() if name != source)
             return "keep" if any(same_bytes(other, current) for other in others) else "write"
-        if owner == source or same_bytes(value, current) or self._outranks(source, owner, field, precedence):
+        if owner == source or same_bytes(value, current) or precedence.outranks(source, owner, self.kind, field):
             return "write"
         return "conflict"
 
@@ -86,10 +88,12 @@ class ObjectOwnership(BaseModel):
         previous = self.claims.pop(source, Claim())
         if claim is not None:
             self.claims[source] = claim
+            if claim.identity and (old := previous.identity) and old not in (claim.identity, *self.former_identities):
+                self.former_identities.append(old)
         asserted = claim.fields if claim else []
         for field in asserted:
             owner = self.owners.get(field)
-            if owner is None or field in forced or self._outranks(source, owner, field, precedence):
+            if owner is None or field in forced or precedence.outranks(source, owner, self.kind, field):
                 self.owners[field] = source
         for field in previous.fields:
             if field not in asserted and self.owners[field] == source:
@@ -145,9 +149,6 @@ class ObjectOwnership(BaseModel):
             for source, claim in self.claims.items()
             if claim.links.get(field) == peer or peer in claim.peers.get(field, ())
         )
-
-    def _outranks(self, source: str, owner: str, field: str, precedence: Precedence) -> bool:
-        return precedence.rank(source, self.kind, field) < precedence.rank(owner, self.kind, field)
 
     def _release(self, field: str, value: Any, precedence: Precedence) -> None:
         candidates = [

@@ -218,7 +218,10 @@ class Dependencies:
                 rival = self._describe(min(final - {handle}))
                 limit = f"one {reverse.name}" if capacity == 1 else f"{capacity} peers in {reverse.name}"
                 problem = f"{self._describe(peer)} can have only {limit}, and is also linked to {rival}"
-                _reject(change.draft, change.field, problem, "remove the other link in the source or in Infrahub")
+                advice = "remove the other link in the source or in Infrahub"
+                if stated is None and len(takers) == 1:
+                    advice = f"map {reverse.name} on the peer to move it, or {advice}"
+                _reject(change.draft, change.field, problem, advice)
                 continue
             # If both ends have a limit, each would wait for the other to move the link.
             is_limited = _get_capacity(change.draft.desired.kind.relationships[change.field])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from ledger.plan.format.canonical import Identity
@@ -17,24 +17,35 @@ _MAX_LISTED_KINDS = 10
 class PeerIndex:
     """An index of source records and destination objects.
 
+    ``list_identities`` returns the recorded identities of a node, by which references still find it after a rename.
+
     Attributes:
+        renamed_peers: The peers that were found by a former name, by kind and that name.
         destination_peers: The referring field of each peer that was found at the destination, by kind and identity.
         pending_kinds: Kinds with source records that are not identified yet. The source takes precedence, so
             identities do not look for peers of these kinds at the destination.
     """
 
-    def __init__(self, records: Sequence[SourceRecord], mapping: CompiledMapping, destination: DestinationSide) -> None:
+    def __init__(
+        self,
+        records: Sequence[SourceRecord],
+        mapping: CompiledMapping,
+        destination: DestinationSide,
+        list_identities: Callable[[str], Sequence[Identity]],
+    ) -> None:
         self.mapping = mapping
+        self.renamed_peers: dict[tuple[str, str], ObservedRecord] = {}
         self.destination_peers: dict[tuple[str, str], str] = {}
         self.pending_kinds: set[str] = set()
         self._default_namespace = destination.find_default_namespace()
         self._destination = destination
+        self._list_identities = list_identities
         self._by_local_id: dict[tuple[str, str], list[SourceRecord]] = {}
         self._by_identity: dict[tuple[str, str], list[SourceRecord]] = {}
         self._by_unique_id: dict[tuple[str, str], list[SourceRecord]] = {}
         self._without_unique_id: list[SourceRecord] = []
         self._concrete_kinds: dict[str, tuple[str, ...]] = {}
-        self._observed_by_unique_id: dict[str, dict[str, list[ObservedRecord]]] = {}
+        self._observed_by_unique_id: dict[tuple[str, bool], dict[str, list[ObservedRecord]]] = {}
         for record in records:
             if record.local_id is not None:
                 self._by_local_id.setdefault((record.kind, record.local_id), []).append(record)
@@ -103,10 +114,9 @@ class PeerIndex:
                 if hit.identity is not None:
                     return Peer(kind, hit.identity, hit.identity_text)
         if self.pending_kinds.isdisjoint(self.get_candidates(record.kind, field)):
-            for kind in self.get_candidates(record.kind, field):
-                for observed in self._find_observed(kind, token.text):
-                    if observed.identity is not None:
-                        return Peer(kind, observed.identity, observed.identity_text)
+            for observed in self._find_observed(self.get_candidates(record.kind, field), token.text):
+                if observed.identity is not None:
+                    return Peer(observed.kind, observed.identity, observed.identity_text)
         return None
 
     def find_identity_peer(self, record: SourceRecord, field: FieldMapping, token: PeerToken) -> Peer | None:
@@ -160,9 +170,11 @@ class PeerIndex:
     def _resolve_at_destination(
         self, record: SourceRecord, field: FieldMapping, candidates: Sequence[str], token: PeerToken
     ) -> Peer:
-        hits = [item for kind in candidates for item in self._find_observed(kind, token.text)]
+        hits = self._find_observed(candidates, token.text)
         if len(hits) != 1 or hits[0].identity is None:
             raise self.build_unresolved_error(record, field, candidates, token, [item.label for item in hits])
+        if token.text not in self._index_observed(hits[0].kind, former=False):
+            self.renamed_peers[hits[0].kind, token.text] = hits[0]
         self._mark_in_use(hits[0], f"{record.kind}.{field.name}")
         return Peer(hits[0].kind, hits[0].identity, hits[0].identity_text)
 
@@ -173,23 +185,32 @@ class PeerIndex:
             if (pointer := observed.one.get(name)) is not None:
                 self._mark_in_use(self._destination.by_id[pointer.kind][pointer.id], referrer)
 
-    def _list_unique_ids(self, observed: ObservedRecord) -> set[str]:
+    def _list_unique_ids(self, observed: ObservedRecord, *, former: bool) -> set[str]:
         """Return the names by which a row can refer to a destination object. The default namespace may be omitted."""
         if observed.identity is None or not self.is_in_scope(observed):
             return set()
         identities = [observed.identity]
+        if former:  # Another source may have used fewer identifiers.
+            identities = [{**observed.identity, **identity} for identity in self._list_identities(observed.id)]
         if self._is_in_default_namespace(observed):
-            identities.append({name: part for name, part in observed.identity.items() if name != NAMESPACE_FIELD})
+            identities += [{name: item[name] for name in item if name != NAMESPACE_FIELD} for item in identities]
         return {self.format_unique_id(observed.kind, identity) for identity in identities}
 
-    def _find_observed(self, kind: str, text: str) -> list[ObservedRecord]:
-        index = self._observed_by_unique_id.get(kind)
+    def _find_observed(self, kinds: Sequence[str], text: str) -> list[ObservedRecord]:
+        """Return the destination objects that have a unique id or, if there are none, those that had it."""
+        for former in (False, True):
+            if hits := [item for kind in kinds for item in self._index_observed(kind, former=former).get(text, ())]:
+                return hits
+        return []
+
+    def _index_observed(self, kind: str, *, former: bool) -> dict[str, list[ObservedRecord]]:
+        index = self._observed_by_unique_id.get((kind, former))
         if index is None:
-            index = self._observed_by_unique_id[kind] = {}
+            index = self._observed_by_unique_id[kind, former] = {}
             for item in self._destination.get_records(kind):
-                for unique_id in self._list_unique_ids(item):
+                for unique_id in self._list_unique_ids(item, former=former):
                     index.setdefault(unique_id, []).append(item)
-        return index.get(text, [])
+        return index
 
     def _find_row(self, record: SourceRecord, field: FieldMapping, token: LocalId) -> SourceRecord:
         """Return the row with the given source id and type among the kinds that the field may refer to."""

@@ -44,9 +44,10 @@ from producers.ownership.conflicts import ConflictResolver
 from producers.ownership.index import OwnershipIndex
 from producers.ownership.keys import keep_owned_keys
 from producers.ownership.peer_sets import PeerSets
-from producers.ownership.renames import find_renames, require_stable_ids, skip_ambiguous
+from producers.ownership.renames import find_renames, require_stable_ids, skip_ambiguous, warn_about_renamed_peers
 
 _MISSING_PEER = "{field} refers to {other}, which is left out and not at the destination"
+_MISSING_RENAME = "{field} refers to {other}, whose rename is left out"
 _MISSING_RELEASE = "{field} must first be released by {other}, which is left out"
 
 
@@ -116,7 +117,7 @@ class Planner:
         self._ignore_unclaimed = ignore_unclaimed
         self._kind_tiers = compute_kind_tiers(mapping)
         self._lines = CoverageBuilder(mapping, destination, providers, self._kind_tiers)
-        self._index = PeerIndex(records, mapping, destination)
+        self._index = PeerIndex(records, mapping, destination, self._owners.list_peer_identities)
         self._drafts: list[Draft] = []
         self._unchanged: list[DesiredObject] = []
         self._deletes: list[Delete] = []
@@ -180,6 +181,7 @@ class Planner:
         if not self._confirm_renames:
             require_stable_ids(self._name, renames, self._records, matcher, previous)
         self._result.warnings += skip_ambiguous(renames, matcher)
+        self._result.warnings += warn_about_renamed_peers(self._index.renamed_peers)
         return matches
 
     def _is_identity_taken(self, record: SourceRecord, matches: Matches) -> bool:
@@ -274,7 +276,7 @@ class Planner:
             for name, peer in record.dependencies:
                 node = matches.get_node(peer)
                 if node is None or node.identity_text != peer.identity_text:
-                    dependants[id(peer)].append((record, name, _MISSING_PEER))
+                    dependants[id(peer)].append((record, name, _MISSING_PEER if node is None else _MISSING_RENAME))
         for draft in self._drafts:
             for name, releaser in dependencies.get_releasers(draft):
                 dependants[id(releaser.record)].append((draft.record, name, _MISSING_RELEASE))

@@ -159,7 +159,7 @@ class ClaimChanges:
         """Return whether a new precedence makes this source an owner, even if its claim is unchanged."""
         index, state = self._index, self._index.get_shared(handle)
         return state is not None and any(
-            index.outranks(index.source, state.owners[name], state.kind, name)
+            index.precedence.outranks(index.source, state.owners[name], state.kind, name)
             for name in self._list_stated_fields(handle)
         )
 

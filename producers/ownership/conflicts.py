@@ -109,9 +109,9 @@ class ConflictResolver:
         if same_bytes(value, current):
             return None
         status: ConflictStatus = "forced" if self._force else "open"
-        if index.outranks(index.source, owner, state.kind, name):
+        if index.precedence.outranks(index.source, owner, state.kind, name):
             status = "prevails"
-        elif index.outranks(owner, index.source, state.kind, name):
+        elif index.precedence.outranks(owner, index.source, state.kind, name):
             status = "overruled"
         return FieldConflict(field=name, value=value, owner=owner, owner_value=current, status=status)
 

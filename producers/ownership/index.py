@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Collection
-from functools import cache, lru_cache, partial
+from functools import cache, cached_property, lru_cache, partial
 from typing import Any
 
 from ledger.core.schema import DestinationSchema, Relationship
 from ledger.events.precedence import Precedence
 from ledger.ownership.model import ObjectOwnership, Ownership
 from ledger.ownership.precedence import resolve_precedence
-from ledger.plan.format.canonical import canonical_json_text
+from ledger.plan.format.canonical import Identity, canonical_json_text
 from ledger.plan.format.claims import Claim
 from producers.diff.matching import Handle, PreviousMatches
 from producers.extract.destination import DestinationSide
@@ -90,9 +90,12 @@ class OwnershipIndex:
             return None
         return self.source if self.source in state.claimants else state.orphan_of
 
-    def outranks(self, source: str, other: str, kind: str, field: str) -> bool:
-        """Return whether ``source`` has precedence over ``other`` for a field."""
-        return self.precedence.rank(source, kind, field) < self.precedence.rank(other, kind, field)
+    def list_peer_identities(self, node_id: str) -> list[Identity]:
+        """Return every recorded identity of a node that this source links to but does not map."""
+        state = self.get(node_id) if node_id in self._own_peers else None
+        if state is None or self.source in state.claimants:
+            return []
+        return [*state.former_identities, *(claim.identity for claim in state.claims.values() if claim.identity)]
 
     def describe_node(self, node_id: str) -> Any:
         """Return a node's kind and identity from the destination or from a claim, or else its id."""
@@ -103,6 +106,14 @@ class OwnershipIndex:
         if state is not None and state.claimants:
             return {"identity": state.claims[state.claimants[0]].identity, "peer_kind": state.kind}
         return node_id
+
+    @cached_property
+    def _own_peers(self) -> set[str]:
+        """The nodes at either end of this source's links. Only a reference without a match needs them."""
+        nodes = set(self.claimed)
+        for claim in filter(None, map(self.get_own_claim, self.claimed)):
+            nodes.update(claim.links.values(), *claim.peers.values())
+        return nodes
 
     def _add_own_claim(self, node_id: str, claim: Claim) -> None:
         self.claimed.add(node_id)

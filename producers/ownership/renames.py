@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from producers.diff.matching import Matcher, PreviousMatches
@@ -73,6 +73,14 @@ def skip_ambiguous(renames: Sequence[Rename], matcher: Matcher) -> list[str]:
         f"{record.label} is skipped, because {record.skip_reason}. "
         "Rename or delete the wrong object in Infrahub, or match by key with --rebind-rows."
         for record, _ in ambiguous
+    ]
+
+
+def warn_about_renamed_peers(peers: Mapping[tuple[str, str], ObservedRecord]) -> list[str]:
+    """Return a warning for each peer that the source refers to by a former name."""
+    return [
+        f"The source refers to {name!r}, which has been renamed to {node.label}. Update the name in the source."
+        for (_, name), node in sorted(peers.items())
     ]
 
 

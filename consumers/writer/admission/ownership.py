@@ -73,9 +73,8 @@ class _Rules:
         self._artifact = artifact
         self._schema = schema
         self._effects = effects
-        self._objects = ownership.objects
         self._precedence = ownership.precedence
-        self._get = lru_cache(_CACHED_OBJECTS)(self._find)
+        self._get: Callable[[str], ObjectOwnership | None] = lru_cache(_CACHED_OBJECTS)(ownership.objects.get)
         self._secrets = SecretFields(schema)
         self._written = effects.values | dict(self._iter_linked_ends())
         self._forced: set[End] = set()
@@ -97,9 +96,6 @@ class _Rules:
                 if self._schema.kinds[self._effects.names[node][0]].keyed_by_constraint_alone:
                     self._errors[(node,)] = _build_duplicate_error(self._name(node), operation_id, origin)
         return OwnershipResult([item for error in self._errors.values() for item in error.findings], notes)
-
-    def _find(self, node: str) -> ObjectOwnership | None:
-        return self._objects.get(node)
 
     def _list_ends(self, end: End, peer: PeerPointer) -> list[tuple[End, Relationship, str]]:
         """Return the one or two ends of a link, each with its relationship and the node that it points to."""
@@ -130,13 +126,15 @@ class _Rules:
         contested = state.find_contested(self._source, claim)
         for name in claim.fields:
             end, owner = (node, name), state.owners.get(name, self._source)
-            is_forced = name in change.forced
-            if owner == self._source or (end in self._written and self._outranks(self._source, owner, state, name)):
+            prevails = self._precedence.outranks(self._source, owner, state.kind, name)
+            if owner == self._source or (end in self._written and prevails):
                 continue
+            is_forced = name in change.forced
+            is_overruled = self._precedence.outranks(owner, self._source, state.kind, name)
             is_reviewed = name in contested and contested[name] == change.contested.get(name)
             if not is_reviewed and (is_forced or name in contested):
                 self._errors[end] = self._build_changed_error(end, state, change)
-            elif is_forced and (self._outranks(owner, self._source, state, name) or (name, owner) not in self._shown):
+            elif is_forced and (is_overruled or (name, owner) not in self._shown):
                 self._errors[end] = self._build_conflict_error(end, state, owner, claim.get(name))
             elif is_forced:
                 self._forced.add(end)
@@ -186,10 +184,7 @@ class _Rules:
     def _may_move(self, end: End, owner: str) -> bool:
         """Return whether a link may be replaced that a plan without claims wrote from its other end."""
         kind = self._effects.names.get(end[0], ("", {}))[0]
-        return self._precedence.rank(self._source, kind, end[1]) < self._precedence.rank(owner, kind, end[1])
-
-    def _outranks(self, source: str, other: str, state: ObjectOwnership, name: str) -> bool:
-        return self._precedence.rank(source, state.kind, name) < self._precedence.rank(other, state.kind, name)
+        return self._precedence.outranks(self._source, owner, kind, end[1])
 
     def _name(self, node: str) -> str:
         if node in self._effects.names:

@@ -47,6 +47,11 @@ class OwnershipService(OwnershipReports):
             ownership = Ownership({}, Precedence(), 0) if row is None else await ledger.read_ownership(row.id)
             apply_here = apply_here and not (row and row.has_live_lease)
         declared = self._settings.get_precedence(binding)
+        if apply_here and ownership.precedence.source_names and not declared.source_names:
+            self._context.reporter.warning(
+                "These settings have no precedence, so applying this plan removes the recorded one. "
+                "To keep it, use the apply-ledger.toml that has [destination.precedence]."
+            )
         return replace(ownership, precedence=declared) if apply_here or declared.source_names else ownership
 
     async def has_unrecorded_precedence(self, binding: DestinationBinding) -> bool:
@@ -113,4 +118,12 @@ class OwnershipService(OwnershipReports):
         await asyncio.to_thread(validate_command, self._settings, reason=reason, actor=actor)
         body = build_transfer_event(source, to, by=actor or get_current_user(), reason=reason)
         ledger = await self._context.get_existing_ledger()
-        return await transfer_ownership(ledger, await select_binding(ledger, url, branch), body, confirm)
+        row = await select_binding(ledger, url, branch)
+        result = await transfer_ownership(ledger, row, body, confirm)
+        recorded = (await ledger.read_ownership(row.id, node_ids=())).precedence
+        ranked = self._settings.get_precedence(row.binding).source_names or recorded.source_names
+        if result.position and to and source in ranked and to not in ranked:
+            self._context.reporter.warning(
+                f"The precedence names '{source}' but not '{to}', which ranks last. Update [destination.precedence]."
+            )
+        return result

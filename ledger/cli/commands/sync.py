@@ -136,5 +136,8 @@ def _print_result(app: Application, result: SyncResult, output: OutputFormat) ->
         print_line(f"Nothing to apply: {', '.join(counts) or 'the source has no matching rows'}.")
         if count := plan.conflicts.get("open"):
             print_line(f"{count:,} conflict{' is' if count == 1 else 's are'} still open.")
+        if count := plan.conflicts.get("overruled"):
+            print_line(f"{count:,} value{' is' if count == 1 else 's are'} overruled by a source with precedence.")
+        if plan.conflicts:
             print_next(f"apply-ledger show {plan.run}")
     return ExitCode.DONE

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from rich.text import Text
 
-from ledger.cli.terminal.output import get_stdout_console, print_next, stderr
+from ledger.cli.terminal.output import get_stdout_console, print_findings, print_next, stderr
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_rate, shorten_text
 
@@ -122,7 +122,8 @@ def _format_problems(run: Run) -> Iterator[Text]:
         yield Text(shorten_text(f"  operation {operation.ordinal:,} ({operation.operation_id}): {attempts}"))
     yield from _format_omitted(len(operations))
     if run.skipped:
-        yield Text(f"  warning: {run.skipped:,} recorded deletes were not executed", style="yellow")
+        deletes = "delete was" if run.skipped == 1 else "deletes were"
+        yield Text(f"  warning: {run.skipped:,} recorded {deletes} not executed", style="yellow")
 
 
 def _format_omitted(total: int) -> Iterator[Text]:
@@ -145,8 +146,7 @@ def show_result(run: Run, name: str, *, table: bool, fresh: str = "apply-ledger 
     """
     if table:
         print_run(run)
-    for finding in run.findings:
-        stderr.print(Text(str(finding), style="red"))
+    print_findings(run.findings)
     if run.ending and isinstance(cut := run.ending.body.get("cut"), dict):
         stderr.print(Text(shorten_text(f"These are the first {len(run.findings)} of {cut.get('total')} problems.")))
     if run.already_finished and run.state == "applied":

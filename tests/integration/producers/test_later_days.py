@@ -209,7 +209,7 @@ async def test_swaps_of_unique_values_take_turns_at_null(lab: Pipeline) -> None:
         (numbered("Segment", [1, 2]), numbered("Segment", [2, 1]), "swaps its number"),
         (numbered("Asset", [1, 2, None]), numbered("Asset", [2, 1, None]), "a cycle"),
         (numbered("Segment", [1, 2]), numbered("Segment", [2]), "number must be unique"),
-        (ports(p=["a"]), ports(q=["a"]), "can have only one port"),
+        (ports(p=["a"]), ports(q=["a"]), "can have only one port.*Map port on the peer"),
         (ports(p=[]), ports(p=[]) | {"Address": {"a": {"port": "p"}}}, "contradicts it in addresses"),
         (ports(p=[]), host(ports=[]), "would lose its mandatory host"),
     ],

@@ -323,6 +323,24 @@ async def test_other_source_does_not_create_old_name_again(lab: Lab) -> None:
     assert (conflict.field, conflict.source, conflict.value) == ("name", "b", "old")
 
 
+async def test_old_name_finds_renamed_peer_for_source_that_links_to_it(lab: Lab) -> None:
+    def peers(suffix: str) -> Inventory:
+        return {name: {name + suffix: {"id": 1}} for name in ("Campus", "Tag", "Host")}
+
+    naming: Inventory = {"Host": {"h": {"place": "Campus1", "tags": ["Tag1"]}}, "Port": {"eth0": {"host": "Host1"}}}
+    await lab.sync("a", peers("1"), config=TRACKED)
+    await lab.sync("b", naming)
+    await lab.sync("a", peers("2"), config=TRACKED)
+    run = await lab.sync("b", naming)
+    assert count_changes(run) == {}
+    assert "'Campus1', which has been renamed to LabCampus(name=\"Campus2\")" in run.warnings[0]
+    with pytest.raises(PlanRefusedError):
+        await lab.plan("stranger", naming)
+    await lab.sync("c", {"Campus": {"Campus1": {}}})
+    await lab.sync("b", naming)
+    assert lab.get_peers("h", "place") == {"Campus1"}
+
+
 async def test_row_with_new_id_and_same_key_keeps_its_node(lab: Lab) -> None:
     await lab.sync("a", numbered("old"), config=TRACKED)
     assert count_changes(await lab.sync("a", numbered("old", first_id=7), config=TRACKED)) == {}
@@ -357,6 +375,7 @@ async def test_row_that_fits_two_nodes_is_skipped_with_its_dependants(lab: Lab) 
     await lab.sync("b", {"Host": {"y": {}}})
     run = await lab.sync("a", numbered("y"), config=TRACKED)
     assert count_changes(run) == {"skip": 2}
+    assert "whose rename is left out" in str(review(run)["resources"])
     assert any(lab.find("x").id in warning and lab.find("y").id in warning for warning in run.warnings)
 
 

@@ -33,6 +33,22 @@ def test_sync_follows_added_and_removed_precedence(cli: CommandLine, here: InPro
     assert cli.mutations() == 1
 
 
+def test_effects_of_precedence_are_explained(cli: CommandLine, here: InProcessCli) -> None:
+    settings = cli.folder / "apply-ledger.toml"
+    destination = f'[[destination]]\nurl = "{cli.sandbox.url}"\nbranch = "{cli.branch}"\n'
+    settings.write_text(f'{destination}precedence.sources = ["netbox"]', encoding="utf-8")
+    sync(here, "netbox", "a")
+    sync(here, "library", "b")
+    command = ("sync", "--config-file", "config.yml", "--yes")
+    assert "1 value is overruled" in here.run(*command, "--force-conflicts").stdout
+    transfer = here.run("ownership", "transfer", "netbox", "prod", "--branch", cli.branch, "--yes")
+    assert "names 'netbox' but not 'prod'" in transfer.stderr
+    settings.write_text(destination, encoding="utf-8")
+    warnings = here.run(*command).stderr
+    assert "applying this plan removes the recorded one" in warnings
+    assert "the recorded precedence was removed" in warnings
+
+
 def test_transfer_and_release_change_who_may_write(cli: CommandLine, here: InProcessCli) -> None:
     sync(here, "old", "a")
     select(cli, "old", "late")
@@ -45,6 +61,7 @@ def test_transfer_and_release_change_who_may_write(cli: CommandLine, here: InPro
     refused = cli.apply(late, "--on-overlap", "warn")
     assert {item["name"] for item in cli.summary(refused, 6)["findings"]} == {"StalePlanError", "OwnershipChangedError"}
     assert "--on-overlap is ignored" in refused.stderr
+    assert '\n    found    "a" owned by new\n' in refused.stderr
     assert "did you mean new?" in here.run("ownership", "release", "neww", *options).stderr
     assert cli.summary(here.run("ownership", "release", "new", *options), 0)["to"] is None
     assert sync(here, "other", "b")["run"]["applied"] == 1
