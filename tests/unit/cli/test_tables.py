@@ -88,7 +88,7 @@ def test_help_fits_80_columns(command: tuple[str, ...]) -> None:
     assert result.exit_code == 0
     assert "…" not in result.output
     # These ellipses mark repeatable arguments, not truncation.
-    assert "..." not in result.output.replace("[ARGS]...", "").replace("}...", "")
+    assert "..." not in result.output.replace("]...", "").replace("}...", "")
     assert max(map(len, result.output.splitlines())) <= 80
 
 

@@ -112,7 +112,8 @@ async def test_ff12_planning_rejects_null_mandatory_attribute(lab: Pipeline, exi
     }
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan(rows, [parts, servers])
-    assert names(caught.value) == ["UnkeyedCreateRefusedError"] * 2
+    # The serial alone is a key of the server, so only its identity is incomplete.
+    assert names(caught.value) == ["UnkeyedCreateRefusedError", "InvalidRowError"]
     assert all(fragment in str(caught.value) for fragment in ("second is null", "name is null"))
     assert lab.saved_plans() == []
 

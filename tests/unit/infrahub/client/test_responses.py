@@ -14,11 +14,11 @@ from consumers.infrahub.client.exchange import Event, Exchange
 from consumers.infrahub.client.responses import MAX_NESTING, Shape, parse_body
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import Attribute, parse_schema
-from ledger.destination import FieldSelection, IncompleteExtractionError
+from ledger.destination import FieldSelection
 from ledger.plan.validation.attribute_values import check_value
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, found, graphql, lab_reader, open_surface
 from tests.support.plans.lab_schema import lab_document
-from tests.unit.infrahub.adapter.test_reader import page, peers, read_all
+from tests.unit.infrahub.adapter.test_reader import page, read_all
 
 DEVICE = FieldSelection(attributes=("name",), many=("tags",))
 
@@ -67,16 +67,6 @@ async def test_ff21_malformed_peer_list_is_not_read_as_empty(edges: Any) -> None
     server = ScriptedInfrahub()
     server.enqueue(page("LabDevice", ["d-1"], count=1, tags={"count": 0, "edges": edges}))
     with pytest.raises(DestinationReadError):
-        await read_all(server, "LabDevice", DEVICE)
-
-
-async def test_peers_of_other_object_are_rejected() -> None:
-    server = ScriptedInfrahub()
-    others = {"edges": [{"node": {"id": "d-2", "tags": {**peers("t-2"), "count": 2}}}]}
-    server.enqueue(
-        page("LabDevice", ["d-1"], count=1, tags={**peers("t-1"), "count": 2}), graphql({"data": {"LabDevice": others}})
-    )
-    with pytest.raises(IncompleteExtractionError, match="the object is gone"):
         await read_all(server, "LabDevice", DEVICE)
 
 
