@@ -61,6 +61,13 @@ MUTANTS = (
         "tests/integration/producers/test_ownership.py::test_owner_keeps_its_field_and_tags_are_merged",
     ),
     Mutant(
+        "a one-to-one link that is taken over frees its previous peer",
+        "producers/diff/planner.py",
+        "resolver.unlink_moved_peers(item)",
+        "item",
+        "tests/integration/producers/test_ownership.py::test_forced_one_to_one_link_unlinks_previous_peer",
+    ),
+    Mutant(
         "pooled coverage lines return to their places",
         "ledger/store/coverage.py",
         "while position < ordinal and",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from pathlib import Path
 
 from examples.demo.environment import (
     CONFIGS,
@@ -20,8 +21,8 @@ from ledger.app import Application, ApplyLedgerError
 from ledger.app.plans import Plan
 
 NETBOX = CONFIGS / "netbox-demo.config.yml"
-NETBOX_DEVICE_TYPES = CONFIGS / "overlap-netbox-demo.config.yml"
 LIBRARY = CONFIGS / "overlap-devicetype-library.config.yml"
+PRECEDENCE = 'precedence.kinds.DcimDeviceType = ["overlap-devicetype-library"]'
 
 
 def print_plan(plan: Plan) -> None:
@@ -75,17 +76,33 @@ async def sync_inventories(app: Application, sandbox: Sandbox) -> None:
     print_step("4. Add a second source: the community's device-type library")
     plan = await app.plans.create(LIBRARY)
     print_plan(plan)
-    await print_changes(app, plan, "update", "DcimDeviceType")
     await apply(app, plan, "grace", "CHG-1003 Add device types")
+    conflicts = await app.ownership.conflicts()
+    slug = next(item for item in conflicts if (item.identity["name"], item.field) == ("MX480", "slug"))
+    print_line(f"{len(conflicts)} conflicts were left out, because NetBox owns those fields:")
+    print_line(f"  * {slug.kind} MX480: slug is {slug.owner_value!r}, the library has {slug.value!r}", "yellow")
 
-    print_step("5. Plan the library again: nothing is left to write")
+
+def add_precedence(settings_file: Path) -> None:
+    with settings_file.open("a", encoding="utf-8") as settings:
+        print(PRECEDENCE, file=settings)
+
+
+async def resolve_conflicts(app: Application, sandbox: Sandbox) -> None:
+    print_step("5. Give the library precedence for device types, and plan it again")
+    print_line(f"apply-ledger.toml: {PRECEDENCE}")
     plan = await app.plans.create(LIBRARY)
     print_plan(plan)
-    require(plan.counts["create"] == plan.counts["update"] == 0, "the repeated plan contains writes.")
+
+    print_step("6. Apply that plan with one changed byte, and then as reviewed")
+    await apply_modified_plan(app, plan, sandbox)
+    await apply(app, plan, "grace", "CHG-1004 Prefer the library")
+    require(not await app.ownership.conflicts(), "precedence left conflicts open.")
+    print_line("No open conflicts remain.")
 
 
 async def blame(app: Application) -> None:
-    print_step("6. Blame: who set the slug of the Juniper MX480, and why?")
+    print_step("7. Blame: who set the slug of the Juniper MX480, and why?")
     juniper = {"peer_kind": "OrganizationManufacturer", "identity": {"name": "Juniper"}}
     fields = await app.audit.blame("DcimDeviceType", {"manufacturer": juniper, "name": "MX480"})
     slug = next(field for field in fields if field.name == "slug")
@@ -97,11 +114,10 @@ async def blame(app: Application) -> None:
         print_line(f"{label:<7} {write.fields['slug']:<14} {origin}")
 
 
-async def apply_modified_plan(app: Application, sandbox: Sandbox) -> None:
-    print_step("7. Change one byte of a reviewed plan and try to apply it")
-    plan = await app.plans.create(NETBOX_DEVICE_TYPES)
+async def apply_modified_plan(app: Application, plan: Plan, sandbox: Sandbox) -> None:
     operations = plan.run_dir / "plan/operations.jsonl"
-    operations.write_bytes(operations.read_bytes().replace(b'"mx480"', b'"mx490"', 1))
+    reviewed = operations.read_bytes()
+    operations.write_bytes(reviewed.replace(b"mx480", b"mx490", 1))
     writes_before = sandbox.count_writes()
     try:
         await app.runs.apply(plan.run, expected_checksum=plan.plan_checksum)
@@ -111,7 +127,7 @@ async def apply_modified_plan(app: Application, sandbox: Sandbox) -> None:
     else:
         require(False, "the modified plan was committed.")
     require(sandbox.count_writes() == writes_before, "the modified plan wrote to Infrahub.")
-    print_line("Infrahub received no writes.")
+    operations.write_bytes(reviewed)
 
 
 async def verify(app: Application) -> None:
@@ -121,11 +137,13 @@ async def verify(app: Application) -> None:
     print_line(f"{verification.reports[0].events:,} events: hash chain, plans and outcomes are intact.", "green")
 
 
-async def run_demo(sandbox: Sandbox) -> None:
+async def run_demo(sandbox: Sandbox, settings_file: Path) -> None:
     async with Application.open() as app:
         await sync_inventories(app, sandbox)
+    add_precedence(settings_file)
+    async with Application.open() as app:
+        await resolve_conflicts(app, sandbox)
         await blame(app)
-        await apply_modified_plan(app, sandbox)
         await verify(app)
 
 
@@ -135,7 +153,7 @@ def main() -> None:
     console.print("Starting a sandbox Infrahub and an embedded PostgreSQL.")
     with start_installation(state) as sandbox:
         logging.basicConfig(filename=state / "demo.log", filemode="w")
-        asyncio.run(run_demo(sandbox))
+        asyncio.run(run_demo(sandbox, state / "apply-ledger.toml"))
     print_step(f"Done in {time.monotonic() - started_at:.0f} s. Run `make dashboard` to browse this ledger.")
 
 

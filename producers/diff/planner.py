@@ -195,7 +195,7 @@ class Planner:
         """Return the objects without the values that other sources own, and with the peers that they claim."""
         resolved = [resolver.resolve(item) for item in stated.values()]
         peer_sets = PeerSets(self._owners, resolver, matches, self._mapping, self._destination)
-        return {item.handle: peer_sets.complete(item) for item in resolved}
+        return {item.handle: peer_sets.complete(resolver.unlink_moved_peers(item)) for item in resolved}
 
     def _compare(self, objects: Mapping[Handle, DesiredObject], matches: Matches) -> None:
         """Sort the objects into drafts, unchanged objects and deletes."""

@@ -23,7 +23,7 @@ class ConflictResolver:
     Attributes:
         forced: The fields that are taken over, by node.
         lost_links: For each object, field and peer that lost a conflict, the ends on which it lost.
-        moved: The peer that this source gives to each shared end of cardinality one.
+        moved: The peer that this source gives to each shared end of cardinality one, and to each one-to-one peer.
     """
 
     def __init__(self, index: OwnershipIndex, matches: Matches, *, force: bool) -> None:
@@ -62,6 +62,24 @@ class ConflictResolver:
             self._leave_out(result, name)
         return result
 
+    def unlink_moved_peers(self, item: DesiredObject) -> DesiredObject:
+        """Clear a link that was left out if another row takes its peer, which would otherwise have no room.
+
+        All objects must be resolved first.
+        """
+        node, record = item.observed, item.record
+        if node is None or not self.moved:
+            return item
+        for name, pointer in node.one.items():
+            is_left_out = name not in item.peers and (name in record.peers or name in record.null_references)
+            if pointer is None or not is_left_out or (node.id, name) in self.moved:
+                continue
+            reverse = self._index.get_reverse(node.kind, name, pointer.kind)
+            is_taken = reverse is not None and self.moved.get((pointer.id, reverse.name), node.id) != node.id
+            if is_taken and item.kind.relationships[name].optional:
+                item = replace(item, peers={**item.peers, name: ()})
+        return item
+
     def _may_set(self, item: DesiredObject, name: str) -> bool:
         if item.values[name] is None:
             return not self._index.is_held_by_others(item.handle, name)
@@ -92,10 +110,10 @@ class ConflictResolver:
         return not lost
 
     def _list_ends(self, kind: str, handle: Handle, name: str, peer: Peer, *, is_one: bool) -> dict[End, Handle]:
-        """Return the value of each end of a link that another source could own."""
+        """Return the value of each end of a link that another source could own or occupy."""
         other, shared = self._matches.get_handle(peer.kind, peer.text), self._index.shared
         ends = {(handle, name): other} if is_one and handle in shared else {}
-        reverse = self._index.get_reverse(kind, name, peer.kind) if other in shared else None
+        reverse = self._index.get_reverse(kind, name, peer.kind) if is_one or other in shared else None
         if reverse is not None and reverse.cardinality == "one":
             ends[other, reverse.name] = handle
         return ends

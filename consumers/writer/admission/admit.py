@@ -15,6 +15,7 @@ from pathlib import Path
 from consumers.freshness.monitor import FreshnessMonitor
 from consumers.writer.admission.ownership import OwnershipResult, check_ownership
 from consumers.writer.admission.plan_checks import PlanChecks
+from consumers.writer.admission.renamed_peers import check_renamed_peers
 from consumers.writer.admission.staleness import check_staleness
 from consumers.writer.state.errors import ArtifactLocationError, RunRefusedError
 from consumers.writer.state.history import RunHistory
@@ -173,6 +174,10 @@ class Admission:
         if not self.policy.allow_stale and not await self.ledger.has_other_sources(self.binding_id, source):
             return OwnershipResult()
         read = partial(self.ledger.read_ownership, self.binding_id)
-        return await check_ownership(
+        result = await check_ownership(
             artifact, opened.schema, opened.reader, source=source, history=self.history, read=read
         )
+        renamed = await check_renamed_peers(
+            self.ledger, self.binding_id, artifact.operations, opened, source=source, history=self.history
+        )
+        return OwnershipResult(result.findings + renamed, result.notes)

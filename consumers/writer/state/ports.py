@@ -80,6 +80,10 @@ class LedgerPort(Protocol):
         self, binding_id: int, node_ids: Collection[str] | None = None, kinds: Collection[str] | None = None
     ) -> Ownership: ...
 
+    async def find_nodes_by_key(  # noqa: D102
+        self, binding_id: int, object_keys: Collection[bytes]
+    ) -> dict[bytes, list[str]]: ...
+
     async def store_detail(self, data: bytes) -> str: ...  # noqa: D102
 
 

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
-from unittest.mock import AsyncMock
 
 import pytest
 
@@ -12,41 +10,12 @@ from consumers.sandbox.server import RunningSandbox
 from ledger.app import Application
 from ledger.core.diagnostics import Verdict
 from producers.errors import SourceUnreadableError
-from scripts.paths import ROOT
 from tests.support.plans.planning import entry, mapped, write_config
 from tests.support.servers.rest_source import RECORDINGS, TOKEN, serve_recording
 
 pytestmark = pytest.mark.integration
 
 TAGS = entry("BuiltinTag", "BuiltinTag", ["name"], mapped("name"))
-
-
-@pytest.fixture
-def sandbox() -> Iterator[RunningSandbox]:
-    with RunningSandbox(ROOT / "examples/data/schema-api.json", token="destination-token") as running:
-        yield running
-
-
-@pytest.fixture
-async def app(
-    sandbox: RunningSandbox, postgres18_ledger_dsns: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[Application]:
-    monkeypatch.chdir(tmp_path)
-    for module in ("ledger.store.db.pool", "ledger.store.writer"):  # Test clusters run without fsync.
-        monkeypatch.setattr(f"{module}.check_server", AsyncMock())
-    for name, value in {
-        "APPLY_LEDGER_DSN": postgres18_ledger_dsns["writer"],
-        "INFRAHUB_ADDRESS": sandbox.url,
-        "INFRAHUB_API_TOKEN": sandbox.token,
-        "INFRAHUB_DEFAULT_BRANCH": "main",
-        "INFRAHUB_SYNC_CACHE_DIR": str(tmp_path / "runs"),
-        "XDG_CACHE_HOME": str(tmp_path / "cache"),
-        "NETBOX_TOKEN": TOKEN,
-        "NAUTOBOT_TOKEN": TOKEN,
-    }.items():
-        monkeypatch.setenv(name, value)
-    async with Application.open() as opened:
-        yield opened
 
 
 async def assert_converges(app: Application, config: Path, objects: int) -> None:

@@ -21,7 +21,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import OUTCOME_KINDS, NewEvent, StoredEvent, WriterOpened, new_event
 from ledger.events.commit import PlanCommit, Policy
 from ledger.ownership.model import Ownership
-from ledger.projections.ownership.documents import OBJECTS, MemoryStore, load_documents, load_precedence
+from ledger.projections.ownership.documents import IDENTITIES, OBJECTS, MemoryStore, load_documents, load_precedence
 from ledger.projections.ownership.fold import fold_event
 from ledger.store.db.errors import (
     DuplicateFactError,
@@ -261,6 +261,10 @@ class MemoryLedger:
         store = await self.fold_ownership()
         objects = await load_documents(store, OBJECTS, node_ids, kinds)
         return Ownership(objects, await load_precedence(store), len(self.log))
+
+    async def find_nodes_by_key(self, binding_id: int, object_keys: Collection[bytes]) -> dict[bytes, list[str]]:
+        found = await load_documents(await self.fold_ownership(), IDENTITIES, [key.hex() for key in object_keys])
+        return {bytes.fromhex(item): known.nodes for item, known in found.items()}
 
     # --- with the lease
 

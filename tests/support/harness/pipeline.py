@@ -23,6 +23,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import PlanCommit, Policy, commit_id
+from ledger.events.precedence import Precedence
 from ledger.plan.artifact.checksum import artifact_digest
 from ledger.plan.artifact.reader import load_plan_artifact
 from ledger.plan.format.canonical import canonical_json_bytes
@@ -50,6 +51,7 @@ class Pipeline:
     """The GraphQL requests of all writers, look-ups included, in order."""
     runs: int = 0
     freshness_batch_size: int = 100
+    precedence: Precedence = field(default_factory=Precedence)
     replan: Replanner | None = None
     answered_by: ScriptedInfrahub | None = None
     """If set, receives the writes instead of the sandbox."""
@@ -172,10 +174,12 @@ class Pipeline:
             request_timeout=10.0,
             margin=5.0,
             settle_seconds=0.0,
+            converge_wait=0.0,
             poll_interval=0.001,
             stop_poll_interval=0.0,
             open_attempts=1,
             freshness_batch_size=self.freshness_batch_size,
+            precedence=self.precedence,
         )
         opener = InfrahubOpener(build_settings_lookup(self.settings()), factory=self._wire)
         return BindingWriter(

@@ -1,0 +1,68 @@
+"""The rules of docs/concepts/several-sources.md for a few hosts. It shares no code with the product."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass, field
+from typing import Any
+
+SOURCES = ("a", "b", "c")
+TAGS = ("red", "blue")
+
+Cell = tuple[int, str]
+"""A host and a field. Each tag counts as a field that is True or null and has no owner."""
+
+Cells = dict[Cell, Any]
+
+
+@dataclass
+class Model:
+    """The destination's values, their owners and the claims of each source. Nulls are left out."""
+
+    values: Cells = field(default_factory=dict)
+    owners: Cells = field(default_factory=dict)
+    claims: dict[str, Cells] = field(default_factory=lambda: {source: {} for source in SOURCES})
+    precedence: list[str] = field(default_factory=list)
+
+    def list_facts(self) -> set[tuple[str, Cell, Any]]:
+        parts = {"value": self.values, "owner": self.owners, **self.claims}
+        return {(part, cell, value) for part, cells in parts.items() for cell, value in cells.items()}
+
+    def rank(self, source: str) -> int:
+        return [*self.precedence, source].index(source)
+
+    def find_open_conflicts(self, source: str, stated: Cells) -> set[Cell]:
+        return {
+            cell
+            for cell, owner in self.owners.items()
+            if owner != source and self.rank(owner) == self.rank(source)
+            if stated.get(cell) not in (None, self.claims[owner][cell])
+        }
+
+    def sync(self, source: str, stated: Cells, forced: Collection[Cell]) -> None:
+        """Apply everything that a source maps, and release the rest."""
+        for cell in stated.keys() | self.claims[source].keys():
+            others = {name: claim[cell] for name, claim in self.claims.items() if name != source and cell in claim}
+            value, owner = stated.get(cell), self.owners.get(cell, source)
+            owned = self.claims[owner].get(cell)
+            if cell[1] in TAGS:
+                value, is_written = True if others else value, cell in stated
+            elif value is None:
+                is_written = cell in stated and owned not in others.values()
+                if owner == source:
+                    heirs = sorted((self.rank(name), other != owned, name) for name, other in others.items())
+                    put(self.owners, cell, heirs[0][-1] if heirs else None)
+            else:
+                if owner == source or cell in forced or self.rank(source) < self.rank(owner):
+                    self.owners[cell] = source
+                is_written = self.owners[cell] == source or value == owned
+            if is_written:
+                put(self.values, cell, value)
+            put(self.claims[source], cell, stated.get(cell))
+
+
+def put(cells: Cells, cell: Cell, value: Any) -> None:
+    if value is None:
+        cells.pop(cell, None)
+    else:
+        cells[cell] = value

@@ -1,0 +1,112 @@
+"""Several sources on a small schema, with the real planner, writer and ownership projection."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+from ledger.core.exit_codes import ExitCode
+from ledger.ownership.model import ObjectOwnership, Ownership
+from ledger.plan import read_saved_plan
+from ledger.review.document import build_review_document
+from producers.planning.sync import PlannedRun
+from tests.support.harness.pipeline import Pipeline
+from tests.support.plans.planning import entry, mapped, write_config
+from tests.support.plans.sandbox_schema import attribute, kind, relationship
+
+NAME = attribute("name", optional=False, unique=True)
+BY_NAME = ["name__value"]
+LABEL = kind("Label", []) | {"used_by": ["LabTag", "LabNote"]}
+NODES = [
+    kind("Campus", [NAME], [relationship("hosts", "LabHost", "place", cardinality="many")], hfid=BY_NAME),
+    kind(
+        "Tag",
+        [NAME],
+        [relationship("hosts", "LabHost", "tags", cardinality="many")],
+        hfid=BY_NAME,
+        generics=["LabLabel"],
+    ),
+    kind("Note", [attribute("name")], generics=["LabLabel"]),
+    kind(
+        "Host",
+        [NAME, attribute("note"), attribute("community"), attribute("mtu", "Number")],
+        [
+            relationship("place", "LabCampus", "place", max_count=1),
+            relationship("tags", "LabLabel", "tags", cardinality="many"),
+            relationship("twin", "LabHost", "twin", max_count=1),
+        ],
+        hfid=BY_NAME,
+    ),
+    kind(
+        "Port",
+        [attribute("name", optional=False)],
+        [relationship("host", "LabHost", "host", optional=False, min_count=1, max_count=1)],
+        hfid=["host__name__value", "name__value"],
+        constraints=[["host", "name__value"]],
+    ),
+]
+SCHEMA = {"main": "ownership", "nodes": NODES, "generics": [LABEL]}
+REFERENCES = {"place": "LabCampus", "tags": "LabTag", "hosts": "LabHost", "host": "LabHost", "twin": "LabHost"}
+
+Inventory = dict[str, dict[str, dict[str, Any]]]
+"""Fields by kind and row id, which is also the default name. Peers are given by name."""
+
+
+@dataclass
+class Lab:
+    """Sources that map exactly the fields that their rows have."""
+
+    pipeline: Pipeline
+
+    async def read_ownership(self) -> Ownership:
+        return await self.pipeline.ledger.read_ownership(1)
+
+    async def plan(
+        self,
+        source: str,
+        inventory: Inventory,
+        *,
+        by_place: bool = False,
+        config: dict[str, Any] | None = None,
+        **options: Any,
+    ) -> PlannedRun:
+        rows = {name: [{"name": key} | row for key, row in items.items()] for name, items in inventory.items()}
+        identifiers = {"Port": ["host", "name"], "Host": ["place", "name"] if by_place else ["name"]}
+        mapping = []
+        for name, items in rows.items():
+            fields = [
+                mapped(field, reference=REFERENCES.get(field)) for field in sorted({"name"}.union(*items) - {"id"})
+            ]
+            mapping.append(entry(f"Lab{name}", name, identifiers.get(name, ["name"]), *fields))
+        loaded = write_config(self.pipeline.folder, rows, mapping, name=source, **(config or {}))
+        return await self.pipeline.plan_loaded(loaded, **{"ownership": await self.read_ownership(), **options})
+
+    async def apply(self, run: PlannedRun) -> ExitCode:
+        return (await self.pipeline.apply(run, ledger_position=len(self.pipeline.ledger.log))).exit_code
+
+    async def sync(self, source: str, inventory: Inventory, **options: Any) -> PlannedRun:
+        """Plan and apply, and check that another pass would neither write nor claim anything."""
+        run = await self.plan(source, inventory, **options)
+        assert await self.apply(run) is ExitCode.DONE, self.pipeline.ledger.log[-2:]
+        assert is_settled(await self.plan(source, inventory, **options))
+        return run
+
+    def find(self, name: str) -> Any:
+        nodes = self.pipeline.sandbox.store.branches[self.pipeline.branch].nodes
+        (node,) = (node for node in nodes.values() if node.values["name"] == name)
+        return node
+
+    def get_peers(self, name: str, field: str) -> set[str]:
+        nodes, node = self.pipeline.sandbox.store.branches[self.pipeline.branch].nodes, self.find(name)
+        return {nodes[peer].values["name"] for peer in node.peer_ids(node.kind.ends[field].slot)}
+
+    async def get_state(self, name: str) -> ObjectOwnership:
+        return (await self.read_ownership()).objects[self.find(name).id]
+
+
+def is_settled(run: PlannedRun) -> bool:
+    return not (run.counts["create"] or run.counts["update"] or read_saved_plan(run.run_dir).claims)
+
+
+def review(run: PlannedRun) -> dict[str, Any]:
+    return build_review_document(read_saved_plan(run.run_dir))
