@@ -21,6 +21,21 @@ $$;
 
 ALTER FUNCTION ledger.add_plan_claims_v1(p_checksum bytea, p_first_ordinal bigint, p_lines text) OWNER TO ledger_owner;
 
+-- Name: add_plan_coverage_range_v1(bytea, integer, bigint[]); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+
+CREATE FUNCTION ledger.add_plan_coverage_range_v1(p_checksum bytea, p_tier integer, p_ids bigint[]) RETURNS void
+    LANGUAGE plpgsql SECURITY DEFINER
+    SET search_path TO 'pg_catalog', 'pg_temp'
+    AS $$
+begin
+    perform ledger.require_open_plan(p_checksum);
+    insert into ledger.plan_coverage_range (plan_checksum, tier, ids)
+    select p_checksum, p_tier, range_agg(int8range(n.id, n.id + 1)) from unnest(p_ids) as n (id);
+end
+$$;
+
+ALTER FUNCTION ledger.add_plan_coverage_range_v1(p_checksum bytea, p_tier integer, p_ids bigint[]) OWNER TO ledger_owner;
+
 -- Name: add_plan_coverage_v1(bytea, bigint, text[]); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
 CREATE FUNCTION ledger.add_plan_coverage_v1(p_checksum bytea, p_first_ordinal bigint, p_lines text[]) RETURNS void
@@ -31,7 +46,7 @@ begin
     perform ledger.require_open_plan(p_checksum);
     insert into ledger.plan_coverage (plan_checksum, ordinal, line)
     select p_checksum, p_first_ordinal + n.place - 1, n.line
-    from unnest(p_lines) with ordinality as n (line, place);
+    from unnest(p_lines) with ordinality as n (line, place) where n.line is not null;
 end
 $$;
 
@@ -1095,6 +1110,34 @@ $$;
 
 ALTER FUNCTION ledger.open_plan_v1(p_checksum bytea, p_body text, p_operations_count bigint, p_coverage_count bigint, p_coverage_digest bytea) OWNER TO ledger_owner;
 
+-- Name: pool_coverage_v1(text[], text[]); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+
+CREATE FUNCTION ledger.pool_coverage_v1(p_prefixes text[], p_sort_keys text[]) RETURNS bigint[]
+    LANGUAGE plpgsql SECURITY DEFINER
+    SET search_path TO 'pg_catalog', 'pg_temp'
+    AS $$
+declare
+    v_ids bigint[];
+begin
+    perform ledger.require_durable_commit();
+    with known as materialized (
+        select n.*, (select min(p.id + 0) from ledger.coverage_pool p  -- "+ 0" rules out a scan of the primary key.
+                     where hashtextextended(p.prefix, 0) = hashtextextended(n.prefix collate "C", 0)
+                       and p.prefix = n.prefix and p.sort_key = n.sort_key) as known_id
+        from unnest(p_prefixes, p_sort_keys) with ordinality as n (prefix, sort_key, place)
+    ), numbered as (
+        select k.*, coalesce(k.known_id, nextval('ledger.coverage_pool_id_seq')) as id from known k
+    ), added as (
+        insert into ledger.coverage_pool (prefix, sort_key, id)
+        select n.prefix, n.sort_key, n.id from numbered n where n.known_id is null
+    )
+    select coalesce(array_agg(n.id order by n.place), '{}') into v_ids from numbered n;
+    return v_ids;
+end
+$$;
+
+ALTER FUNCTION ledger.pool_coverage_v1(p_prefixes text[], p_sort_keys text[]) OWNER TO ledger_owner;
+
 -- Name: refuse_binding_change(); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
 CREATE FUNCTION ledger.refuse_binding_change() RETURNS trigger
@@ -1426,8 +1469,19 @@ begin
     select p.* into strict v_plan from ledger.plan p where p.checksum = p_checksum;
     select count(*), string_agg(convert_to(o.line, 'UTF8'), '' order by o.ordinal) into v_count, v_lines
     from ledger.plan_operation o where o.plan_checksum = p_checksum;
-    select count(*), string_agg(convert_to(c.line, 'UTF8'), '' order by c.ordinal) into v_coverage_count, v_coverage
-    from ledger.plan_coverage c where c.plan_checksum = p_checksum;
+    select count(*), string_agg(convert_to(l.line, 'UTF8'), '' order by l.pooled_before, l.ordinal nulls last)
+    into v_coverage_count, v_coverage
+    from (
+        select c.line, c.ordinal, c.ordinal + 1 - row_number() over (order by c.ordinal) as pooled_before
+        from ledger.plan_coverage c where c.plan_checksum = p_checksum
+        union all
+        select p.prefix || r.tier || E'}\n', null, row_number() over (order by r.tier, p.sort_key) - 1
+        from ledger.plan_coverage_range r
+        cross join unnest(r.ids) as s (span)
+        cross join lateral (select * from ledger.coverage_pool
+                            where id >= lower(s.span) and id < upper(s.span) offset 0) p
+        where r.plan_checksum = p_checksum
+    ) l;
     if v_count <> v_plan.operations_count or v_coverage_count <> coalesce(v_plan.coverage_count, 0)
        or sha256(convert_to(v_plan.body, 'UTF8') || coalesce(v_lines, '')) <> p_checksum
        or sha256(coalesce(v_coverage, '')) <> v_plan.coverage_digest then
@@ -1717,6 +1771,31 @@ ALTER TABLE ledger.binding ALTER COLUMN id ADD GENERATED ALWAYS AS IDENTITY (
     CACHE 1
 );
 
+-- Name: coverage_pool; Type: TABLE; Schema: ledger; Owner: ledger_owner
+
+CREATE TABLE ledger.coverage_pool (
+    prefix text NOT NULL COLLATE pg_catalog."C",
+    sort_key text NOT NULL COLLATE pg_catalog."C",
+    id bigint NOT NULL
+);
+
+ALTER TABLE ledger.coverage_pool OWNER TO ledger_owner;
+
+-- Name: COLUMN coverage_pool.prefix; Type: COMMENT; Schema: ledger; Owner: ledger_owner
+
+COMMENT ON COLUMN ledger.coverage_pool.prefix IS 'A coverage line up to the value of its last key, the tier.';
+
+-- Name: coverage_pool_id_seq; Type: SEQUENCE; Schema: ledger; Owner: ledger_owner
+
+ALTER TABLE ledger.coverage_pool ALTER COLUMN id ADD GENERATED BY DEFAULT AS IDENTITY (
+    SEQUENCE NAME ledger.coverage_pool_id_seq
+    START WITH 1
+    INCREMENT BY 1
+    NO MINVALUE
+    NO MAXVALUE
+    CACHE 1
+);
+
 -- Name: detail; Type: TABLE; Schema: ledger; Owner: ledger_owner
 
 CREATE TABLE ledger.detail (
@@ -1820,6 +1899,21 @@ CREATE TABLE ledger.plan_coverage (
 );
 
 ALTER TABLE ledger.plan_coverage OWNER TO ledger_owner;
+
+-- Name: plan_coverage_range; Type: TABLE; Schema: ledger; Owner: ledger_owner
+
+CREATE TABLE ledger.plan_coverage_range (
+    plan_checksum bytea NOT NULL,
+    tier integer NOT NULL,
+    ids int8multirange NOT NULL,
+    CONSTRAINT plan_coverage_range_tier_check CHECK ((tier >= 0))
+);
+
+ALTER TABLE ledger.plan_coverage_range OWNER TO ledger_owner;
+
+-- Name: TABLE plan_coverage_range; Type: COMMENT; Schema: ledger; Owner: ledger_owner
+
+COMMENT ON TABLE ledger.plan_coverage_range IS 'The rows of coverage_pool that a plan lists in one tier.';
 
 -- Name: plan_operation; Type: TABLE; Schema: ledger; Owner: ledger_owner
 
@@ -1951,6 +2045,11 @@ ALTER TABLE ONLY ledger.binding
 ALTER TABLE ONLY ledger.binding
     ADD CONSTRAINT binding_url_branch_key UNIQUE (url, branch);
 
+-- Name: coverage_pool coverage_pool_pkey; Type: CONSTRAINT; Schema: ledger; Owner: ledger_owner
+
+ALTER TABLE ONLY ledger.coverage_pool
+    ADD CONSTRAINT coverage_pool_pkey PRIMARY KEY (id);
+
 -- Name: detail detail_pkey; Type: CONSTRAINT; Schema: ledger; Owner: ledger_owner
 
 ALTER TABLE ONLY ledger.detail
@@ -2001,6 +2100,11 @@ ALTER TABLE ONLY ledger.plan_claims
 ALTER TABLE ONLY ledger.plan_coverage
     ADD CONSTRAINT plan_coverage_pkey PRIMARY KEY (plan_checksum, ordinal);
 
+-- Name: plan_coverage_range plan_coverage_range_pkey; Type: CONSTRAINT; Schema: ledger; Owner: ledger_owner
+
+ALTER TABLE ONLY ledger.plan_coverage_range
+    ADD CONSTRAINT plan_coverage_range_pkey PRIMARY KEY (plan_checksum, tier);
+
 -- Name: plan_operation plan_operation_pkey; Type: CONSTRAINT; Schema: ledger; Owner: ledger_owner
 
 ALTER TABLE ONLY ledger.plan_operation
@@ -2044,6 +2148,10 @@ ALTER TABLE ONLY ledger.worker
 -- Name: api_token_one_of_a_name; Type: INDEX; Schema: ledger; Owner: ledger_owner
 
 CREATE UNIQUE INDEX api_token_one_of_a_name ON ledger.api_token USING btree (name) WHERE (revoked_at IS NULL);
+
+-- Name: coverage_pool_by_prefix; Type: INDEX; Schema: ledger; Owner: ledger_owner
+
+CREATE INDEX coverage_pool_by_prefix ON ledger.coverage_pool USING btree (hashtextextended(prefix, (0)::bigint));
 
 -- Name: event_applied; Type: INDEX; Schema: ledger; Owner: ledger_owner
 
@@ -2147,6 +2255,12 @@ CREATE TRIGGER refuse_row_change BEFORE DELETE OR UPDATE ON ledger.binding FOR E
 
 ALTER TABLE ledger.binding ENABLE ALWAYS TRIGGER refuse_row_change;
 
+-- Name: coverage_pool refuse_row_change; Type: TRIGGER; Schema: ledger; Owner: ledger_owner
+
+CREATE TRIGGER refuse_row_change BEFORE DELETE OR UPDATE ON ledger.coverage_pool FOR EACH ROW EXECUTE FUNCTION ledger.refuse_change();
+
+ALTER TABLE ledger.coverage_pool ENABLE ALWAYS TRIGGER refuse_row_change;
+
 -- Name: detail refuse_row_change; Type: TRIGGER; Schema: ledger; Owner: ledger_owner
 
 CREATE TRIGGER refuse_row_change BEFORE DELETE OR UPDATE ON ledger.detail FOR EACH ROW EXECUTE FUNCTION ledger.refuse_change();
@@ -2189,6 +2303,12 @@ CREATE TRIGGER refuse_row_change BEFORE DELETE OR UPDATE ON ledger.plan_coverage
 
 ALTER TABLE ledger.plan_coverage ENABLE ALWAYS TRIGGER refuse_row_change;
 
+-- Name: plan_coverage_range refuse_row_change; Type: TRIGGER; Schema: ledger; Owner: ledger_owner
+
+CREATE TRIGGER refuse_row_change BEFORE DELETE OR UPDATE ON ledger.plan_coverage_range FOR EACH ROW EXECUTE FUNCTION ledger.refuse_change();
+
+ALTER TABLE ledger.plan_coverage_range ENABLE ALWAYS TRIGGER refuse_row_change;
+
 -- Name: plan_operation refuse_row_change; Type: TRIGGER; Schema: ledger; Owner: ledger_owner
 
 CREATE TRIGGER refuse_row_change BEFORE DELETE OR UPDATE ON ledger.plan_operation FOR EACH ROW EXECUTE FUNCTION ledger.refuse_change();
@@ -2224,6 +2344,12 @@ ALTER TABLE ledger.artifact ENABLE ALWAYS TRIGGER refuse_truncate;
 CREATE TRIGGER refuse_truncate BEFORE TRUNCATE ON ledger.binding FOR EACH STATEMENT EXECUTE FUNCTION ledger.refuse_change();
 
 ALTER TABLE ledger.binding ENABLE ALWAYS TRIGGER refuse_truncate;
+
+-- Name: coverage_pool refuse_truncate; Type: TRIGGER; Schema: ledger; Owner: ledger_owner
+
+CREATE TRIGGER refuse_truncate BEFORE TRUNCATE ON ledger.coverage_pool FOR EACH STATEMENT EXECUTE FUNCTION ledger.refuse_change();
+
+ALTER TABLE ledger.coverage_pool ENABLE ALWAYS TRIGGER refuse_truncate;
 
 -- Name: detail refuse_truncate; Type: TRIGGER; Schema: ledger; Owner: ledger_owner
 
@@ -2266,6 +2392,12 @@ ALTER TABLE ledger.plan_claims ENABLE ALWAYS TRIGGER refuse_truncate;
 CREATE TRIGGER refuse_truncate BEFORE TRUNCATE ON ledger.plan_coverage FOR EACH STATEMENT EXECUTE FUNCTION ledger.refuse_change();
 
 ALTER TABLE ledger.plan_coverage ENABLE ALWAYS TRIGGER refuse_truncate;
+
+-- Name: plan_coverage_range refuse_truncate; Type: TRIGGER; Schema: ledger; Owner: ledger_owner
+
+CREATE TRIGGER refuse_truncate BEFORE TRUNCATE ON ledger.plan_coverage_range FOR EACH STATEMENT EXECUTE FUNCTION ledger.refuse_change();
+
+ALTER TABLE ledger.plan_coverage_range ENABLE ALWAYS TRIGGER refuse_truncate;
 
 -- Name: plan_operation refuse_truncate; Type: TRIGGER; Schema: ledger; Owner: ledger_owner
 
@@ -2330,6 +2462,11 @@ GRANT USAGE ON SCHEMA ledger TO ledger_reader;
 
 REVOKE ALL ON FUNCTION ledger.add_plan_claims_v1(p_checksum bytea, p_first_ordinal bigint, p_lines text) FROM PUBLIC;
 GRANT ALL ON FUNCTION ledger.add_plan_claims_v1(p_checksum bytea, p_first_ordinal bigint, p_lines text) TO ledger_writer;
+
+-- Name: FUNCTION add_plan_coverage_range_v1(p_checksum bytea, p_tier integer, p_ids bigint[]); Type: ACL; Schema: ledger; Owner: ledger_owner
+
+REVOKE ALL ON FUNCTION ledger.add_plan_coverage_range_v1(p_checksum bytea, p_tier integer, p_ids bigint[]) FROM PUBLIC;
+GRANT ALL ON FUNCTION ledger.add_plan_coverage_range_v1(p_checksum bytea, p_tier integer, p_ids bigint[]) TO ledger_writer;
 
 -- Name: FUNCTION add_plan_coverage_v1(p_checksum bytea, p_first_ordinal bigint, p_lines text[]); Type: ACL; Schema: ledger; Owner: ledger_owner
 
@@ -2506,6 +2643,11 @@ REVOKE ALL ON FUNCTION ledger.make_append_only(p_table regclass) FROM PUBLIC;
 REVOKE ALL ON FUNCTION ledger.open_plan_v1(p_checksum bytea, p_body text, p_operations_count bigint, p_coverage_count bigint, p_coverage_digest bytea) FROM PUBLIC;
 GRANT ALL ON FUNCTION ledger.open_plan_v1(p_checksum bytea, p_body text, p_operations_count bigint, p_coverage_count bigint, p_coverage_digest bytea) TO ledger_writer;
 
+-- Name: FUNCTION pool_coverage_v1(p_prefixes text[], p_sort_keys text[]); Type: ACL; Schema: ledger; Owner: ledger_owner
+
+REVOKE ALL ON FUNCTION ledger.pool_coverage_v1(p_prefixes text[], p_sort_keys text[]) FROM PUBLIC;
+GRANT ALL ON FUNCTION ledger.pool_coverage_v1(p_prefixes text[], p_sort_keys text[]) TO ledger_writer;
+
 -- Name: FUNCTION refuse_binding_change(); Type: ACL; Schema: ledger; Owner: ledger_owner
 
 REVOKE ALL ON FUNCTION ledger.refuse_binding_change() FROM PUBLIC;
@@ -2633,6 +2775,12 @@ GRANT SELECT ON TABLE ledger.artifact TO ledger_writer;
 GRANT SELECT ON TABLE ledger.artifact TO ledger_projector;
 GRANT SELECT ON TABLE ledger.artifact TO ledger_reader;
 
+-- Name: TABLE coverage_pool; Type: ACL; Schema: ledger; Owner: ledger_owner
+
+GRANT SELECT ON TABLE ledger.coverage_pool TO ledger_writer;
+GRANT SELECT ON TABLE ledger.coverage_pool TO ledger_projector;
+GRANT SELECT ON TABLE ledger.coverage_pool TO ledger_reader;
+
 -- Name: TABLE detail; Type: ACL; Schema: ledger; Owner: ledger_owner
 
 GRANT SELECT ON TABLE ledger.detail TO ledger_writer;
@@ -2668,6 +2816,12 @@ GRANT SELECT ON TABLE ledger.plan_claims TO ledger_reader;
 GRANT SELECT ON TABLE ledger.plan_coverage TO ledger_writer;
 GRANT SELECT ON TABLE ledger.plan_coverage TO ledger_projector;
 GRANT SELECT ON TABLE ledger.plan_coverage TO ledger_reader;
+
+-- Name: TABLE plan_coverage_range; Type: ACL; Schema: ledger; Owner: ledger_owner
+
+GRANT SELECT ON TABLE ledger.plan_coverage_range TO ledger_writer;
+GRANT SELECT ON TABLE ledger.plan_coverage_range TO ledger_projector;
+GRANT SELECT ON TABLE ledger.plan_coverage_range TO ledger_reader;
 
 -- Name: TABLE plan_operation; Type: ACL; Schema: ledger; Owner: ledger_owner
 

@@ -61,7 +61,7 @@ def _format_header(run: Run) -> Iterator[Text]:
     yield Text("  " + " · ".join(counts))
     yield Text(f"  {_format_positions(run)} · plan {run.plan_checksum}", style="dim")
     if run.freshness is not None:
-        yield Text(f"  freshness {run.freshness.mode}: {run.freshness.result}", style="dim")
+        yield Text(f"  the plan was {run.freshness.result} (--freshness {run.freshness.mode})", style="dim")
 
 
 def _format_positions(run: Run) -> str:

@@ -43,6 +43,9 @@ STREAMS = {f"GET {BASE}/bindings/{{binding_id}}/events/stream",
            f"GET {BASE}/bindings/{{binding_id}}/runs/{{run_id}}/events/stream"}  # fmt: skip
 """These never end, and are covered by test_streams.py."""
 
+NEEDS_DESTINATION = {f"GET {BASE}/bindings/{{binding_id}}/drift"}
+"""This server has no Infrahub to read. The successful response is covered by writer/test_later_days.py."""
+
 ACCEPTED_STATUSES = ["2xx", "3xx", "400", "401", "403", "404", "409"]
 """Valid responses to a well-formed request. They include 400, because the schema cannot describe valid cursors."""
 
@@ -133,7 +136,7 @@ def test_responses_conform_to_openapi_document(
             calls[name] |= _send_examples(problems, headers, checks=NEGATIVE_CHECKS)
     assert len(calls) == len(list(schema.get_all_operations())) - len(STREAMS)
     never_answered = {name for name, statuses in calls.items() if name.startswith("GET") and 200 not in statuses}
-    assert never_answered == set(), "these endpoints never returned 200"
+    assert never_answered == NEEDS_DESTINATION, "these endpoints never returned 200"
     assert {401, 404, 422} <= set().union(*calls.values())
 
 

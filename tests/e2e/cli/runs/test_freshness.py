@@ -33,7 +33,7 @@ def test_stale_batch_exits_6_and_can_be_overridden(cli: CommandLine, here: InPro
     for result in (applied, here.run("apply", *run, "--dry-run")):
         assert result.returncode == 6, result.stderr
         assert all(text in result.stderr for text in ("null (observed)", '"planned" (desired)', '"by hand" (current)'))
-    assert "freshness objects: stale" in applied.stdout
+    assert "the plan was stale (--freshness objects)" in applied.stdout
     assert "the rest of the plan was refused" in applied.stdout
     resumed = cli.summary(here.run("resume", run[0], "--freshness", "none", "--output", "json"), 0)
     assert (resumed["applied"], resumed["freshness"]) == (2, {"mode": "none", "result": "unchecked"})
