@@ -1120,6 +1120,9 @@ declare
     v_ids bigint[];
 begin
     perform ledger.require_durable_commit();
+    if (cardinality(p_prefixes) = cardinality(p_sort_keys)) is not true then
+        raise exception using errcode = 'LG021', message = 'each pooled line needs a prefix and a sort key';
+    end if;
     with known as materialized (
         select n.*, (select min(p.id + 0) from ledger.coverage_pool p  -- "+ 0" rules out a scan of the primary key.
                      where hashtextextended(p.prefix, 0) = hashtextextended(n.prefix collate "C", 0)
