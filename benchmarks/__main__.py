@@ -41,7 +41,7 @@ def report_results(results: Sequence[CaseResult], state: Path, *, smoke: bool, o
 
 def run_case(case: Case, state: Path, *, rounds: int, smoke: bool) -> CaseResult:
     """Run one case in a temporary folder, and measure the machine's noise before and after it."""
-    scratch = state / "scratch" / case.name
+    scratch = state.absolute() / "scratch" / case.name
     shutil.rmtree(scratch, ignore_errors=True)
     scratch.mkdir(parents=True)
     started = time.perf_counter()

@@ -34,8 +34,10 @@ from ledger.store.projections import ProjectionStore
 _PROGRAM = (sys.executable, "-m", "ledger.cli.main")
 _REQUESTS = 60
 _TARGET = Target("at most", 200)
-_EXCLUDED = re.compile(r"/(stream|state|state/diff|export|proofs/{operation_id}|checkpoints/{checkpoint})$")
-"""Streams never end, and the ``audit`` case covers the audits."""
+_EXCLUDED = re.compile(
+    r"/(stream|state|state/diff|export|ownership|drift|proofs/{operation_id}|checkpoints/{checkpoint})$"
+)
+"""Streams, audits and whole inventories are not pages."""
 _DEPTH = 3
 """Number of additional pages to follow in a list."""
 _FILTERS = {

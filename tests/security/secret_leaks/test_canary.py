@@ -149,7 +149,7 @@ def test_ff37_manifest_with_credentials_is_refused(place: Workplace) -> None:
 _DEFECTIVE = """
 import consumers.infrahub.adapter.write_surface as surface
 
-def upsert(kind, payload, peers, *, destination_id):
+def upsert(kind, payload, peers, **options):
     import os
     token = os.environ["INFRAHUB_API_TOKEN"]
     raise RuntimeError("a defect with " + str(kind.kind))

@@ -54,7 +54,10 @@ async def test_ff07_colliding_creates_are_rejected_but_updates_allowed(live_bran
     ]
     with pytest.raises(PlanRefusedError) as caught:
         await plan(live_branch, tmp_path / "refused", *rows)
-    assert [finding.name for finding in caught.value.findings] == ["DestinationIdentityCollisionError"] * 2
+    assert [finding.name for finding in caught.value.findings] == ["DestinationIdentityCollisionError"]
+
+    rekeyed = await plan(live_branch, tmp_path / "rekeyed", rows[3])
+    assert (rekeyed.counts["create"], rekeyed.counts["update"]) == (0, 1)
 
     update = {"id": 5, "address": "10.0.0.9", "fqdn": "theirs", "description": "changed"}
     planned = await plan(live_branch, tmp_path / "planned", rows[0], rows[2], update)
