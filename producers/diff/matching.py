@@ -16,7 +16,7 @@ from ledger.plan.validation.keying import get_candidate_keys
 from producers.diff.peer_index import PeerIndex
 from producers.extract.destination import DestinationSide
 from producers.extract.mapping import CompiledMapping
-from producers.extract.records import ObservedRecord, Peer, SourceRecord
+from producers.extract.records import ObservedRecord, Peer, SourceRecord, to_peer
 
 Handle = str
 """The name of an object during planning: its node id or, if it does not exist yet, its kind and identity."""
@@ -85,7 +85,7 @@ class Matches:
         row = self._rows.get(pointer.id)
         if row is None or row.identity is None:
             return self._destination.get_peer(pointer)
-        return Peer(row.kind, row.identity, row.identity_text)
+        return to_peer(row)
 
 
 def encode_handles(handles: Iterable[Handle]) -> str:

@@ -9,7 +9,7 @@ from ledger.plan.format.canonical import Identity
 from producers.errors import SkippedPeerError, UnresolvedReferenceError
 from producers.extract.destination import DestinationSide
 from producers.extract.mapping import NAMESPACE_FIELD, CompiledMapping, FieldMapping, has_namespace
-from producers.extract.records import LocalId, ObservedRecord, Peer, PeerToken, SourceRecord, UniqueId
+from producers.extract.records import LocalId, ObservedRecord, Peer, PeerToken, SourceRecord, UniqueId, to_peer
 
 _MAX_LISTED_KINDS = 10
 
@@ -55,6 +55,10 @@ class PeerIndex:
         if record.identity is not None:
             self._by_identity.setdefault((record.kind, record.identity_text), []).append(record)
             self._without_unique_id.append(record)
+
+    def forget_row_ids(self) -> None:
+        """Free the index of row ids, once all references are resolved."""
+        self._by_local_id.clear()
 
     def find_by_identity(self, kind: str, text: str) -> list[SourceRecord]:
         """Return the records of a kind that have the given identity."""
@@ -112,11 +116,11 @@ class PeerIndex:
         for kind in self.get_candidates(record.kind, field):
             for hit in self._find_by_unique_id(kind, token.text):
                 if hit.identity is not None:
-                    return Peer(kind, hit.identity, hit.identity_text)
+                    return to_peer(hit)
         if self.pending_kinds.isdisjoint(self.get_candidates(record.kind, field)):
             for observed in self._find_observed(self.get_candidates(record.kind, field), token.text):
                 if observed.identity is not None:
-                    return Peer(observed.kind, observed.identity, observed.identity_text)
+                    return to_peer(observed)
         return None
 
     def find_identity_peer(self, record: SourceRecord, field: FieldMapping, token: PeerToken) -> Peer | None:
@@ -131,7 +135,7 @@ class PeerIndex:
         peer = self._find_row(record, field, token)
         if peer.unidentifiable:
             raise build_skipped_peer_error(record, field.name, peer)
-        return None if peer.identity is None else Peer(peer.kind, peer.identity, peer.identity_text)
+        return None if peer.identity is None else to_peer(peer)
 
     def resolve(
         self, record: SourceRecord, field: FieldMapping, candidates: Sequence[str], token: PeerToken
@@ -158,7 +162,7 @@ class PeerIndex:
         first = hits[0][0] if len(hits) == 1 else None
         if first is None or first.identity is None:
             raise self.build_unresolved_error(record, field, candidates, token, [group[0].label for group in hits])
-        return Peer(first.kind, first.identity, first.identity_text), hits[0]
+        return to_peer(first), hits[0]
 
     def _group_by_identity(self, kind: str, text: str) -> list[list[SourceRecord]]:
         """Return the records with a unique id, grouped by identity because unique ids can collide (FF09)."""
@@ -176,7 +180,7 @@ class PeerIndex:
         if token.text not in self._index_observed(hits[0].kind, former=False):
             self.renamed_peers[hits[0].kind, token.text] = hits[0]
         self._mark_in_use(hits[0], f"{record.kind}.{field.name}")
-        return Peer(hits[0].kind, hits[0].identity, hits[0].identity_text)
+        return to_peer(hits[0])
 
     def _mark_in_use(self, observed: ObservedRecord, referrer: str) -> None:
         """Keep a peer, and the objects in its identity, from being planned as deletes."""

@@ -131,6 +131,7 @@ class Planner:
         """
         self._report_phase("resolving references", 0)
         resolve_records(self._records, self._mapping, self._index)
+        self._index.forget_row_ids()
         check_duplicates(self._records, self._mapping)
         check_ambiguous(self._records, self._destination)
         check_values_without_identity(self._records, self._mapping.schema)
@@ -148,6 +149,8 @@ class Planner:
         self._check_collisions(matches)
         tiers = self._order(Dependencies(self._drafts, objects, matches, self._mapping, self._destination), matches)
         self._raise_for_errors()
+        for record in self._records:
+            record.dependencies.clear()  # The coverage report reuses their memory.
         self._report_phase("ordering operations", len(self._drafts))
         skipped = find_skipped_nodes(self._records, matches, self._owners, self._mapping)
         self._deletes = [(node, operation) for node, operation in self._deletes if node.id not in skipped]

@@ -16,7 +16,7 @@ from ledger.plan.format.canonical import canonical_json_text
 from ledger.plan.format.errors import UnserializablePayloadValueError
 from ledger.plan.validation.normal_form import normal_form
 from producers.extract.mapping import DEFAULT_NAMESPACE_FLAG, NAMESPACE_KIND, CompiledMapping
-from producers.extract.records import ObservedRecord, Peer, encode_identity_peers, join_identity_parts
+from producers.extract.records import ObservedRecord, Peer, encode_identity_peers, join_identity_parts, to_peer
 from producers.extract.snapshots import SnapshotSet
 
 
@@ -45,7 +45,7 @@ class DestinationSide:
     def get_peer(self, pointer: PeerPointer) -> Peer | None:
         """Return the peer behind a pointer, or None if its identity is incomplete."""
         record = self.by_id[pointer.kind][pointer.id]
-        return None if record.identity is None else Peer(record.kind, record.identity, record.identity_text)
+        return None if record.identity is None else to_peer(record)
 
 
 async def load_destination(
@@ -239,7 +239,7 @@ def _try_identify(record: ObservedRecord, side: DestinationSide, mapping: Compil
             if peer is None or peer.identity is None:
                 record.unidentified = f"it has no usable {name}"
                 return True
-            pairs.append(Peer(peer.kind, peer.identity, peer.identity_text))
+            pairs.append(to_peer(peer))
         ordered = sorted(pairs, key=lambda peer: (peer.kind, peer.text)) if len(pairs) > 1 else pairs
         identity[name], texts[name] = encode_identity_peers(ordered, many=name in record.many)
     record.identity = identity

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any
 
 from ledger.core.errors import ApplyLedgerError
@@ -111,7 +112,7 @@ def _shape_error(field: str, expected: str, value: Any) -> InvalidRowError:
     )
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Peer:
     """A peer as a plan records it, by kind and identity (A47).
 
@@ -131,7 +132,12 @@ class Peer:
         """Return the ``{identity, peer_kind}`` object that represents the peer inside an identity."""
         return {"identity": self.identity, "peer_kind": self.kind}
 
-    @property
+    @cached_property
+    def shared_pair(self) -> dict[str, Any]:
+        """One result of :meth:`to_pair` for the identities of all children. Do not modify it."""
+        return self.to_pair()
+
+    @cached_property
     def pair_text(self) -> str:
         """The canonical JSON of :meth:`to_pair`."""
         return f'{{"identity":{self.text},"peer_kind":{canonical_json_text(self.kind)}}}'
@@ -175,6 +181,7 @@ class SourceRecord:
     conflicts: tuple[FieldConflict, ...] = ()
     skip_reason: str = ""
     kind: str = field(init=False)
+    peer: Peer | None = field(default=None, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         self.kind = self.entry.kind
@@ -221,6 +228,7 @@ class ObservedRecord:
     identity_text: str = ""
     unidentified: str = ""
     inherited: tuple[str, ...] = ()
+    peer: Peer | None = field(default=None, repr=False, compare=False)
 
     def get_pointers(self, name: str) -> tuple[PeerPointer, ...]:
         """Return the peers of a relationship of either cardinality. One that was not read has none."""
@@ -240,6 +248,13 @@ class ObservedRecord:
         return f"{name_text} (destination id {self.id})"
 
 
+def to_peer(record: SourceRecord | ObservedRecord) -> Peer:
+    """Return an identified record as a peer. All references share one instance, which ``record.peer`` caches."""
+    if record.peer is None or record.peer.identity is not record.identity:
+        record.peer = Peer(record.kind, record.identity or {}, record.identity_text)
+    return record.peer
+
+
 def describe_typed_value(value: Any) -> str:
     """Describe a value with its type, to distinguish ``Decimal("1")`` from ``"1"``."""
     return f"{type(value).__name__} {format_value(value if isinstance(value, bool | int | float) else str(value))}"
@@ -248,7 +263,7 @@ def describe_typed_value(value: Any) -> str:
 def encode_identity_peers(peers: Sequence[Peer], *, many: bool) -> tuple[Any, str]:
     """Return the value that represents peers inside an identity, and its canonical JSON."""
     if not many:
-        return peers[0].to_pair(), peers[0].pair_text
+        return peers[0].shared_pair, peers[0].pair_text
     return [peer.to_pair() for peer in peers], f"[{','.join([peer.pair_text for peer in peers])}]"
 
 

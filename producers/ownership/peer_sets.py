@@ -11,7 +11,7 @@ from producers.diff.desired import DesiredObject
 from producers.diff.matching import Matches
 from producers.extract.destination import DestinationSide
 from producers.extract.mapping import CompiledMapping
-from producers.extract.records import ObservedRecord, Peer
+from producers.extract.records import ObservedRecord, Peer, to_peer
 from producers.ownership.conflicts import ConflictResolver
 from producers.ownership.index import OwnershipIndex
 
@@ -74,7 +74,7 @@ class PeerSets:
     def _name_peer(self, node: ObservedRecord) -> Peer:
         """Name a peer by its identity if that finds it throughout the plan, or else by its node id."""
         if node.identity is not None and self._has_stable_key(node):
-            return Peer(node.kind, node.identity, node.identity_text)
+            return to_peer(node)
         identity = {NODE_ID: node.id}
         peer = Peer(node.kind, identity, canonical_json_text(identity))
         self._matches.add_alias(peer, node)
