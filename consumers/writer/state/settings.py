@@ -43,7 +43,7 @@ class WriterTimes(BaseModel):
     stop_poll_interval: float = Field(default=0.5, ge=0)
     open_attempts: int = Field(default=4, ge=1)
     open_retry_wait: float = Field(default=0.5, ge=0)
-    freshness_batch_size: int = Field(default=100, ge=1)
+    freshness_batch_size: int = Field(default=200, ge=1)
 
     @model_validator(mode="after")
     def _validate_lease_ttl(self) -> Self:

@@ -54,7 +54,7 @@ async def test_changed_fields_of_a_kind_share_one_request() -> None:
 
 
 async def test_own_link_is_not_reported() -> None:
-    links = {"a": {"properties": OURS}, "b": {"properties": THEIRS}, "c": {"properties": None}}
+    links: dict[str, Any] = {"a": {"properties": OURS}, "b": {"properties": THEIRS}, "c": {"properties": None}}
     protections, _ = await read("site", "abc", page("site", **links), page("site", **links))
     assert protections == [Protection("b", "site", None, NOC)]
 
