@@ -235,7 +235,7 @@ PLANS = [
     ),
     Call("coverage for a sealed plan", f"select ledger.add_plan_coverage_v1({_PLAN}, 1, array[E'{{}}\\n'])", "LG021"),
     Call("ranges for a sealed plan", f"select ledger.add_plan_coverage_range_v1({_PLAN}, 0, array[1])", "LG021"),
-    Call("pooled line without a key", "select ledger.pool_coverage_v1(array['x'], '{}')", "23502"),
+    Call("pooled line without a key", "select ledger.pool_coverage_v1(array['x'], '{}')", "LG021"),
     Call("sealed twice", f"select ledger.seal_plan_v1({_PLAN})", "LG021"),
     Call("sealed without a plan", "select ledger.seal_plan_v1(sha256('y'))", "LG021"),
     Call(
