@@ -154,15 +154,36 @@ class RelationshipReference(BaseModel):
         return self
 
 
+class RemovedObject(BaseModel):
+    """An object that an executed delete removes, as it was observed.
+
+    Attributes:
+        identity: Its key, or ``{"id": <node id>}`` if it has none.
+        values: Its own writable attributes. Nulls, defaults and the values of profiles are left out.
+        links: For each writable relationship that has peers, the kind of each peer by node id.
+        secrets: The names of the passwords that are set. Their values are never stored (G12).
+    """
+
+    model_config = _STRICT
+
+    id: NonEmptyText
+    kind: NonEmptyText
+    identity: Identity
+    values: dict[str, Any]
+    links: dict[str, dict[str, str]]
+    secrets: Annotated[list[str], Field(fail_fast=True)]
+
+
 class PlannedOperation(BaseModel):
     """One change to one object.
 
     Attributes:
         identity: The identity of the object after the operation.
         tier: The position in the order of writes. Operations of one tier are ordered by id.
-        destination_id: The node that an update writes (P24).
+        destination_id: The node that an update writes (P24), or that an executed delete removes.
         step: The number of an additional update, before or after the object's main operation, which has no step.
         created_by: The id of the create whose node a step writes. It replaces ``destination_id``.
+        cascade: Everything that a delete removes, the object itself first. Without it, a delete is only recorded.
     """
 
     model_config = _STRICT
@@ -179,10 +200,23 @@ class PlannedOperation(BaseModel):
     destination_id: str | None = None
     step: int | None = Field(default=None, ge=1)
     created_by: OperationId | None = None
+    cascade: Annotated[list[Annotated[RemovedObject, BeforeValidator(limit_keys)]], Field(fail_fast=True)] | None = None
+
+    @property
+    def is_executed_delete(self) -> bool:
+        """Whether the operation removes objects from the destination."""
+        return self.cascade is not None
+
+    @property
+    def is_recorded_delete(self) -> bool:
+        """Whether the operation is a delete that the writer records and skips."""
+        return self.action == "delete" and self.cascade is None
 
     @property
     def needs_extended_format(self) -> bool:
-        """Whether the operation is a step, or has a clear, peers of different kinds or a peer named by node id."""
+        """Whether the operation is a step or an executed delete, or has a clear, mixed peers or a peer by node id."""
+        if self.is_executed_delete:
+            return True
         return self.step is not None or any(
             item.is_clear or item.peer_kinds or any(map(get_node_id, item.peers)) for item in self.relationships or ()
         )
@@ -203,7 +237,7 @@ class PlannedOperation(BaseModel):
         if not isinstance(limit_keys(data), Mapping):
             return data
         if _is_decoded(info):
-            for name in ("payload", "relationships", "destination_id", "step", "created_by"):
+            for name in ("payload", "relationships", "destination_id", "step", "created_by", "cascade"):
                 if name in data and data[name] is None:
                     raise ValueError(f"{name} must be omitted instead of null")  # A28, A29
             return data
@@ -246,7 +280,7 @@ class PlannedOperation(BaseModel):
             problems.append(f"action {self.action} needs a payload")  # A28
         if self.action == "update" and self.destination_id is not None and not self.destination_id.strip():
             problems.append("destination_id is blank")
-        if self.action != "update" and self.destination_id is not None:
+        if self.action != "update" and self.destination_id is not None and self.cascade is None:
             problems.append(f"a {self.action} must not have a destination_id")  # A41
         return problems
 
@@ -258,6 +292,10 @@ class PlannedOperation(BaseModel):
             problems.append("created_by requires a step and no destination_id")
         if self.created_by and self.created_by != canonical_operation_id("create", self.kind, self.identity):
             problems.append("created_by is not the id of the create with this kind and identity")
+        if self.cascade is not None:
+            first = [(item.id, item.kind) for item in self.cascade[:1]]
+            if self.action != "delete" or first != [(self.destination_id, self.kind)]:
+                problems.append("only a delete has a cascade, which starts with the object in destination_id")
         return problems
 
     def _check_identity(self) -> list[str]:
@@ -282,6 +320,8 @@ class PlannedOperation(BaseModel):
         values = _omit_absent(self)
         if self.relationships is not None:
             values["relationships"] = [_omit_absent(reference) for reference in self.relationships]
+        if self.cascade is not None:
+            values["cascade"] = [dict(item) for item in self.cascade]
         return values
 
     def line(self) -> bytes:
