@@ -18,7 +18,7 @@ from examples.demo.environment import (
     start_installation,
 )
 from ledger.app import Application, ApplyLedgerError
-from ledger.app.plans import Plan
+from ledger.app.planning.plans import Plan
 
 NETBOX = CONFIGS / "netbox-demo.config.yml"
 LIBRARY = CONFIGS / "overlap-devicetype-library.config.yml"

@@ -17,11 +17,11 @@ if TYPE_CHECKING:
     from ledger.app.database import Database
     from ledger.app.doctor import Doctor
     from ledger.app.ownership.service import OwnershipService
-    from ledger.app.plans import Plans
+    from ledger.app.planning.plans import Plans
+    from ledger.app.planning.sync import Syncs
     from ledger.app.runs import Runs
     from ledger.app.service import ServiceRunner
     from ledger.app.simulation import Simulation
-    from ledger.app.sync import Syncs
     from ledger.app.tokens import Tokens
 
 
@@ -58,14 +58,14 @@ class Application:
     @cached_property
     def syncs(self) -> Syncs:
         """Set up a sync, or plan and apply it in one step."""
-        from ledger.app.sync import Syncs
+        from ledger.app.planning.sync import Syncs
 
         return Syncs(self.context)
 
     @cached_property
     def plans(self) -> Plans:
         """Create and review plans."""
-        from ledger.app.plans import Plans
+        from ledger.app.planning.plans import Plans
 
         return Plans(self.context)
 

@@ -18,9 +18,9 @@ from consumers.writer.state.progress import AppendObserver, WriterObserver, Writ
 from consumers.writer.state.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.app.context import Context, ProgressCallback, Reporter, build_infrahub_settings, get_schema_cache
+from ledger.app.planning.replan import SourceReplanner
 from ledger.app.queries.run_models import Run
 from ledger.app.queries.runs import build_open_command
-from ledger.app.replan import SourceReplanner
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import shorten_text

@@ -162,7 +162,7 @@ class Runs(Submitter):
         self, row: BindingRow, run_id: str, actor: str, stop: asyncio.Event, detach: asyncio.Event, *, is_new: bool
     ) -> Run:
         from ledger.app.apply import RunWaiter, create_writer, update_run_directory  # Loads the Infrahub SDK.
-        from ledger.app.replan import SourceReplanner
+        from ledger.app.planning.replan import SourceReplanner
 
         ledger, dsns = await self._context.get_ledger(), await self._context.get_dsns()
         with self._reporter.progress("operations") as report_progress:

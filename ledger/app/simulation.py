@@ -26,7 +26,7 @@ from consumers.writer.state.errors import DryRunRefusedError, StaleDryRunError
 from ledger.app.context import Context, build_infrahub_settings
 from ledger.app.lookup import find_run_directory, get_run_name, require_kind, select_binding
 from ledger.app.ownership.dry_run import predict_ownership_findings
-from ledger.app.replan import SourceReplanner
+from ledger.app.planning.replan import SourceReplanner
 from ledger.app.submit import Submitter
 from ledger.audit.history.window import Bound, resolve_upper_bound
 from ledger.core.binding import DestinationBinding

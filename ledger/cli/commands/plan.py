@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from rich.console import Console
 
     from ledger.app import Application
-    from ledger.app.plans import Plan, Review
+    from ledger.app.planning.plans import Plan, Review
 
 
 def register(app: typer.Typer) -> None:

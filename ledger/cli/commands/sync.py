@@ -23,8 +23,8 @@ from ledger.events.commit import Policy
 
 if TYPE_CHECKING:
     from ledger.app import Application
-    from ledger.app.plans import Review
-    from ledger.app.sync import SyncResult
+    from ledger.app.planning.plans import Review
+    from ledger.app.planning.sync import SyncResult
 
 MAX_LISTED = 50
 """The summary names the objects to write if there are at most this many."""

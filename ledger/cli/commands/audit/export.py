@@ -9,7 +9,7 @@ from typing import Annotated
 import typer
 
 from ledger.audit.export.layout import EVENT_ROW_GROUP_SIZE
-from ledger.cli.commands.checkpoint import get_keys
+from ledger.cli.commands.audit.checkpoint import get_keys
 from ledger.cli.terminal.invocation import call_app
 from ledger.cli.terminal.options import BranchOption, OutputOption, RunArgument, UrlOption
 from ledger.cli.terminal.output import OutputFormat, print_line, print_next, print_warning, write_result, write_rows

@@ -12,7 +12,7 @@ from pydantic import BaseModel, ConfigDict
 from ledger.app.commands import validate_command
 from ledger.app.context import Context
 from ledger.app.ownership.service import OwnershipService
-from ledger.app.plans import Plan, PlanArguments, Plans, Review
+from ledger.app.planning.plans import Plan, PlanArguments, Plans, Review
 from ledger.app.queries.run_models import Run
 from ledger.app.runs import Runs
 from ledger.events.commit import Policy

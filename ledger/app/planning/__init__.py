@@ -1,0 +1,1 @@
+"""The services that make and review plans."""
