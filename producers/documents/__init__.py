@@ -1,0 +1,1 @@
+"""Declarative documents: reading, checking and compiling them into plans."""

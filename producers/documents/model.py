@@ -1,0 +1,170 @@
+"""A document that has been parsed and checked against the destination's schema."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Literal, NamedTuple
+
+from ledger.core.errors import Finding
+from ledger.core.schema import Kind
+from producers.errors import PlanningError, PlanRefusedError
+
+Action = Literal["create", "update", "upsert", "reconcile", "destroy"]
+
+
+class InvalidDocumentError(PlanningError):
+    """A part of a document is malformed or does not fit the destination."""
+
+
+class DocumentRefusedError(PlanRefusedError):
+    """A document has errors."""
+
+    def __init__(self, findings: Sequence[Finding]) -> None:
+        super().__init__(
+            "The document has errors, so no plan was made.",
+            checked="the document",
+            findings=findings,
+            next_action="correct them and plan again",
+        )
+
+
+class Location(NamedTuple):
+    """A file and a line in it, counted from 1."""
+
+    file: str
+    line: int
+
+    def __str__(self) -> str:
+        return f"{self.file}:{self.line}"
+
+
+@dataclass(frozen=True, slots=True)
+class ClientId:
+    """A reference to an entry of the document. ``name`` has no leading ``#``."""
+
+    name: str
+
+    def __str__(self) -> str:
+        return f"#{self.name}"
+
+
+@dataclass(frozen=True, slots=True)
+class NodeId:
+    """A reference by the id that the destination assigned."""
+
+    id: str
+
+    def __str__(self) -> str:
+        return self.id
+
+
+@dataclass(frozen=True, slots=True)
+class FriendlyId:
+    """A reference by human-friendly id, with its parts as written. ``kind`` narrows a generic peer to one kind."""
+
+    parts: tuple[str, ...]
+    kind: str | None = None
+
+    def __str__(self) -> str:
+        return repr(self.parts[0] if len(self.parts) == 1 else list(self.parts))
+
+
+Reference = ClientId | NodeId | FriendlyId
+
+
+@dataclass(slots=True)
+class Entry:
+    """One object of an operation, with the operation's scope filled in (S63).
+
+    Attributes:
+        client_id: A name that is unique in the document, or None in an update.
+        kind: A node kind. Only an update whose target is not a client id may have a generic.
+        values: Valid attribute values in normal form. A null is None, even if the attribute has a default.
+        peers: Relationships of either cardinality. An empty tuple means no peer.
+
+    Read-only fields are included, because they may be matched on. They must not be written (S29).
+    """
+
+    location: Location
+    client_id: str | None
+    kind: str
+    values: dict[str, Any]
+    peers: dict[str, tuple[Reference, ...]]
+
+    @property
+    def label(self) -> str:
+        """The entry as messages name it, such as ``DcimDevice #sw1 (site.yml:12)``."""
+        return f"{self.kind}{f' #{self.client_id}' if self.client_id else ''} ({self.location})"
+
+
+@dataclass(frozen=True, slots=True)
+class Selector:
+    """A scope or the filter of a destroy: the objects of ``kinds`` that equal all ``values`` and ``peers`` (S43).
+
+    ``kinds`` are the node kinds that ``@type`` allows and that have all of the fields. No value is null, and no tuple
+    is empty. The peers of a relationship are compared as a set.
+    """
+
+    kinds: tuple[str, ...]
+    values: Mapping[str, Any] = field(default_factory=dict)
+    peers: Mapping[str, tuple[Reference, ...]] = field(default_factory=dict)
+
+
+@dataclass(slots=True)
+class Operation:
+    """One operation of a document.
+
+    A client id in ``selector``, ``target`` or a match key belongs to an earlier operation. Any other may belong to any
+    entry of the document. A destroy has no client ids, because it runs first.
+
+    Attributes:
+        number: The position in the document, counted from 1.
+        kind: The ``object``: a node kind or a generic.
+        selector: The scope or filter. Without one, it selects every object of ``kind``.
+        match_on: The ``matchOn``, if there is one. Every entry has these fields.
+        target: The ``id`` of an update, or the ``id`` in the filter of a destroy.
+        entries: One for an update, and none for a destroy.
+    """
+
+    location: Location
+    number: int
+    action: Action
+    kind: str
+    selector: Selector
+    match_on: tuple[str, ...] | Literal["*"] | None = None
+    target: Reference | None = None
+    entries: list[Entry] = field(default_factory=list)
+
+    def get_match_key(self, kind: Kind) -> tuple[str, ...]:
+        """Return the fields on which entries of a kind are matched, or nothing if they are matched by value (S10).
+
+        Without ``matchOn``, an entry may omit a field that is optional or has a default.
+        """
+        if self.match_on is None:
+            return find_default_key(kind)
+        return () if isinstance(self.match_on, str) else self.match_on
+
+
+@dataclass(slots=True)
+class Document:
+    """The operations of all files in order. ``digest`` is the hexadecimal SHA-256 of the files' contents."""
+
+    operations: list[Operation]
+    digest: str = ""
+    warnings: list[str] = field(default_factory=list)
+
+
+def find_default_key(kind: Kind) -> tuple[str, ...]:
+    """Return the fields of the human-friendly id or else of a uniqueness constraint, if a document can set them.
+
+    A computed attribute stands for the fields that it is computed from.
+    """
+    writable = {name for name, item in kind.attributes.items() if not item.read_only and not item.is_secret}
+    writable |= {name for name, item in kind.relationships.items() if not item.read_only}
+    inputs = {name: item.computed_from for name, item in kind.attributes.items()}
+    for paths in (kind.human_friendly_id, *kind.uniqueness_constraints):
+        names = tuple(dict.fromkeys(name for path in paths for name in inputs.get(path.field) or (path.field,)))
+        if names and writable.issuperset(names):
+            return names
+    return ()
