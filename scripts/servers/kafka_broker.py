@@ -121,6 +121,8 @@ class Broker:
     def pause(self) -> None:
         """Freeze the process, as a long GC pause or a hung disk would."""
         os.kill(self.pid, signal.SIGSTOP)
+        # One thread receives the signal. Until it is scheduled, the others keep answering requests.
+        os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
     def resume(self) -> None:
         os.kill(self.pid, signal.SIGCONT)

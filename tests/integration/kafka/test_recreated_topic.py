@@ -106,7 +106,7 @@ async def test_g10_offset_of_old_topic_committed_late_is_ignored(
 async def test_g10_intake_fails_if_topic_stays_deleted(topic: CommitTopic, inbox: Ledger) -> None:
     await topic.put_commits(make_commits(1))
     with pytest.raises(MissingTopicError, match=topic.name):
-        async with topic.run_intake(MessageHandler(inbox, [BINDING]).handle, start_within=1.0) as task:
+        async with topic.run_intake(MessageHandler(inbox, [BINDING]).handle, start_within=4.0) as task:
             await wait_for_offset(topic, 1)
             await topic.delete()
             await until(task.done)

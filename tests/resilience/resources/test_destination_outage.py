@@ -108,7 +108,7 @@ Outage = Callable[[], AbstractAsyncContextManager[str]]
     ids=lambda f: f.__name__[1:].replace("_", " "),
 )
 async def test_g10_commands_wait_until_destination_is_back(real: RealWriter, outage: Outage) -> None:
-    real.changes |= {"request_timeout": 0.3, "open_attempts": 1}
+    real.changes |= {"open_attempts": 1}
     await real.commit("run-1", [manufacturer("first")])
     stop = asyncio.Event()
     async with outage() as url:

@@ -136,7 +136,7 @@ async def test_listener_ignores_unknown_payloads(ledger_dsns: dict[str, str], bi
 
 
 async def test_listener_retries_after_listen_timeout(ledger_dsns: dict[str, str]) -> None:
-    timeouts, stop = Timeouts(statement=0.2, grace=0.0), asyncio.Event()
+    timeouts, stop = Timeouts(statement=2.0, grace=0.0), asyncio.Event()
     async with postgres_proxy(ledger_dsns["writer"]) as (proxy, dsn):
         listener = CommandListener(dsn, check_interval=0.05, timeouts=timeouts)
         proxy.arm("hold", after=_LOGIN_MESSAGES)

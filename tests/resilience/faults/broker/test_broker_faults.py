@@ -159,19 +159,22 @@ def list_client_tasks() -> list[str]:
 
 
 @pytest.mark.rules("G10")
-async def test_g10_abandoned_clients_leave_no_tasks(kafka: KafkaCluster, probe: LedgerProbe) -> None:
+async def test_g10_abandoned_clients_leave_no_tasks(
+    kafka: KafkaCluster, probe: LedgerProbe, monkeypatch: pytest.MonkeyPatch
+) -> None:
     topic = await new_topic(kafka)
     (first, *overrides) = make_commits(3)
-    publisher = CommitPublisher(topic.publish_settings.model_copy(update={"publish_within": 0.5}))
-    sender = EventSender(
-        RelaySettings(brokers=topic.brokers, topic=topic.name, request_timeout=3.0, send_within=0.5, claim_ttl=5.0)
-    )
+    relay_settings = RelaySettings(brokers=topic.brokers, topic=topic.name, request_timeout=3.0)
+    publisher, sender = CommitPublisher(topic.publish_settings), EventSender(relay_settings)
     binding_id = await probe.ledger.register_binding(BINDING)
     for commit in overrides:
         await probe.ledger.submit_commit(binding_id, commit)
     events = [event async for event in probe.ledger.iter_events(binding_id)]
     await publisher.publish(first)
     await sender.send(events)
+    # Only the calls that must fail get a short timeout.
+    monkeypatch.setattr(publisher, "_settings", topic.publish_settings.model_copy(update={"publish_within": 0.5}))
+    monkeypatch.setattr(sender, "_settings", relay_settings.model_copy(update={"send_within": 0.5}))
     (broker,) = kafka.brokers
     async with topic.run_intake(make_handler(probe.ledger).handle, call_within=1.0):
         await until_true(probe.has_taken(3))

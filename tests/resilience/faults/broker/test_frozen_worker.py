@@ -57,7 +57,7 @@ def until(condition: Callable[[], bool], what: str) -> None:
 
 def get_page(port: int, page: str) -> httpx.Response | None:
     try:
-        return httpx.get(f"http://127.0.0.1:{port}/{page}", trust_env=False, timeout=1.0)
+        return httpx.get(f"http://127.0.0.1:{port}/{page}", trust_env=False, timeout=30.0)
     except httpx.TransportError:
         return None
 

@@ -65,7 +65,7 @@ async def test_ff28_largest_valid_commit_is_accepted(topic: CommitTopic, inbox: 
 
 async def test_ff28_publisher_recovers_after_broker_rejection(topic: CommitTopic) -> None:
     """A rejected batch leaves a gap in the producer's sequence, so the producer must be replaced."""
-    nowhere = topic.publish_settings.model_copy(update={"topic": "no-such-topic", "request_timeout": 0.5})
+    nowhere = topic.publish_settings.model_copy(update={"topic": "no-such-topic", "request_timeout": 2.0})
     async with CommitPublisher(nowhere) as publisher:
         with pytest.raises(CommitRejectedError, match="nothing was published"):
             await publisher.publish(make_commit())

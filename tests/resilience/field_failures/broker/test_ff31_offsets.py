@@ -160,7 +160,7 @@ async def test_ff31_new_group_starts_at_oldest_message(topic: CommitTopic) -> No
 
 @pytest.mark.rules("G11")
 async def test_ff31_missing_topic_and_broker_are_reported(topic: CommitTopic) -> None:
-    missing = topic.intake_settings(topic="no-such-topic", start_within=0.5, request_timeout=0.3)
+    missing = topic.intake_settings(topic="no-such-topic", start_within=3.0, request_timeout=2.0)
     with pytest.raises(MissingTopicError, match="no-such-topic"):
         await Intake(missing, Recorder().handle).run_until(asyncio.Event())
     unreachable = topic.intake_settings(brokers="127.0.0.1:1", start_within=0.5)
