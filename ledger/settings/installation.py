@@ -61,6 +61,7 @@ class DestinationSettings(BaseModel):
     verify_tls: bool = True
     aliases: tuple[str, ...] = ()
     precedence: Precedence = Precedence()
+    tenant_relationship: str | None = Field(default=None, min_length=1)
 
     @model_validator(mode="after")
     def _validate_token_source(self) -> Self:

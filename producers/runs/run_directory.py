@@ -19,7 +19,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 from filelock import FileLock, Timeout
-from pydantic import BaseModel, ConfigDict, ValidationError
+from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from ledger.core.errors import ConfigurationError, Finding
 from ledger.events.commit import LedgerPosition
@@ -50,6 +50,7 @@ class RunRecord(BaseModel):
 
     Attributes:
         summary: The plan's counts, replaced by the run summary after an apply.
+        document: The path of the document that replaces a configuration, or ``-`` for standard input.
         source_settings: Overrides of source settings, never credentials.
         source_location: Where the source was read from.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
@@ -63,6 +64,7 @@ class RunRecord(BaseModel):
     summary: dict[str, Any] = {}
     finished_at: str | None = None
     configuration: str | None = None
+    document: str | None = Field(default=None, exclude_if=lambda path: path is None)
     source_settings: dict[str, str] = {}
     source_location: str | None = None
     ledger_position: LedgerPosition | None = None

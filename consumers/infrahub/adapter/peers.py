@@ -6,7 +6,7 @@ A resolver lasts for one apply. It caches the objects that the apply wrote and s
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from consumers.infrahub.adapter.peer_query import Component, Hits, build_lookup_query, build_lookup_variables, read_hits
@@ -22,9 +22,9 @@ from consumers.infrahub.client.gateway import InfrahubGateway
 from consumers.infrahub.client.observation import observe
 from consumers.infrahub.client.responses import parse_body
 from ledger.core.schema import Attribute, DestinationSchema, KeyPath, Kind
-from ledger.plan.format.canonical import Identity, canonical_json_bytes
+from ledger.plan.format.canonical import Identity, canonical_json_bytes, canonical_operation_id
 from ledger.plan.format.describe import SecretFields, format_object, is_reference, quote_name
-from ledger.plan.format.model import get_node_id
+from ledger.plan.format.model import get_node_id, is_placeholder
 from ledger.plan.validation.attribute_values import check_type
 from ledger.plan.validation.keying import is_unique_by, is_usable
 from ledger.plan.validation.normal_form import normalise_peer_identity
@@ -37,9 +37,10 @@ _CREATE_PEER = "create the peer at the destination or in an earlier operation of
 
 
 class InfrahubPeerResolver:
-    """Maps a kind and identity to a node id during one apply."""
+    """Maps a kind and identity to a node id during one apply. ``derive_id`` gives the client id of a create."""
 
-    def __init__(self, gateway: InfrahubGateway, schema: DestinationSchema) -> None:
+    def __init__(self, gateway: InfrahubGateway, schema: DestinationSchema, derive_id: Callable[[str], str]) -> None:
+        self._derive_id = derive_id
         self._gateway = gateway
         self._schema = schema
         self._cache = _PeerCache()
@@ -60,6 +61,9 @@ class InfrahubPeerResolver:
         """
         if node_id := get_node_id(identity):
             return node_id
+        if is_placeholder(identity):
+            create = canonical_operation_id("create", peer_kind, dict(identity))
+            return self._cache.get(peer_kind, dict(identity)) or self._derive_id(create)
         normalized = normalise_peer_identity(self._schema, peer_kind, identity)
         peer = _Peer(peer_kind, normalized, referring_operation_id, self._schema)
         ids: list[str] = []

@@ -3,7 +3,7 @@
 Each operation is validated, its peers are resolved, and one mutation is sent. The classification table then decides
 what the response proves.
 
-Creates and updates use the same convergent upsert, except for kinds that are keyed only by a uniqueness constraint,
+Creates and updates use the same convergent upsert, except for objects with no key or only a uniqueness constraint,
 which an upsert cannot match. Those are created with ``<Kind>Create`` and a client id derived from the destination, run
 and operation. If an earlier attempt succeeded, the server reports the id as in use, and reading it back confirms that
 the object exists exactly once. Overlapping attempts would create two nodes with the same id, so this module never
@@ -38,7 +38,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.destination import PeerResolver, PlannedWriteDestination
 from ledger.plan.format.errors import UnserializablePayloadValueError
-from ledger.plan.format.model import Lineage, PartialUpdate, PlannedOperation
+from ledger.plan.format.model import Lineage, PartialUpdate, PlannedOperation, is_placeholder
 
 _log = structlog.get_logger(__name__)
 
@@ -71,7 +71,10 @@ class InfrahubWriteSurface(PlannedWriteDestination):
 
     def new_peer_resolver(self) -> InfrahubPeerResolver:
         """Create an empty resolver for one apply (P69)."""
-        return InfrahubPeerResolver(self._gateway, self._schema)
+        return InfrahubPeerResolver(self._gateway, self._schema, self._derive_id)
+
+    def _derive_id(self, operation_id: str) -> str:
+        return derive_client_id(self._binding, run_id=self._run_id, operation_id=operation_id)
 
     async def apply_planned_operation(self, *, operation: PlannedOperation, peers: PeerResolver) -> str:
         """Write one operation and return the node id that the destination confirmed.
@@ -125,9 +128,8 @@ class InfrahubWriteSurface(PlannedWriteDestination):
 
     def _build_mutation(self, operation: PlannedOperation, kind: Kind, resolved: dict[str, Peers]) -> Mutation:
         payload = operation.payload or {}
-        if operation.action == "create" and kind.keyed_by_constraint_alone:
-            client_id = derive_client_id(self._binding, run_id=self._run_id, operation_id=operation.operation_id)
-            return build_create(kind, payload, resolved, client_id=client_id)
+        if operation.action == "create" and (kind.keyed_by_constraint_alone or is_placeholder(operation.identity)):
+            return build_create(kind, payload, resolved, client_id=self._derive_id(operation.operation_id))
         return build_upsert(
             kind,
             payload,

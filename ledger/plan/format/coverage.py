@@ -27,7 +27,16 @@ _OPERATION_ACTION: Mapping[CoverageAction, str] = {"create": "create", "update":
 MAX_DIFFERENCES = 10_000
 """The maximum number of changed fields in one resource."""
 _COLLECTIONS = ("differences", "peer_ids", "filters", "protected", "conflicts", "shared_with")
-_OPTIONAL_FIELDS = ("operation_id", "destination_id", "entry", "reason", "orphan_of", *_COLLECTIONS)
+_OPTIONAL_FIELDS = (
+    "operation_id",
+    "destination_id",
+    "entry",
+    "reason",
+    "orphan_of",
+    "origin",
+    "client_id",
+    *_COLLECTIONS,
+)
 
 ConflictStatus = Literal["open", "overruled", "prevails", "forced"]
 OnConflict = Literal["skip", "fail"]
@@ -116,6 +125,8 @@ class CoverageLine(_StrictModel):
         shared_with: The other sources that map the object of an update.
         orphan_of: The last source that mapped the object of a remove.
         entry: The mapping entry. A remove has one only if its kind has a single entry.
+        origin: The file, line and operation of the document that describes the object.
+        client_id: The object's name in that document.
         filters: The filters of the mapping entry.
         reason: Why the resource was skipped, or a note for the reviewer.
     """
@@ -138,6 +149,8 @@ class CoverageLine(_StrictModel):
     conflicts: list[Annotated[FieldConflict, BeforeValidator(limit_keys)]] = Field(default_factory=list, fail_fast=True)
     shared_with: list[str] = Field(default_factory=list, fail_fast=True)
     orphan_of: str | None = None
+    origin: str | None = None
+    client_id: str | None = None
     entry: Annotated[MappingEntry, BeforeValidator(limit_keys)] | None = None
     filters: Annotated[list[dict[str, Any]], Field(fail_fast=True)] = Field(default_factory=list)
     providers: Annotated[Providers, BeforeValidator(limit_keys)]

@@ -55,16 +55,30 @@ ConfigVersion = Annotated[str, Field(pattern=r"^[\x20-\x7e]+$")]
 NonEmptyText = Annotated[str, Field(min_length=1)]
 
 NODE_ID: Final = "id"
-"""The only key in the identity of a peer that is named by its node id. Infrahub allows no field of this name."""
+"""The only key in the identity of an object that is named by node id or placeholder. Infrahub allows no field of this name."""
 
 MAX_KEYS: Final = 64
 """The maximum number of keys in a record. It bounds the memory needed to report unknown keys."""
 
 
 def get_node_id(identity: Mapping[str, Any]) -> str | None:
-    """Return the node id by which a peer is named, or None if it is named by its fields."""
+    """Return the node id by which an object is named, or None if it is named by its fields or a placeholder."""
     node_id = identity.get(NODE_ID)
-    return node_id if len(identity) == 1 and isinstance(node_id, str) else None
+    return node_id if len(identity) == 1 and isinstance(node_id, str) and not is_placeholder(identity) else None
+
+
+def build_placeholder(label: str) -> Identity:
+    """Return the identity of a new object that has no key. ``label`` must be unique for its kind within the plan.
+
+    Infrahub never accepts a node id twice, even after a delete. The writer therefore derives the id from the run, and
+    the plan stays the same for the same inputs.
+    """
+    return {NODE_ID: f"#{label}"}
+
+
+def is_placeholder(identity: Mapping[str, Any]) -> bool:
+    """Return whether an identity names an object that the plan creates without a key."""
+    return len(identity) == 1 and str(identity.get(NODE_ID)).startswith("#")
 
 
 def limit_keys(value: Any) -> Any:
@@ -214,11 +228,12 @@ class PlannedOperation(BaseModel):
 
     @property
     def needs_extended_format(self) -> bool:
-        """Whether the operation is a step or an executed delete, or has a clear, mixed peers or a peer by node id."""
-        if self.is_executed_delete:
+        """Whether the operation is a step or an executed delete, or has a clear, mixed peers or a keyless object."""
+        if self.is_executed_delete or NODE_ID in self.identity:
             return True
         return self.step is not None or any(
-            item.is_clear or item.peer_kinds or any(map(get_node_id, item.peers)) for item in self.relationships or ()
+            item.is_clear or item.peer_kinds or any(NODE_ID in peer for peer in item.peers)
+            for item in self.relationships or ()
         )
 
     @property
@@ -303,6 +318,9 @@ class PlannedOperation(BaseModel):
         payload = self.payload or {}
         references = {reference.field: reference for reference in self.relationships or ()}
         problems = [f"field {name!r} is in the payload and in a relationship" for name in references if name in payload]
+        is_new = self.action == "create" or self.created_by is not None
+        if is_placeholder(self.identity) if is_new else self.identity == {NODE_ID: self.destination_id}:
+            return problems
         for name, recorded in self.identity.items():
             if name in payload:
                 written: Any = payload[name]

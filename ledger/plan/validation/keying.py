@@ -15,7 +15,7 @@ from typing import Any
 from ledger.core.schema import DestinationSchema, KeyPath, Kind, parse_key_path
 from ledger.plan.format.describe import SecretFields, format_object
 from ledger.plan.format.errors import UnaccountedIdentityComponentError, UnkeyedCreateRefusedError
-from ledger.plan.format.model import PlannedOperation, RelationshipReference
+from ledger.plan.format.model import NODE_ID, PlannedOperation, RelationshipReference, is_placeholder
 
 Key = tuple[KeyPath, ...]
 
@@ -28,7 +28,7 @@ def check_key_coverage(operation: PlannedOperation, kind: Kind, *, schema: Desti
     Raises:
         UnkeyedCreateRefusedError: The kind has no key, or the identity does not cover one.
     """
-    if operation.action != "create":
+    if operation.action != "create" or is_placeholder(operation.identity):
         return
     if get_covered_keys(operation, kind):
         return
@@ -61,7 +61,7 @@ def check_key_values(operation: PlannedOperation, kind: Kind, *, schema: Destina
     Raises:
         UnaccountedIdentityComponentError: No key has usable values in all its fields.
     """
-    if operation.action != "create":
+    if operation.action != "create" or is_placeholder(operation.identity):
         return
     keys = get_covered_keys(operation, kind) or get_candidate_keys(kind, operation.payload or {})
     problems = [_check_key(operation, key, schema) for key in keys]
@@ -198,6 +198,8 @@ def _check_key_field(operation: PlannedOperation, path: KeyPath, schema: Destina
     if reference.cardinality != "one":
         return f"has no single peer: relationship {path.relationship} is given as many"
     peer = reference.peers[0]
+    if NODE_ID in peer:
+        return None
     peer_kind = None if schema is None else schema.node(reference.peer_kind)
     if path.attribute is None or (
         path.attribute not in peer and peer_kind is not None and is_unique_by(peer_kind, peer)

@@ -21,6 +21,7 @@ from ledger.ownership.model import ObjectOwnership
 from ledger.plan.format.canonical import canonical_json_bytes, same_bytes
 from ledger.plan.format.claims import Claim, ClaimChange
 from ledger.plan.format.coverage import Difference
+from ledger.plan.format.model import NODE_ID, get_node_id, is_placeholder
 from ledger.projections.fold import Projection, is_recognised, parse_body
 from ledger.projections.ownership.documents import (
     CONFLICTS,
@@ -116,7 +117,7 @@ class _Batch:
 
     def find_node(self, name: _Name) -> str | None:
         known = self.identities.get(name.key)
-        return known.nodes[-1] if known else name.identity.get("id")  # Format 4 can name a peer by node id.
+        return known.nodes[-1] if known else get_node_id(name.identity)
 
 
 @asynccontextmanager
@@ -226,6 +227,8 @@ class _RunFold:
         for node, change in due.items():
             owned = self._get_object(batch, node, change.kind)
             claim, forced = self.run.restrict(change, owned.claims.get(self.run.source))
+            if claim and is_placeholder(claim.identity or {}):  # Later plans name the object by its node id.
+                claim = claim.model_copy(update={"identity": {NODE_ID: node}})
             owned.set_claim(self.run.source, claim, self.precedence, forced)
             batch.put(node, owned)
             if node in names:

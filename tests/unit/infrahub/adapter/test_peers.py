@@ -313,7 +313,7 @@ async def test_generic_identity_is_normalized_for_node_kind() -> None:
     address = next(node for node in document["nodes"] if node["name"] == "Address")
     address["inherit_from"] = ["LabPlace"]  # The generic has no address attribute, so it cannot normalize one.
     async with open_surface(ScriptedInfrahub()) as surface:
-        peers = InfrahubPeerResolver(surface._gateway, parse_schema(document))
+        peers = InfrahubPeerResolver(surface._gateway, parse_schema(document), str)
         peers.remember("LabAddress", {"address": "10.0.0.1/32"}, "a-1")
         loose = {"address": "10.0.0.1"}
         assert await peers.resolve(peer_kind="LabPlace", identity=loose, referring_operation_id=OPERATION) == "a-1"
