@@ -138,7 +138,21 @@ class Planner:
         for record in self._records:
             if not record.is_skipped:
                 record.tokens.clear()  # Only the report of an invalid row still needs them.
-        matches = self._match()
+        return self._plan(self._match())
+
+    def compute_matched(self, pairs: Iterable[tuple[SourceRecord, ObservedRecord | None]]) -> ComputedPlan:
+        """Return the plan of records that already have their identities and peers, given the node of each.
+
+        A record that is in ``pairs`` but not in ``records`` only names a peer. Raises like :meth:`compute`.
+        """
+        matches = Matches(self._destination, self._index)
+        for record, node in pairs:
+            self._index.add_identified(record)
+            if node is not None:
+                matches.add(record, node)
+        return self._plan(matches)
+
+    def _plan(self, matches: Matches) -> ComputedPlan:
         resolver = ConflictResolver(self._owners, matches, force=self._force_conflicts)
         keep_owned_keys(self._records, matches, resolver)
         stated = build_desired_objects(self._records, matches, self._mapping.schema)

@@ -1,0 +1,251 @@
+"""A planning run: its options, its directory and the saving of its plan."""
+
+from __future__ import annotations
+
+import gc
+import hashlib
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass, field
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import structlog
+
+from ledger.core.errors import ApplyLedgerError, Finding
+from ledger.destination import DestinationReader
+from ledger.ownership.model import Ownership
+from ledger.plan.artifact.writer import write_plan_artifact
+from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.format.coverage import OnConflict, count_by_action, encode_coverage
+from ledger.plan.format.describe import format_object
+from ledger.plan.format.layout import COVERAGE_FILE, OPERATIONS_FILE
+from ledger.plan.format.model import PlanManifest
+from ledger.plan.storage.files import write_durably
+from ledger.plan.storage.plan_table import write_plan_table
+from producers.diff.planner import ComputedPlan
+from producers.extract.mapping import CompiledMapping
+from producers.extract.progress import PlanProgress, ProgressReporter
+from producers.ownership.conflicts import require_no_conflicts
+from producers.runs.run_directory import (
+    EndpointRows,
+    RunRecord,
+    create_run_directory,
+    lock_sync_directory,
+    write_error_table,
+    write_json,
+    write_run_record,
+)
+
+_log = structlog.get_logger(__name__)
+
+_GC_THRESHOLDS = (200_000, 20, 100)
+
+
+@contextmanager
+def reduce_gc_frequency() -> Iterator[None]:
+    """Run the garbage collector less often inside the block.
+
+    Planning allocates millions of long-lived objects, and scanning them at the default rate takes a quarter of its
+    time.
+    """
+    before = gc.get_threshold()
+    if before[0] > 0:  # Zero means that collection is disabled.
+        gc.set_threshold(*map(max, before, _GC_THRESHOLDS))
+    try:
+        yield
+    finally:
+        gc.set_threshold(*before)
+
+
+@dataclass(frozen=True, slots=True)
+class PlanOptions:
+    """Options for planning.
+
+    Attributes:
+        continue_on_error: Skip invalid rows instead of failing (C56).
+        allow_rowcount_drop: Plan even if a kind lost more than half of its rows (C55).
+        allow_rowcount_drop_of: Allow such a drop for these kinds only.
+        concurrent_load: Read both sides at the same time (C57).
+        baseline: Rows per kind in the source's last applied plan. None reads them from the sync directory.
+        ledger_position: The binding's position before the destination was read. None without a ledger.
+        ownership: The claims of all sources, read before the destination. None plans as if this were the only source.
+        on_conflict: Whether an open conflict is left out of the plan or refuses it.
+        force_conflicts: Take over the fields of open conflicts.
+        confirm_renames: Accept renames that look like reassigned row ids.
+        rebind_rows: Forget the tracked row ids and match rows by key.
+    """
+
+    continue_on_error: bool = False
+    allow_rowcount_drop: bool = False
+    allow_rowcount_drop_of: Collection[str] = ()
+    concurrent_load: bool = True
+    baseline: Mapping[str, int] | None = None
+    ledger_position: int | None = None
+    ownership: Ownership | None = None
+    on_conflict: OnConflict = "skip"
+    force_conflicts: bool = False
+    confirm_renames: bool = False
+    rebind_rows: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class PlannedRun:
+    """A newly saved plan.
+
+    Attributes:
+        counts: The number of objects per coverage action.
+        conflicts: The number of conflicts per status.
+        findings: The errors of skipped rows.
+        filtered_rows: The number of rows that filters excluded, by mapping entry.
+        source_rows: Row counts by endpoint.
+    """
+
+    run_dir: Path
+    run_id: str
+    manifest: PlanManifest
+    counts: Mapping[str, int]
+    conflicts: Mapping[str, int]
+    findings: tuple[Finding, ...]
+    warnings: tuple[str, ...]
+    filtered_rows: Mapping[str, int]
+    source_rows: Mapping[str, EndpointRows]
+
+
+@dataclass(slots=True)
+class Run:
+    """One planning run of the source ``name``. ``details`` are further fields of its ``run.json``."""
+
+    name: str
+    reader: DestinationReader
+    directory: Path
+    options: PlanOptions
+    clock: Callable[[], datetime]
+    reporter: ProgressReporter
+    warnings: list[str] = field(default_factory=list)
+    details: dict[str, Any] = field(default_factory=dict)
+
+    async def save(self, computed: ComputedPlan, mapping: CompiledMapping, **manifest_fields: Any) -> PlannedRun:
+        """Write a plan, and ``run.json`` last. ``manifest_fields`` are passed to :func:`write_plan_artifact`.
+
+        Raises:
+            ConflictsRefusedError: The plan has open conflicts, and the options do not allow any.
+        """
+        if self.options.on_conflict == "fail":
+            require_no_conflicts(self.name, computed.coverage)
+        self.reporter.report("saving the plan", 0, len(computed.operations))
+        self._write_sidecars(mapping)
+        action_counts = count_by_action(computed.coverage)
+        write_artifact = partial(
+            write_plan_artifact,
+            self.directory,
+            operations=computed.operations,
+            coverage_lines=encode_coverage(computed.coverage),
+            coverage_counts=action_counts,
+            rebind_rows=self.options.rebind_rows,
+            run_id=self.directory.name,
+            created_at=self.clock(),
+            source=self.name,
+            binding=self.reader.binding,
+            delete_operations_computed=computed.delete_operations_computed,
+            partial_updates=True,
+            claims=computed.claims,
+            **manifest_fields,
+        )
+        # A writer that plans again must be able to renew its lease meanwhile.
+        manifest = await self.reporter.run_in_thread(write_artifact)
+        # This table is only for queries (C40) and is derived from the plan files.
+        files = (self.directory / OPERATIONS_FILE, self.directory / COVERAGE_FILE)
+        await self.reporter.run_in_thread(write_plan_table, self.directory, *files)
+        self.warnings += computed.warnings
+        record = self.finish("planned", action_counts, computed.findings)
+        _log_skips(computed)
+        self.reporter.report("saving the plan", len(computed.operations), len(computed.operations))
+        return PlannedRun(
+            run_dir=self.directory,
+            run_id=self.directory.name,
+            manifest=manifest,
+            counts=action_counts,
+            conflicts=Counter(conflict.status for line in computed.coverage for conflict in line.conflicts),
+            findings=tuple(computed.findings),
+            warnings=tuple(self.warnings),
+            filtered_rows=record.filtered_rows,
+            source_rows=record.source_rows,
+        )
+
+    def finish(self, status: str, summary: Mapping[str, int], findings: Sequence[Finding]) -> RunRecord:
+        """Write the findings and ``run.json``."""
+        write_error_table(self.directory, findings)
+        record = RunRecord(
+            status=status,
+            summary=dict(summary),
+            finished_at=self.clock().astimezone(UTC).isoformat(timespec="microseconds"),
+            ledger_position=self.options.ledger_position,
+            warnings=self.warnings,
+            **self.details,
+        )
+        write_run_record(self.directory, record)
+        return record
+
+    def _write_sidecars(self, mapping: CompiledMapping) -> None:
+        """Write the schema hash (C7) and the cursors, which are null because reads are never incremental (C6)."""
+        cursors = dict.fromkeys(sorted(mapping.kinds))
+        write_json(self.directory / "cursors.json", {"A": cursors, "B": cursors})
+        write_durably(self.directory / "schema-sub-hash.txt", f"{compute_schema_hash(mapping)}\n".encode())
+
+
+@contextmanager
+def open_run(
+    name: str,
+    reader: DestinationReader,
+    *,
+    root: Path,
+    options: PlanOptions,
+    clock: Callable[[], datetime],
+    progress: Callable[[PlanProgress], None] | None = None,
+) -> Iterator[Run]:
+    """Lock a source's directory under ``root`` and yield a new run. An error in the block marks the run as failed.
+
+    Raises:
+        SyncBusyError: Another process is planning this source.
+    """
+    with reduce_gc_frequency(), lock_sync_directory(root / name):
+        run = Run(name, reader, create_run_directory(root / name, clock()), options, clock, ProgressReporter(progress))
+        try:
+            yield run
+        except ApplyLedgerError as exc:
+            try:
+                run.finish("failed", {"errors": len(exc.findings)}, exc.findings)
+            except ApplyLedgerError as write_error:  # For example a full disk. Raise the original error.
+                _log.warning("the failure of a plan could not be written beside it", error=str(write_error))
+            raise
+
+
+def _log_skips(computed: ComputedPlan) -> None:
+    for line in computed.coverage:
+        if line.action == "skip" and not line.conflicts:  # The review lists conflicts.
+            label = format_object(line.kind, line.identity)
+            _log.warning("left out of the plan", object=label, reason=line.reason)
+
+
+def compute_schema_hash(mapping: CompiledMapping) -> str:
+    """Return a digest of the schema of the mapped kinds, fields and keys."""
+    shapes = []
+    for name in sorted(mapping.kinds):
+        kind, selection = mapping.kinds[name].kind, mapping.select_fields(name)
+        fields = (*selection.attributes, *selection.one, *selection.many)
+        shapes.append(
+            {
+                "kind": name,
+                "identifiers": mapping.get_identifiers(name),
+                "fields": {
+                    field: asdict(kind.attributes[field] if field in kind.attributes else kind.relationships[field])
+                    for field in fields
+                },
+                "keys": [[path.raw for path in key] for key in (kind.human_friendly_id, *kind.uniqueness_constraints)],
+            }
+        )
+    return hashlib.sha256(canonical_json_bytes(shapes)).hexdigest()
