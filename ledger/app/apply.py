@@ -169,4 +169,5 @@ def update_run_directory(run_dir: Path, run: Run) -> None:
     finish_run(run_dir, status="open" if run.is_pending else run.state, summary=summary, finished_at=datetime.now(UTC))
     if run.state == "applied":
         manifest = parse_manifest(decode_manifest((run_dir / MANIFEST_FILE).read_bytes()))
-        write_rowcounts(run_dir.parent, count_snapshot_rows(manifest.source_snapshot))
+        if manifest.reverts is None:
+            write_rowcounts(run_dir.parent, count_snapshot_rows(manifest.source_snapshot))

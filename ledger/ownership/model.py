@@ -10,7 +10,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.events.precedence import Precedence
 from ledger.plan.format.canonical import same_bytes
-from ledger.plan.format.claims import Claim, OwnedValue
+from ledger.plan.format.claims import Claim, OwnedValue, Restoration
 
 Decision = Literal["write", "keep", "conflict"]
 """``write``: the source may set its value. ``keep``: its null yields to another source. ``conflict``: it may not."""
@@ -41,6 +41,7 @@ class ObjectOwnership(BaseModel):
         created_by: The source that created the object, or None if it was not created through this ledger.
         orphan_of: The last source that mapped the object, if none maps it now.
         former_identities: The identities that sources have replaced with another one.
+        former_ids: The node ids that the object had before it was deleted and a revert created it again.
     """
 
     model_config = ConfigDict(extra="forbid")
@@ -51,6 +52,7 @@ class ObjectOwnership(BaseModel):
     created_by: str | None = None
     orphan_of: str | None = None
     former_identities: list[dict[str, Any]] = Field(default_factory=list)
+    former_ids: list[str] = Field(default_factory=list)
 
     @property
     def claimants(self) -> list[str]:
@@ -102,6 +104,19 @@ class ObjectOwnership(BaseModel):
             self.orphan_of = None
         elif was_claimant:
             self.orphan_of = source
+
+    def restore(self, source: str, earlier: Restoration, precedence: Precedence, *, is_new: bool) -> None:
+        """Apply a revert by ``source``. It can give away its own fields, and take back those that it may write."""
+        for field, owner in earlier.owners.items():
+            value = self.claims.get(owner, Claim()).get(field)
+            if value is None or (owner == source and precedence.outranks(self.owners[field], owner, self.kind, field)):
+                continue
+            if self.decide(source, field, value, precedence) == "write" and source in (owner, self.owners[field]):
+                self.owners[field] = owner
+        if not self.claimants:
+            self.orphan_of = earlier.orphan_of
+        if is_new:
+            self.created_by, self.former_ids = earlier.created_by, earlier.former_ids
 
     def transfer(self, source: str, to: str) -> None:
         """Pass everything of a source to another one. Where both assert a field, the value of ``to`` is kept."""

@@ -16,6 +16,7 @@ from ledger.review.page import Page
 
 _HEADINGS: Mapping[ConflictStatus, tuple[str, str]] = {
     "open": ("Conflicts ({:,}): left out of the plan, because another source owns the field", "bold yellow"),
+    "changed": ("Conflicts ({:,}): not reverted, because they have changed since the run", "bold yellow"),
     "forced": ("Conflicts taken over with --force-conflicts ({:,})", "bold red"),
     "prevails": ("Conflicts taken over by precedence ({:,})", "bold"),
     "overruled": ("Conflicts overruled by precedence ({:,}): left out of the plan", "bold"),
@@ -106,4 +107,7 @@ def _describe(resource: Resource, conflict: FieldConflict, secrets: SecretFields
     kind, identity = conflict.locate(resource.kind, resource.identity)
     value, owner_value = conflict.format_values(kind, secrets)
     label = f"{format_object(kind, identity, secrets=secrets)} {format_name(conflict.field)}"
+    if conflict.status == "changed":
+        holder = f", which {format_name(conflict.owner)} claims" if conflict.owner else ""
+        return f"{label}: was {value} before the run, and is now {owner_value}{holder}"
     return f"{label}: this source has {value}, the owner {format_name(conflict.owner)} has {owner_value}"

@@ -35,7 +35,8 @@ def print_header(page: Page, saved: SavedPlan, origin: PlanOrigin | None) -> Non
     binding = manifest.destination_binding
     rows = {
         "source": format_name(manifest.source) if manifest.source else "not recorded",
-        **(origin.format_header() if origin is not None else {}),
+        **({"reverts": format_name(manifest.reverts)} if manifest.reverts else {}),
+        **(origin.format_header() if origin is not None and not manifest.reverts else {}),
         "destination": format_name(str(binding)) if binding else "not recorded (an older plan)",
         **({"lineage": describe_lineage(manifest.lineage)} if manifest.lineage else {}),
         "run": format_name(manifest.run_id),
@@ -124,7 +125,7 @@ def print_notes(page: Page, saved: SavedPlan, resources: Sequence[Resource], kin
             "Deletes were not computed (for example, because of SKIP_UNMATCHED_DST in diffsync_flags), "
             "so objects that exist only at the destination are not listed."
         )
-    elif not summary.counts["remove"]:
+    elif not summary.counts["remove"] and not saved.manifest.reverts:
         found = "there are none" if saved.manifest.claims else "no object exists only at the destination"
         notes.append(f"Deletes were computed: {found}.")
     if not summary.coverage_recorded:

@@ -53,6 +53,7 @@ class CoverageBuilder:
             destination_id=operation.destination_id,
             differences=differences,
             peer_ids=_get_peer_ids(draft),
+            inherited=sorted(differences.keys() & draft.observed.inherited) if draft.observed else [],
             reason=_explain_remainder(draft.desired),
             conflicts=list(draft.record.conflicts),
             shared_with=shared_with,

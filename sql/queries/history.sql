@@ -39,7 +39,7 @@ where i.binding_id = $1 and i.kind = 'commit' and i.source = $2 and i.run_id <> 
 order by last.position desc limit 1;
 
 -- name: last_applied_manifest
--- The manifest of the last fully applied run of source $2.
+-- The manifest of the last fully applied run of source $2, after passing over $3 of them.
 select a.manifest
 from ledger.inbox i
 cross join lateral (
@@ -52,7 +52,7 @@ cross join lateral (
 ) last
 join ledger.artifact a on a.binding_id = $1 and a.run_id = i.run_id
 where i.binding_id = $1 and i.kind = 'commit' and i.source = $2
-order by last.position desc limit 1;
+order by last.position desc offset $3 limit 1;
 
 -- name: node_keys
 -- The object keys under which node $2 was written, or was meant to be.

@@ -271,7 +271,7 @@ class Plans:
             row = await ledger.get_binding(binding)
             if row is None:
                 return 0, None
-            manifest = await ledger.get_last_applied_manifest(row.id, source)
+            manifest = await ledger.get_baseline_manifest(row.id, source)
         except LedgerUnavailableError as exc:
             self._warn_unreachable(exc, "Row counts are compared with the last run in the cache.")
             return None, None

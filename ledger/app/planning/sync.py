@@ -104,7 +104,7 @@ class Syncs:
         if binding and await OwnershipService(self._context).has_unrecorded_precedence(binding):
             return False
         row = await ledger.get_binding(binding) if binding else None
-        stored = await ledger.get_last_applied_manifest(row.id, source) if row and source else None
+        stored = await ledger.get_baseline_manifest(row.id, source) if row and source else None
         if row is None or stored is None:
             return not plan.operations
         previous = parse_manifest(decode_manifest(stored))

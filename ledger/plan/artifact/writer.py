@@ -66,6 +66,7 @@ def write_plan_artifact(
     partial_updates: bool = False,
     rebind_rows: bool = False,
     lineage: Lineage | None = None,
+    reverts: str | None = None,
     claims: Iterable[ClaimChange] | None = None,
     extra: Mapping[str, Any] | None = None,
 ) -> PlanManifest:
@@ -86,6 +87,7 @@ def write_plan_artifact(
         partial_updates: True if the coverage lines list every field that an update changes, identity fields included.
         rebind_rows: True if rows were matched by key in spite of their tracked ids.
         lineage: The source and owner to record on written values.
+        reverts: The id of the run that the plan undoes.
         claims: The changed claims in any order, or None if the plan was made without knowledge of ownership.
         extra: Additional manifest keys. The checksum covers them, so they must be equal for equal plans.
 
@@ -105,6 +107,7 @@ def write_plan_artifact(
         "operations_count": len(ordered),
         "delete_operations_computed": delete_operations_computed,
         **_omit_if_none("source", source),
+        **_omit_if_none("reverts", reverts),
         **_omit_if_none("destination_binding", None if binding is None else dict(binding)),
         **_omit_if_none("lineage", None if lineage is None else lineage.model_dump()),
         **_omit_if_none("rebind_rows", rebind_rows or None),

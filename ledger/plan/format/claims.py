@@ -55,6 +55,17 @@ class OwnedValue(BaseModel):
     value: Any
 
 
+class Restoration(BaseModel):
+    """The parts of an object's ownership that a revert restores besides the claim. See ``ObjectOwnership``."""
+
+    model_config = ConfigDict(extra="forbid", strict=True, frozen=True, hide_input_in_errors=True)
+
+    owners: dict[str, str] = Field(default_factory=dict)
+    created_by: str | None = None
+    orphan_of: str | None = None
+    former_ids: list[str] = Field(default_factory=list)
+
+
 class ClaimChange(BaseModel):
     """One line of ``plan/claims.jsonl``: the claim that replaces the source's previous one.
 
@@ -73,6 +84,7 @@ class ClaimChange(BaseModel):
     claim: Claim | None = None
     forced: list[str] = Field(default_factory=list)
     contested: dict[str, OwnedValue] = Field(default_factory=dict)
+    restore: Restoration | None = None
 
     def line(self) -> bytes:
         """Return the canonical line with its newline."""

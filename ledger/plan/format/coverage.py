@@ -26,7 +26,7 @@ COVERAGE_ACTIONS: tuple[CoverageAction, ...] = get_args(CoverageAction)
 _OPERATION_ACTION: Mapping[CoverageAction, str] = {"create": "create", "update": "update", "remove": "delete"}
 MAX_DIFFERENCES = 10_000
 """The maximum number of changed fields in one resource."""
-_COLLECTIONS = ("differences", "peer_ids", "filters", "protected", "conflicts", "shared_with")
+_COLLECTIONS = ("differences", "peer_ids", "inherited", "filters", "protected", "conflicts", "shared_with")
 _OPTIONAL_FIELDS = (
     "operation_id",
     "destination_id",
@@ -38,7 +38,7 @@ _OPTIONAL_FIELDS = (
     *_COLLECTIONS,
 )
 
-ConflictStatus = Literal["open", "overruled", "prevails", "forced"]
+ConflictStatus = Literal["open", "overruled", "prevails", "forced", "changed"]
 OnConflict = Literal["skip", "fail"]
 
 
@@ -65,7 +65,8 @@ class FieldConflict(_StrictModel):
 
     Attributes:
         status: ``open`` and ``overruled`` (by precedence) leave the value out of the plan. ``prevails`` (by
-            precedence) and ``forced`` take the field over.
+            precedence) and ``forced`` take the field over. ``changed`` leaves out a value that a revert would restore:
+            ``owner_value`` is then the current value, and ``owner`` is empty unless another source holds the field.
         peer: The object that has ``field``, if the conflict is at the other end of a link.
     """
 
@@ -79,7 +80,7 @@ class FieldConflict(_StrictModel):
     @property
     def is_lost(self) -> bool:
         """Whether the value is left out of the plan."""
-        return self.status in ("open", "overruled")
+        return self.status in ("open", "overruled", "changed")
 
     def locate(self, kind: str, identity: Mapping[str, Any]) -> tuple[str, Mapping[str, Any]]:
         """Return the kind and identity of the object that has the field, given those of the coverage line."""
@@ -120,6 +121,7 @@ class CoverageLine(_StrictModel):
         destination_id: The object's id, if it exists at the destination.
         differences: The changed fields of an update, or the observed values of a remove.
         peer_ids: The node ids of the observed peers of each changed relationship that had any.
+        inherited: The changed fields whose observed value was a default or came from a profile.
         protected: The changed fields that another owner has protected, with the owners' names if known.
         conflicts: The values that differ from those of their owners.
         shared_with: The other sources that map the object of an update.
@@ -143,6 +145,7 @@ class CoverageLine(_StrictModel):
     peer_ids: Annotated[dict[str, Annotated[list[str], Field(fail_fast=True)]], BeforeValidator(_limit_differences)] = (
         Field(default_factory=dict)
     )
+    inherited: list[str] = Field(default_factory=list, fail_fast=True)
     protected: Annotated[
         dict[str, Annotated[list[str], Field(fail_fast=True)]], BeforeValidator(_limit_differences)
     ] = Field(default_factory=dict)

@@ -435,6 +435,7 @@ class PlanManifest(BaseModel):
     """The manifest of a plan. Unknown keys are kept and covered by the checksum (A67).
 
     ``partial_updates`` states that an identity field of an update changes only if the coverage report says so.
+    ``reverts`` is the id of the run that the plan undoes.
     """
 
     model_config = ConfigDict(extra="allow", strict=True, frozen=True, hide_input_in_errors=True)
@@ -458,6 +459,7 @@ class PlanManifest(BaseModel):
     claims: Annotated[ClaimsRecord, BeforeValidator(limit_keys)] | None = None
     partial_updates: bool = False
     rebind_rows: bool = False
+    reverts: NonEmptyText | None = None
     config_id: NonEmptyText | None = None
     registry_version: int | None = Field(default=None, ge=0)
     package_checksum: NonEmptyText | None = None

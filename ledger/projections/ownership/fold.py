@@ -103,7 +103,9 @@ class _Batch:
     nodes: Documents[KnownNode]
 
     def put(self, node: str, owned: ObjectOwnership) -> None:
-        self.objects.put(node, owned if owned.claims or owned.created_by or owned.orphan_of else None)
+        self.objects.put(
+            node, owned if owned.claims or owned.created_by or owned.orphan_of or owned.former_ids else None
+        )
         self.conflicts.put(node, owned if len(owned.claims) > 1 and any(owned.iter_conflicts()) else None)
 
     def add_identity(self, name: _Name, node: str) -> None:
@@ -230,6 +232,8 @@ class _RunFold:
             if claim and is_placeholder(claim.identity or {}):  # Later plans name the object by its node id.
                 claim = claim.model_copy(update={"identity": {NODE_ID: node}})
             owned.set_claim(self.run.source, claim, self.precedence, forced)
+            if change.restore is not None:
+                owned.restore(self.run.source, change.restore, self.precedence, is_new=node in self.run.created)
             batch.put(node, owned)
             if node in names:
                 batch.add_identity(names[node], node)

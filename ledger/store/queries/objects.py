@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
+from itertools import count
 
 from ledger.plan.format.canonical import canonical_json_text
 from ledger.store.db.pool import Session
@@ -35,8 +37,21 @@ class ObjectHistoryQueries:
 
     async def get_last_applied_manifest(self, binding_id: int, source: str) -> bytes | None:
         """Return the raw manifest of the source's last fully applied run, or None."""
-        manifest: bytes | None = await self._session.fetch_value("last_applied_manifest", binding_id, source)
+        manifest: bytes | None = await self._session.fetch_value("last_applied_manifest", binding_id, source, 0)
         return manifest
+
+    async def get_baseline_manifest(self, binding_id: int, source: str) -> bytes | None:
+        """Return the raw manifest of the last applied run that read the source and is not reverted, else the first."""
+        baseline: bytes | None = None
+        reverted, offsets = set(), count()
+        while raw := await self._session.fetch_value("last_applied_manifest", binding_id, source, next(offsets)):
+            manifest = json.loads(raw)
+            baseline = baseline if "reverts" in manifest else raw
+            if manifest["run_id"] not in reverted:
+                if "reverts" not in manifest:
+                    break
+                reverted.add(manifest["reverts"])
+        return baseline
 
     async def list_node_keys(self, binding_id: int, node_id: str) -> list[bytes]:
         """Return the object keys of the creates and updates of a node."""

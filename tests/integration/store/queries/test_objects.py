@@ -112,7 +112,7 @@ async def test_history_queries_use_index_lookups(
         "resumptions": (lease.binding_id, "run-0"),
         "newer_apply": (lease.binding_id, "source-0", "run-0", 0),
         "last_transfer": (lease.binding_id, "source-0"),
-        "last_applied_manifest": (lease.binding_id, "source-0"),
+        "last_applied_manifest": (lease.binding_id, "source-0", 0),
     }
     await admin.execute("set enable_seqscan = off")  # as in every session of the store
     for name, arguments in queries.items():
