@@ -28,7 +28,11 @@ class ObjectExistsError(FreshnessError):
 
 
 class ObjectDeletedError(FreshnessError):
-    """An object that the plan updates no longer exists."""
+    """An object that the plan updates or deletes no longer exists."""
+
+
+class CascadeChangedError(FreshnessError):
+    """A delete would remove or unlink something other than what was reviewed."""
 
 
 class PlanNotEquivalentError(FreshnessError):

@@ -69,6 +69,7 @@ class NodeLookup:
         schema: The destination's schema.
         get_known_id: Returns the node id for a kind and identity, if the caller knows it. Other peers are searched for.
         changing: The fields that a plan changes, by node id. A search by such a field ignores that node.
+        removed: The nodes that a plan deletes. A search ignores them, because the plan may reuse their keys.
     """
 
     def __init__(
@@ -78,11 +79,13 @@ class NodeLookup:
         get_known_id: Callable[[str, Identity], str | None] = lambda _kind, _identity: None,
         *,
         changing: Mapping[str, Collection[str]] | None = None,
+        removed: Collection[str] = (),
     ) -> None:
         self._reader = reader
         self._schema = schema
         self._get_known_id = get_known_id
         self._changing = changing or {}
+        self._removed = removed
         self._peer_ids: dict[str, str | None] = {}
 
     async def read(self, wanted: Iterable[tuple[str, str, Collection[str]]]) -> dict[str, ObservedObject]:
@@ -187,7 +190,7 @@ class NodeLookup:
                 if (values := self._build_filter(kind, name, [possible[texts][name] for texts in batch]))
             }
             for node in await self._reader.find(kind.kind, self._select(kind.kind, names), filters):
-                if set(names).isdisjoint(self._changing.get(node.id, ())):
+                if node.id not in self._removed and set(names).isdisjoint(self._changing.get(node.id, ())):
                     found[tuple(self._encode_current(node, name) for name in names)].add(node.id)
         return [sorted(found[texts]) for texts in encoded]
 

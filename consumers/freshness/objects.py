@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Container, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from consumers.freshness.errors import FieldChangedError, ObjectDeletedError, ObjectExistsError
@@ -15,6 +15,7 @@ from ledger.destination import NodeReader, ObservedObject
 from ledger.plan.artifact.coverage import iter_update_records
 from ledger.plan.artifact.reader import PlanArtifact
 from ledger.plan.artifact.steps import group_steps, merge_steps
+from ledger.plan.artifact.stored_operations import collect_removed
 from ledger.plan.format.asserted import observed_values
 from ledger.plan.format.canonical import Identity, canonical_operation_id
 from ledger.plan.format.describe import SecretFields, format_field, format_object, is_reference
@@ -69,7 +70,7 @@ class _OwnWrites:
         identifiers = {kind.relationships[item.field].identifier for item in operation.relationships or ()}
         self._links.update((node_id, identifier) for identifier in identifiers & self._link_identifiers)
         if operation.kind.startswith("Profile"):
-            self._profile_fields.update(values)
+            self._profile_fields.update(operation.cascade[0].values if operation.cascade else values)
         if PROFILES_FIELD in values:
             self._reprofiled.add(operation.target)
         if operation.action == "create" and values.get(TEMPLATE_FIELD):
@@ -125,13 +126,15 @@ class ObjectCheck:
         self._node_ids = node_ids
         self._in_doubt = in_doubt
         self._steps = group_steps(artifact.operations)
+        self._removed = collect_removed(artifact.operations)
         self._updated_ids: dict[str, str] = {}
         self._observed: dict[str, dict[str, Any]] = {}
         self._observed_peer_ids: dict[tuple[str, str], list[str]] = {}
         for record in iter_update_records(artifact.raw.coverage_lines or ()):
             node_id = self._updated_ids[record["operation_id"]] = record["destination_id"]
             self._observed.setdefault(node_id, {}).update(observed_values(record))
-            self._observed_peer_ids |= {(node_id, name): ids for name, ids in record.get("peer_ids", {}).items()}
+            for name, ids in record.get("peer_ids", {}).items():
+                self._observed_peer_ids[node_id, name] = [peer for peer in ids if peer not in self._removed]
         fields = {name for values in self._observed.values() for name in values}
         fields.update(name for steps in self._steps.values() for step in steps for name in step.field_values)
         self._own = _OwnWrites(schema, self._steps, fields)
@@ -155,7 +158,7 @@ class ObjectCheck:
 
     def create_lookup(self) -> NodeLookup:
         """Return a lookup that knows the plan's objects by the identities that the plan gives them."""
-        return NodeLookup(self._reader, self.schema, self._get_known_id, changing=self._observed)
+        return NodeLookup(self._reader, self.schema, self._get_known_id, changing=self._observed, removed=self._removed)
 
     def iter_chunks(self, start: int, stop: int | None = None) -> Iterator[Sequence[PlannedOperation]]:
         """Yield the operations between two ordinals, a limited number at a time."""
@@ -176,16 +179,25 @@ class ObjectCheck:
             target.node_id = target.node_id or next(iter(ids), None)
         nodes = await lookup.read((item.operation.kind, item.node_id, item.desired) for item in targets if item.node_id)
         for target in targets:
-            target.node = nodes.get(target.node_id or "")
+            node = nodes.get(target.node_id or "")
+            target.node = self._omit_removed_peers(node) if node and self._removed else node
         return targets
+
+    def _omit_removed_peers(self, node: ObservedObject) -> ObservedObject:
+        """Drop the links to nodes that the plan deletes, so that a field compares equal before and after the delete."""
+        one = {name: None if peer and peer.id in self._removed else peer for name, peer in node.one.items()}
+        many = {name: tuple(peer for peer in node.many[name] if peer.id not in self._removed) for name in node.many}
+        return replace(node, one=one, many=many)
 
     def _advance(self, start: int) -> None:
         """Take note of the operations that have succeeded since the last check."""
         for operations in self.iter_chunks(self._position, start):
-            for operation in (item for item in operations if item.action != "delete"):
+            for operation in (item for item in operations if not item.is_recorded_delete):
                 self._own.add(operation, self._node_ids.get(operation.operation_id))
                 if operation.action == "create" and operation.kind in self._expected_counts:
                     self._expected_counts[operation.kind] += 1
+                removed = (item.kind for item in operation.cascade or ())
+                self._expected_counts.subtract(kind for kind in removed if kind in self._expected_counts)
         self._position = start
 
     async def _count_kinds(self, operations: Sequence[PlannedOperation], *, is_recheck: bool) -> Collection[str]:

@@ -31,7 +31,7 @@ async def compare_plans(check: ObjectCheck, start: int, operations: Sequence[Pla
     """Return the differences between a fresh plan's ``operations`` and the reviewed ones from ordinal ``start``."""
     fresh = await asyncio.to_thread(_merge_by_object, operations)
     # A recorded delete is not executed, so a fresh plan repeats it even if the run has passed it.
-    remaining = (item for ordinal, item in enumerate(check.operations) if ordinal >= start or item.action == "delete")
+    remaining = (item for ordinal, item in enumerate(check.operations) if ordinal >= start or item.is_recorded_delete)
     reviewed = await asyncio.to_thread(lambda: _merge_by_object(list(remaining)))
     comparison = _Comparison(check, reviewed, fresh)
     additions = await asyncio.to_thread(lambda: list(comparison.find_additions()))
@@ -106,7 +106,9 @@ class _Comparison:
         """Return the deletes that only the reviewed plan has, unless the object is gone."""
         deletes = [item for key, item in self._reviewed.items() if item.action == "delete" and key not in self._fresh]
         found = await self._lookup.find([(item.kind, item.identity) for item in deletes])
-        return [self._report(item, None, "delete", _NO_CHANGE) for item, ids in zip(deletes, found, strict=True) if ids]
+        nodes = await self._lookup.read((item.kind, item.target, ()) for item in deletes if item.is_executed_delete)
+        present = (item for item, ids in zip(deletes, found, strict=True) if ids or item.target in nodes)
+        return [self._report(item, None, "delete", _NO_CHANGE) for item in present]
 
     def _format(self, operation: PlannedOperation, name: str, value: Any) -> str:
         return format_field(operation.kind, name, value, secrets=self._secrets)
@@ -121,4 +123,4 @@ class _Comparison:
 
 
 def _format_action(operation: PlannedOperation) -> str:
-    return f"update of node {operation.destination_id}" if operation.destination_id else operation.action
+    return f"{operation.action} of node {operation.destination_id}" if operation.destination_id else operation.action

@@ -2,7 +2,7 @@
 
 The loop starts after ``run.started`` or ``run.resumed`` is recorded. For each operation that has not succeeded yet:
 
-1. A delete is recorded as skipped and never sent. Consecutive deletes share one append.
+1. A recorded delete is skipped and never sent. Consecutive ones share one append.
 2. A stale batch or a pending stop request ends the run. Runs stop only between operations.
 3. One append records the previous outcome and sets the in-flight marker to this operation.
 4. The destination is called, possibly during that append. The lease guard holds back the request until the marker
@@ -141,7 +141,7 @@ class ApplyLoop:
             if self._history.has_success(operation_id):
                 continue
             operation = self._get_operation(ordinal)
-            if operation.action == "delete":
+            if operation.is_recorded_delete:
                 await self._skip(operation, ordinal)
                 continue
             ending = await self._check_freshness(operation_id, ordinal) or await self._apply(

@@ -52,11 +52,11 @@ def classify_response(
 ) -> AttemptOutcome:
     """Return the outcome for the node id that the destination returned.
 
-    A blank id, or an id other than the one an update targeted, does not prove success (G6).
+    A blank id, or an id other than the one an update or a delete targeted, does not prove success (G6).
     """
     if not isinstance(node_id, str) or not node_id.strip():
         return _build_unknown("EmptyNodeIdError", "The response contains no node id.")
-    if operation.action == "update" and node_id != operation.destination_id:
+    if operation.action != "create" and node_id != operation.destination_id:
         return _build_unknown("OtherNodeAnsweredError", "The response contains a different node id than the plan.")
     return AttemptOutcome(
         "operation.applied",

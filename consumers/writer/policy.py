@@ -31,10 +31,10 @@ async def record_policy(
             exc.message, checked=exc.checked, expected=exc.expected, found=exc.found, next_action=exc.next_action
         ) from exc
     lease = keeper.lease
-    recorded = await ledger.read_ownership(lease.binding_id, node_ids=())
-    if recorded.precedence != precedence:
-        body = PolicyChanged(precedence=precedence)
-        event = new_event("policy.changed", body, url=lease.url, branch=lease.branch, n=recorded.position)
+    position, recorded = await ledger.get_last_policy(lease.binding_id)
+    body = PolicyChanged(precedence=precedence, max_deletes=settings.max_deletes)
+    if body != recorded:
+        event = new_event("policy.changed", body, url=lease.url, branch=lease.branch, n=position)
         await run_to_completion(keeper.append([event]))
         if recorded.precedence.source_names and not precedence.source_names:
             _log.warning("the recorded precedence was removed, because this writer's settings have none")

@@ -313,6 +313,7 @@ class _Execution:
             policy=policy,
             history=self._history,
             aliases=self._executor.aliases,
+            max_deletes=self._executor.settings.max_deletes,
             freshness=self._freshness,
         )
         return await admission.admit(raw, opened)

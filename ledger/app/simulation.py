@@ -35,6 +35,7 @@ from ledger.core.schema import DestinationSchema, parse_schema
 from ledger.destination import ObservedObject
 from ledger.events.commit import FreshnessMode, PlanCommit, Policy
 from ledger.plan.artifact.reader import PlanArtifact, parse_artifact, read_raw_artifact
+from ledger.plan.artifact.stored_operations import collect_removed
 from ledger.settings.installation import DestinationSettings, Settings
 from producers.runs.commit import build_commit
 
@@ -117,7 +118,8 @@ class Simulation:
         """
         run_dir = find_run_directory(self._settings.cache_dir, run)
         artifact = parse_artifact(read_raw_artifact(run_dir))
-        policy = Policy(allow_destination_change=allow_destination_change, freshness=freshness)
+        deletes = bool(collect_removed(artifact.operations))  # A dry run removes nothing, so it needs no permission.
+        policy = Policy(allow_destination_change=allow_destination_change, allow_deletes=deletes, freshness=freshness)
         commit = build_commit(
             run_dir,
             actor="dry-run",
@@ -130,7 +132,7 @@ class Simulation:
         )
         require_kind(kind, {operation.kind for operation in artifact.operations})
         baseline = await self._load_baseline(run_dir, artifact, commit.binding, schema_file, config_file)
-        checks = PlanChecks(binding=commit.binding, commit=commit, policy=commit.policy)
+        checks = PlanChecks(commit.binding, commit, policy, max_deletes=self._settings.get_max_deletes(commit.binding))
         findings, _ = checks.run(artifact.raw, baseline.schema)
         if findings:
             raise DryRunRefusedError(run_id=commit.run_id, findings=findings)

@@ -199,10 +199,15 @@ class CheckpointPublished(Body):
     note: str
 
 
+DEFAULT_MAX_DELETES = 100
+"""The number of objects that one plan may delete, unless the destination sets ``max_deletes``."""
+
+
 class PolicyChanged(Body):
     """The writer's settings for the destination differ from the last recorded ones, and apply from here on."""
 
     precedence: Precedence
+    max_deletes: int = Field(default=DEFAULT_MAX_DELETES, exclude_if=lambda value: value == DEFAULT_MAX_DELETES)
 
 
 class OwnershipTransferred(Body):

@@ -40,6 +40,9 @@ class Policy(BaseModel):
     on_overlap: _OnOverlap = None
     allow_destination_change: bool = False
     allow_stale: bool = False
+    allow_deletes: bool = Field(
+        default=False, exclude_if=lambda value: not value, description="Required for a plan that executes deletes."
+    )
     freshness: FreshnessMode | None = Field(
         default=None,
         exclude_if=lambda value: value is None,
@@ -57,6 +60,7 @@ class PolicyChanges(BaseModel):
     on_overlap: _OnOverlap = None
     allow_destination_change: bool | None = None
     allow_stale: bool | None = None
+    allow_deletes: bool | None = None
     freshness: FreshnessMode | None = None
 
     def apply_to(self, committed: Policy) -> Policy:

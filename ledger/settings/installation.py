@@ -36,6 +36,7 @@ from consumers.writer.state.settings import WriterTimes
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ConfigurationError
 from ledger.core.text import with_close_match
+from ledger.events.catalog import DEFAULT_MAX_DELETES
 from ledger.events.precedence import Precedence
 from ledger.plan.artifact.object_store import ObjectStore
 from ledger.settings.api import ApiLimits
@@ -59,6 +60,7 @@ class DestinationSettings(BaseModel):
     token_file: Path | None = None
     ca_file: Path | None = None
     verify_tls: bool = True
+    max_deletes: int = Field(default=DEFAULT_MAX_DELETES, ge=0, lt=2**31, strict=True)
     aliases: tuple[str, ...] = ()
     precedence: Precedence = Precedence()
     tenant_relationship: str | None = Field(default=None, min_length=1)
@@ -220,6 +222,10 @@ class Settings(BaseSettings):
     def get_precedence(self, binding: DestinationBinding) -> Precedence:
         """Return the precedence that is declared for a destination. It is empty if there is none."""
         return next((item.precedence for item in self.destination if item.matches(binding)), Precedence())
+
+    def get_max_deletes(self, binding: DestinationBinding) -> int:
+        """Return the number of objects that one plan may delete at a destination."""
+        return next((item.max_deletes for item in self.destination if item.matches(binding)), DEFAULT_MAX_DELETES)
 
     def get_destination(self, binding: DestinationBinding) -> DestinationSettings:
         """Return the declared destination for ``binding``, or raise ``ConfigurationError`` if there is none."""

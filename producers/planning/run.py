@@ -18,6 +18,7 @@ import structlog
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.destination import DestinationReader
 from ledger.ownership.model import Ownership
+from ledger.plan.artifact.stored_operations import collect_removed
 from ledger.plan.artifact.writer import write_plan_artifact
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.coverage import OnConflict, count_by_action, encode_coverage
@@ -98,6 +99,7 @@ class PlannedRun:
 
     Attributes:
         counts: The number of objects per coverage action.
+        deletes_count: The number of objects that executed deletes remove.
         conflicts: The number of conflicts per status.
         findings: The errors of skipped rows.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
@@ -108,6 +110,7 @@ class PlannedRun:
     run_id: str
     manifest: PlanManifest
     counts: Mapping[str, int]
+    deletes_count: int
     conflicts: Mapping[str, int]
     findings: tuple[Finding, ...]
     warnings: tuple[str, ...]
@@ -169,6 +172,7 @@ class Run:
             run_id=self.directory.name,
             manifest=manifest,
             counts=action_counts,
+            deletes_count=len(collect_removed(computed.operations)),
             conflicts=Counter(conflict.status for line in computed.coverage for conflict in line.conflicts),
             findings=tuple(computed.findings),
             warnings=tuple(self.warnings),

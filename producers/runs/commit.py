@@ -14,7 +14,8 @@ from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
 from ledger.plan.artifact.checksum import plan_checksum
 from ledger.plan.artifact.object_store import ObjectStore
 from ledger.plan.artifact.reader import PlanArtifact, parse_artifact, read_raw_artifact, require_applicable
-from ledger.plan.format.errors import ManifestInvalidError
+from ledger.plan.artifact.stored_operations import collect_removed
+from ledger.plan.format.errors import DeletesNotAllowedError, ManifestInvalidError
 from ledger.plan.format.layout import REPLAN, SOURCE_SIDE, short_repr
 from ledger.plan.format.manifest import decode_manifest, parse_manifest, require_canonical_manifest
 from ledger.plan.format.model import PlanManifest
@@ -52,7 +53,7 @@ def build_commit(
         traceparent: The W3C trace context to continue.
 
     Raises:
-        PlanArtifactError: The plan is incomplete or cannot be applied.
+        PlanArtifactError: The plan is incomplete, cannot be applied, or has deletes that the policy does not allow.
         AlteredPlanError, UnexpectedChecksumError: The plan is not the one that was saved, or reviewed.
         RunDirectoryError: ``run.json`` is missing or damaged.
         ConfigurationError, ConfigurationChangedError: The configuration is unreadable or has changed.
@@ -70,6 +71,8 @@ def build_commit(
             found=manifest.plan_checksum,
             next_action="review this plan, or commit the run that was reviewed",
         )
+    if not policy.allow_deletes and (removed := collect_removed(artifact.operations)):
+        raise DeletesNotAllowedError(manifest.run_id, len(removed))
     record = _load_run_record(run_dir, configuration)
     config_version = _verify_config_version(record, manifest, configuration)
     with _report_invalid_fields(manifest):

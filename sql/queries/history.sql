@@ -9,6 +9,13 @@ select exists (select from ledger.artifact where binding_id = $1 and source <> $
                where binding_id = $1 and kind = 'ownership.transferred'
                  and kind !~~ 'operation.applied' and kind !~~ 'operation.skipped');
 
+-- name: last_policy
+-- The writer's settings as they were last recorded.
+select position, body from ledger.event
+where binding_id = $1 and kind between 'policy.changed' and 'policy.changed'
+  and kind !~~ 'operation.applied' and kind !~~ 'operation.skipped'
+order by kind desc, position desc limit 1;
+
 -- name: last_transfer
 -- The latest release or transfer of claims from or to source $2.
 select position from ledger.event

@@ -84,6 +84,13 @@ def build_create(kind: Kind, payload: Mapping[str, Any], peers: Mapping[str, Pee
     return Mutation(build_mutation_document(kind.kind, "Create"), {"data": data}, expected)
 
 
+def build_delete(kind: Kind, node_id: str) -> Mutation:
+    """Build the delete of one node. The server cascades by itself, and answers only ``ok``."""
+    field = f"{kind.kind}Delete"
+    query = f"mutation Delete($data: DeleteInput!) {{ {field}(data: $data) {{ ok }} }}"
+    return Mutation(query, {"data": {"id": node_id}}, Expectation(field=field, action="delete", node_id=node_id))
+
+
 def build_input(kind: Kind, payload: Mapping[str, Any], peers: Mapping[str, Peers]) -> dict[str, Any]:
     """Build the input: ``{value}`` for an attribute, ``{id}`` for a peer, ``[{id}]`` for all peers (P94, P98).
 

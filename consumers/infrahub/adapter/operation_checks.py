@@ -96,15 +96,15 @@ def require_writable_kind(operation: PlannedOperation, schema: DestinationSchema
     """Return the kind that an operation writes.
 
     Raises:
-        OperationRefusedError: The operation is a delete (P145), or an update without a recorded id (P34, P108).
+        OperationRefusedError: The operation is a recorded delete (P145), or an update without an id (P34, P108).
         SchemaMismatchError: The live schema has no such node kind.
     """
-    if operation.action == "delete":
+    if operation.is_recorded_delete:
         raise OperationRefusedError(
-            f"Operation {operation.operation_id} deletes a {operation.kind}, but deletes are never executed.",
+            f"Operation {operation.operation_id} only records the delete of a {operation.kind}.",
             checked=f"delete {operation.operation_id} of {operation.kind}",
-            expected="a create or an update",
-            found="a delete",
+            expected="a create, an update or an executed delete",
+            found="a recorded delete",
             next_action="skip the operation, and delete the object by hand if needed",
         )
     if operation.created_by is not None and operation.destination_id is None:

@@ -17,7 +17,7 @@ from consumers.infrahub.client.responses import Shape, WriteResult
 from ledger.core.schema import DestinationSchema
 from ledger.destination import OutcomeUnknownError
 from ledger.plan.format.describe import SecretFields, format_object
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.format.model import PlannedOperation, RemovedObject
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,10 +31,10 @@ class FailedWrite:
     result: WriteResult
 
     def build_stale_id_error(self) -> StaleDestinationIdError:
-        """Build the error for an update whose object no longer exists (P27, P133)."""
+        """Build the error for an update or a delete whose object no longer exists (P27, P133)."""
         reason = self._describe_response()
         return StaleDestinationIdError(
-            format_failure(f"Could not update {self._label} because it no longer exists", reason),
+            format_failure(f"Could not {self.operation.action} {self._label} because it no longer exists", reason),
             checked=self._subject,
             expected=f"an object with the recorded id {self.operation.destination_id}",
             found=reason,
@@ -54,9 +54,16 @@ class FailedWrite:
         return self._build(ClientIdConflictError, f"{count} objects have its id", next_action, final=True)
 
     def build_read_back_error(self, reason: str) -> OutcomeUnknownError:
-        """Build the error for a client id that could not be read back. ``reason`` must already be redacted."""
-        reason = f"its id is in use, but reading the object failed ({reason})"
+        """Build the error for a write that could not be read back. ``reason`` must already be redacted."""
+        response = "it was answered" if self.operation.is_executed_delete else "its id is in use"
+        reason = f"{response}, but reading the object failed ({reason})"
         next_action = "check whether the object exists at the destination, then resume the run"
+        return self._build(UnconfirmedWriteError, reason, next_action, final=False)
+
+    def build_survivor_error(self, survivor: RemovedObject) -> OutcomeUnknownError:
+        """Build the error for a delete after which an object of its cascade is still there."""
+        reason = f"{format_object(survivor.kind, survivor.identity, secrets=SecretFields(self.schema))} still exists"
+        next_action = "check the object at the destination, then resume the run or make a fresh plan"
         return self._build(UnconfirmedWriteError, reason, next_action, final=False)
 
     def _build(
@@ -67,7 +74,7 @@ class FailedWrite:
         return error_class(
             format_failure(f"{problem} the request to {self.operation.action} {self._label}", reason),
             checked=self._subject,
-            expected="ok: true and the node id",
+            expected="no remaining object" if self.operation.is_executed_delete else "ok: true and the node id",
             found=reason,
             next_action=next_action,
             sent=exchange.sent,

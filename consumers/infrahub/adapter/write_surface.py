@@ -13,6 +13,7 @@ resends a write, and the writer waits for the settle period before it retries.
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 
 import structlog
 
@@ -22,6 +23,7 @@ from consumers.infrahub.adapter.mutations import (
     Peers,
     build_client_id_query,
     build_create,
+    build_delete,
     build_upsert,
     count_objects_with_id,
     derive_client_id,
@@ -29,16 +31,18 @@ from consumers.infrahub.adapter.mutations import (
 )
 from consumers.infrahub.adapter.operation_checks import combine_errors, require_writable_kind, validate_operation
 from consumers.infrahub.adapter.peers import InfrahubPeerResolver
+from consumers.infrahub.adapter.reader import InfrahubReader
 from consumers.infrahub.adapter.write_errors import FailedWrite
 from consumers.infrahub.client.classification import Verdict, classify
+from consumers.infrahub.client.errors import DestinationReadError
 from consumers.infrahub.client.exchange import FailedExchange
 from consumers.infrahub.client.gateway import InfrahubGateway
-from consumers.infrahub.client.observation import observe
+from consumers.infrahub.client.observation import Diagnosis, observe
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema, Kind
-from ledger.destination import PeerResolver, PlannedWriteDestination
+from ledger.destination import FieldSelection, PeerResolver, PlannedWriteDestination
 from ledger.plan.format.errors import UnserializablePayloadValueError
-from ledger.plan.format.model import Lineage, PartialUpdate, PlannedOperation, is_placeholder
+from ledger.plan.format.model import Lineage, PartialUpdate, PlannedOperation, RemovedObject, is_placeholder
 
 _log = structlog.get_logger(__name__)
 
@@ -85,6 +89,10 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         """
         kind = require_writable_kind(operation, self._schema)
         validate_operation(operation, kind, self._schema)
+        if operation.cascade is not None:
+            for item in operation.cascade:
+                peers.forget(item.id)
+            return await self._delete(operation, kind, operation.cascade)
         operation = _omit_unchanged(operation)
         resolved = await self._resolve_peers(operation, peers)
         self._warn_about_null_peers(operation, kind)
@@ -152,6 +160,27 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         if row.verdict is Verdict.READ_BACK and mutation.expected.node_id is not None:
             return await self._read_back(kind, mutation.expected.node_id, failure)
         raise failure.build_error()
+
+    async def _delete(self, operation: PlannedOperation, kind: Kind, cascade: Sequence[RemovedObject]) -> str:
+        """Send a delete, and confirm that its whole cascade is gone (G6). A repeat is answered with not-found."""
+        mutation = build_delete(kind, operation.target)
+        result = await self._gateway.write(mutation.query, mutation.variables)
+        observation = observe(result.exchange, result.body, mutation.expected)
+        failure = FailedWrite(self._gateway, self._schema, operation, classify(observation), result)
+        if observation.diagnosis is Diagnosis.STALE_ID_OTHER_KIND:
+            raise failure.build_stale_id_error()
+        if failure.row.verdict is Verdict.UNKNOWN:
+            raise failure.build_error()
+        reader = InfrahubReader(self._gateway, schema=self._schema)
+        for name in dict.fromkeys(item.kind for item in cascade):
+            members = {item.id: item for item in cascade if item.kind == name}
+            try:
+                survivors = await reader.find(name, FieldSelection(), {"id": list(members)})
+            except DestinationReadError as exc:
+                raise failure.build_read_back_error(exc.found) from None
+            if survivors:
+                raise failure.build_survivor_error(members.get(survivors[0].id, cascade[0]))
+        return operation.target
 
     async def _read_back(self, kind: Kind, client_id: str, failure: FailedWrite) -> str:
         """Confirm that an earlier attempt created exactly one object with ``client_id`` on this branch."""

@@ -4,6 +4,8 @@ The first matching row wins, and a test checks that every possible observation h
 was written. Both require a not-found error for the id of an update, a path on which Infrahub creates nothing (P133). No
 other error is proof: Infrahub can commit a write and then return a "defunct connection" error with HTTP 200, a
 plain-text 500 or a list of GraphQL errors.
+
+For a delete, neither ``ok`` nor an unknown id is proof. The write surface reads the objects back.
 """
 
 from __future__ import annotations

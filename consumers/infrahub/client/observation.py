@@ -67,7 +67,7 @@ class Expectation:
     """
 
     field: str
-    action: Literal["create", "update"]
+    action: Literal["create", "update", "delete"]
     node_id: str | None = None
     data: Mapping[str, Any] = dataclasses.field(default_factory=dict, compare=False)
 
@@ -149,9 +149,9 @@ def _is_not_found(error: ServerError, expected: Expectation) -> bool:
 
 
 def _is_about_recorded_id(error: ServerError, expected: Expectation) -> bool:
-    """Return whether the error is about the updated object. A missing peer has the same code and status."""
+    """Return whether the error is about the targeted object. A missing peer has the same code and status."""
     return (
-        expected.action == "update"
+        expected.action != "create"
         and expected.node_id is not None
         and error.data.get("identifier") == expected.node_id
     )
@@ -197,6 +197,8 @@ def _check_result(body: ResponseBody, expected: Expectation) -> Result:
         return Result.MISSING
     if result.get("ok") is not True:
         return Result.NOT_OK
+    if expected.action == "delete":
+        return Result.DONE
     node = result.get("object")
     if not isinstance(node, dict):
         return Result.NO_OBJECT

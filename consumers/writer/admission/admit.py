@@ -24,6 +24,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
 from ledger.core.schema import DestinationSchema
 from ledger.destination import OpenDestination, PlannedWriteDestination
+from ledger.events.catalog import DEFAULT_MAX_DELETES
 from ledger.events.commit import PlanCommit, Policy
 from ledger.events.notes import add_omitted_fields
 from ledger.plan.artifact.reader import (
@@ -114,6 +115,7 @@ class Admission:
     history: RunHistory
     aliases: tuple[DestinationBinding, ...] = ()
     freshness: FreshnessMonitor | None = None
+    max_deletes: int = DEFAULT_MAX_DELETES
 
     async def admit(self, raw: RawPlanArtifact, opened: OpenDestination) -> AdmittedPlan:
         """Run all checks and return the parsed plan.
@@ -124,7 +126,7 @@ class Admission:
         destination = opened.writes
         surface = destination if isinstance(destination, PlannedWriteDestination) else None
         missing_on = None if surface is not None else type(destination).__name__
-        checks = PlanChecks(binding=self.binding, commit=self.commit, policy=self.policy, aliases=self.aliases)
+        checks = PlanChecks(self.binding, self.commit, self.policy, self.aliases, self.max_deletes)
         # Hashing a large plan on the event loop would delay lease renewal.
         findings, artifact = await asyncio.to_thread(
             checks.run, raw, opened.schema, write_surface_missing_on=missing_on

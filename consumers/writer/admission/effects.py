@@ -7,7 +7,7 @@ about renames and deletes that were made by hand.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 from typing import Any
@@ -17,9 +17,10 @@ from consumers.writer.state.history import RunHistory
 from ledger.core.schema import DestinationSchema
 from ledger.destination import NodeReader, PeerPointer
 from ledger.plan.artifact.reader import ObservedValues
+from ledger.plan.artifact.stored_operations import collect_removed
 from ledger.plan.format.canonical import Identity, object_key
 from ledger.plan.format.describe import is_reference
-from ledger.plan.format.model import PlannedOperation, RelationshipReference
+from ledger.plan.format.model import PlannedOperation, RelationshipReference, RemovedObject
 
 End = tuple[str, str]
 """A node and one of its fields. A node that does not exist yet has the id of the operation that creates it."""
@@ -41,6 +42,7 @@ class PlanEffects:
         links: The written relationships.
         existing: The node that already has the key of a create, by operation id.
         names: The kind and identity by which the plan names each node.
+        removed: The objects that are deleted, cascades included.
     """
 
     def __init__(
@@ -50,6 +52,7 @@ class PlanEffects:
         self.links: dict[End, LinkChange] = {}
         self.existing: dict[str, str] = {}
         self.names: dict[str, NodeKey] = {}
+        self.removed: dict[str, RemovedObject] = {}
         self._schema = schema
         self._reader = reader
         self._history = history
@@ -61,13 +64,14 @@ class PlanEffects:
         """Return the node id for the id of a create whose node exists. Any other id is returned unchanged."""
         return self._history.node_ids.get(target) or self.existing.get(target, target)
 
-    async def load(self, operations: Iterable[PlannedOperation]) -> None:
+    async def load(self, operations: Sequence[PlannedOperation]) -> None:
         """Add the operations in order, so that an identity means what it will mean at that point of the run."""
+        self.removed = await asyncio.to_thread(collect_removed, operations)
         pending = (op for op in operations if op.action != "delete" and not self._history.has_success(op.operation_id))
         for _, tier in groupby(pending, key=lambda operation: operation.tier):
             for batch in iter_batches(tier, READ_BATCH_SIZE):
                 if self._reader is not None:
-                    lookup = NodeLookup(self._reader, self._schema, self._get_known_id)
+                    lookup = NodeLookup(self._reader, self._schema, self._get_known_id, removed=self.removed)
                     await self._match_creates(
                         [operation for operation in batch if operation.action == "create"], lookup
                     )

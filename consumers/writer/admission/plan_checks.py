@@ -5,27 +5,29 @@ Admission and dry runs share them.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from consumers.writer.state.errors import (
     ArtifactDigestMismatchError,
     CommitContradictsManifestError,
     CommittedChecksumMismatchError,
+    DeleteRefusedError,
     DestinationBindingMismatchError,
     OperationCountError,
 )
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.schema import DestinationSchema
+from ledger.events.catalog import DEFAULT_MAX_DELETES
 from ledger.events.commit import PlanCommit, Policy
 from ledger.plan.artifact.claims import verify_claims
 from ledger.plan.artifact.coverage import verify_coverage
 from ledger.plan.artifact.reader import PlanArtifact, RawPlanArtifact, parse_artifact, require_applicable
-from ledger.plan.artifact.stored_operations import iter_operation_ids
+from ledger.plan.artifact.stored_operations import collect_removed, iter_operation_ids
 from ledger.plan.artifact.verify import verify_plan
 from ledger.plan.format.duplicates import find_duplicates, new_uint64_array
-from ledger.plan.format.errors import PlanArtifactError
+from ledger.plan.format.errors import DeletesNotAllowedError, PlanArtifactError
 from ledger.plan.format.model import PlanManifest
 from ledger.plan.validation.validate import validate_operations
 
@@ -38,6 +40,7 @@ class PlanChecks:
     commit: PlanCommit
     policy: Policy
     aliases: tuple[DestinationBinding, ...] = ()
+    max_deletes: int = DEFAULT_MAX_DELETES
 
     def run(
         self, raw: RawPlanArtifact, schema: DestinationSchema, *, write_surface_missing_on: str | None = None
@@ -69,6 +72,7 @@ class PlanChecks:
                 findings += exc.findings
             return findings, None
         findings += collect_findings(self._check_artifact(artifact))
+        findings += collect_findings(list(self._check_deletes(artifact)))
         findings += validate_operations(artifact.operations, schema)
         if raw.coverage is not None and artifact.manifest.coverage is not None:
             findings += verify_coverage(raw.coverage, artifact.operations)
@@ -99,6 +103,21 @@ class PlanChecks:
         errors += self._check_binding(artifact.manifest)
         errors += _check_operation_ids(artifact)
         return errors
+
+    def _check_deletes(self, artifact: PlanArtifact) -> Iterator[ApplyLedgerError]:
+        """Check the deletes of the whole plan, so that resuming a run cannot get around the limit."""
+        removed = collect_removed(artifact.operations)
+        if removed and not self.policy.allow_deletes:
+            yield DeletesNotAllowedError(self.commit.run_id, len(removed))
+        if len(removed) > self.max_deletes:
+            yield DeleteRefusedError(
+                f"The plan deletes more objects ({len(removed):,}) than max_deletes allows ({self.max_deletes:,}).",
+                checked="the number of objects to delete, cascades included",
+                expected=f"at most {self.max_deletes:,} (max_deletes)",
+                found=f"{len(removed):,}",
+                next_action="delete fewer objects at a time, or raise max_deletes under [[destination]] in the "
+                "writer's apply-ledger.toml and resume the run",
+            )
 
     def _check_checksum(self, manifest: PlanManifest) -> list[ApplyLedgerError]:
         if manifest.plan_checksum == self.commit.plan_checksum:

@@ -46,6 +46,10 @@ class OperationCountError(AdmissionError):
     code = "UncountableOperationsError"
 
 
+class DeleteRefusedError(AdmissionError):
+    """The destination does not permit the plan's deletes."""
+
+
 class StalePlanError(AdmissionError):
     """The source applied another plan, or its claims were transferred, after this plan was created."""
 
@@ -53,7 +57,7 @@ class StalePlanError(AdmissionError):
 
 
 class OwnershipConflictError(AdmissionError):
-    """The plan would overwrite a value or remove a link of another source."""
+    """The plan would overwrite a value, remove a link or delete an object of another source."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.STALE
 
@@ -119,7 +123,7 @@ class StaleDryRunError(DryRunRefusedError):
 
 
 class BatchRefusedError(Exception):
-    """The freshness check of a batch failed. All outcomes are recorded and nothing is in flight."""
+    """The check of a batch or of a delete failed. All outcomes are recorded and nothing is in flight."""
 
     def __init__(self, findings: Sequence[Finding]) -> None:
         super().__init__()

@@ -9,7 +9,7 @@ from typing import Literal, Protocol
 
 from consumers.writer.state.settings import WriterSettings
 from ledger.core.binding import DestinationBinding
-from ledger.events.catalog import NewEvent, StoredEvent
+from ledger.events.catalog import NewEvent, PolicyChanged, StoredEvent
 from ledger.events.commit import PlanCommit
 from ledger.ownership.model import Ownership
 from ledger.store.ledger import Ledger
@@ -67,6 +67,8 @@ class LedgerPort(Protocol):
     def iter_plan_lines(self, checksum: str) -> AsyncIterator[bytes]: ...  # noqa: D102
 
     async def has_other_sources(self, binding_id: int, source: str) -> bool: ...  # noqa: D102
+
+    async def get_last_policy(self, binding_id: int) -> tuple[int, PolicyChanged]: ...  # noqa: D102
 
     async def find_last_transfer(self, binding_id: int, source: str) -> int | None: ...  # noqa: D102
 

@@ -77,7 +77,7 @@ class RunRecorder:
         )
 
     def build_skipped_event(self, operation: PlannedOperation, ordinal: int) -> NewEvent:
-        """Build the event for a delete, which is recorded but never sent (P111, P145)."""
+        """Build the event for a recorded delete, which is never sent (P111, P145)."""
         return self.build_operation_event(
             "operation.skipped",
             OperationSkipped(why=RECORDED_DELETE),

@@ -7,6 +7,7 @@ from typing import Self
 
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 
+from ledger.events.catalog import DEFAULT_MAX_DELETES
 from ledger.events.precedence import Precedence
 from ledger.plan.artifact.object_store import ObjectStore
 
@@ -62,7 +63,9 @@ class WriterSettings(WriterTimes):
     Attributes:
         artifact_root: The directory or object store that contains the run directories. The writer only reads it.
         precedence: The destination's precedence of sources, as declared.
+        max_deletes: The number of objects that one plan may delete, cascades included.
     """
 
     artifact_root: Path | ObjectStore
     precedence: Precedence = Precedence()
+    max_deletes: int = DEFAULT_MAX_DELETES

@@ -61,6 +61,7 @@ class Plan(BaseModel):
         run: ``<sync-name>/<run-id>``, the name by which other methods find the plan.
         plan_checksum: The value to pass as ``expected_checksum`` after the review.
         counts: The number of objects per action, such as ``create`` or ``unchanged``.
+        deletes_count: The number of objects that executed deletes remove, cascades included.
         conflicts: The number of conflicts per status: ``open``, ``overruled``, ``prevails`` or ``forced``.
         claims_count: The number of objects whose claim changes, or None if the plan was made without ownership.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
@@ -76,6 +77,7 @@ class Plan(BaseModel):
     plan_checksum: str
     counts: dict[str, int]
     operations_count: int
+    deletes_count: int
     conflicts: dict[str, int]
     claims_count: int | None
     filtered_rows: dict[str, int]
@@ -84,8 +86,8 @@ class Plan(BaseModel):
 
     @property
     def has_changes(self) -> bool:
-        """Whether the plan creates or updates anything."""
-        return bool(self.counts.get("create") or self.counts.get("update"))
+        """Whether the plan creates, updates or deletes anything."""
+        return bool(self.counts.get("create") or self.counts.get("update") or self.deletes_count)
 
     @property
     def needs_apply(self) -> bool:
@@ -345,6 +347,7 @@ def _build_plan(planned: PlannedRun) -> Plan:
         plan_checksum=planned.manifest.plan_checksum,
         counts=dict(planned.counts),
         operations_count=planned.manifest.operations_count,
+        deletes_count=planned.deletes_count,
         conflicts=dict(planned.conflicts),
         claims_count=None if planned.manifest.claims is None else planned.manifest.claims.count,
         filtered_rows=dict(planned.filtered_rows),

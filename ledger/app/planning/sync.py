@@ -17,6 +17,7 @@ from ledger.app.queries.run_models import Run
 from ledger.app.runs import Runs
 from ledger.events.commit import Policy
 from ledger.plan import SavedPlan
+from ledger.plan.format.errors import DeletesNotAllowedError
 from ledger.plan.format.manifest import decode_manifest, parse_manifest
 from producers.config.starter import StarterSource, write_starter
 from producers.errors import PlanRefusedError
@@ -86,6 +87,8 @@ class Syncs:
         if not plan.needs_apply and await self._is_recorded(review.plan):
             write_rowcounts(plan.run_dir.parent, count_snapshot_rows(review.plan.manifest.source_snapshot))
             return SyncResult(outcome="unchanged", plan=plan)
+        if plan.deletes_count and not (policy and policy.allow_deletes):
+            raise DeletesNotAllowedError(plan.run, plan.deletes_count)
         if confirm is not None and not confirm(review):
             return SyncResult(outcome="declined", plan=plan)
         receipt = await self._runs.commit(
@@ -97,7 +100,7 @@ class Syncs:
     async def _is_recorded(self, plan: SavedPlan) -> bool:
         """Return whether a plan without writes adds nothing to the last applied run of its source.
 
-        Deletes are recorded but not executed, so every later plan repeats them under the same operation ids.
+        Recorded deletes are not executed, so every later plan repeats them under the same operation ids.
         """
         ledger = await self._context.get_ledger()
         binding, source = plan.manifest.destination_binding, plan.manifest.source

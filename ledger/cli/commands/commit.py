@@ -14,7 +14,7 @@ from ledger.cli.commands.dry_run import DetailOption, DryRunOption, KindOption, 
 from ledger.cli.terminal import options
 from ledger.cli.terminal.invocation import call_app, create_stop_event
 from ledger.cli.terminal.output import OutputFormat, print_next, print_warning, stderr, write_result
-from ledger.cli.terminal.runs import show_result
+from ledger.cli.terminal.runs import format_apply_command, show_result
 from ledger.cli.terminal.simulation import write_dry_run
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy, PolicyChanges
@@ -43,6 +43,7 @@ def commit(
     freshness: options.FreshnessOption = None,
     _on_overlap: options.OnOverlapOption = None,
     allow_stale: options.AllowStaleOption = False,
+    allow_deletes: options.AllowDeletesOption = False,
     allow_destination_change: options.AllowChangeOption = False,
     url: options.TargetUrlOption = None,
     branch: options.TargetBranchOption = None,
@@ -55,6 +56,7 @@ def commit(
         on_crash=on_crash,
         freshness=freshness,
         allow_stale=allow_stale,
+        allow_deletes=allow_deletes,
         allow_destination_change=allow_destination_change,
     )
 
@@ -84,6 +86,7 @@ def apply(
     freshness: options.FreshnessOption = None,
     _on_overlap: options.OnOverlapOption = None,
     allow_stale: options.AllowStaleOption = False,
+    allow_deletes: options.AllowDeletesOption = False,
     allow_destination_change: options.AllowChangeOption = False,
     url: options.TargetUrlOption = None,
     branch: options.TargetBranchOption = None,
@@ -102,6 +105,7 @@ def apply(
         on_crash=on_crash,
         freshness=freshness,
         allow_stale=allow_stale,
+        allow_deletes=allow_deletes,
         allow_destination_change=allow_destination_change,
     )
 
@@ -146,6 +150,7 @@ def resume(
     freshness: options.FreshnessOverride = None,
     _on_overlap: options.OnOverlapOption = None,
     allow_stale: options.AllowStaleOverride = None,
+    allow_deletes: options.AllowDeletesOverride = None,
     allow_destination_change: options.AllowChangeOverride = None,
     url: options.UrlOption = None,
     branch: options.BranchOption = None,
@@ -164,6 +169,7 @@ def resume(
         on_crash=on_crash,
         freshness=freshness,
         allow_stale=allow_stale,
+        allow_deletes=allow_deletes,
         allow_destination_change=allow_destination_change,
     )
 
@@ -218,10 +224,12 @@ def _print_commit(receipt: Receipt, run: str, policy: Policy, output: OutputForm
             stderr.print(f"Run {receipt.run_id} {state} (ledger position {receipt.position}).")
     if receipt.served or receipt.first is False:
         print_next(f"apply-ledger runs show {receipt.run_id}")
-    elif policy != Policy():  # A plain `apply` would ask for another policy, or another destination.
+    elif policy != Policy(
+        allow_deletes=policy.allow_deletes
+    ):  # A plain `apply` would ask for another policy, or another destination.
         print_next("apply-ledger work")
     else:
-        print_next(f"apply-ledger apply {run} --expected-checksum {receipt.plan_checksum}")
+        print_next(format_apply_command(run, receipt.plan_checksum, deletes=policy.allow_deletes))
         stderr.print("      or leave it to `apply-ledger work`", style="dim")
 
 

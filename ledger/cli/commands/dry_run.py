@@ -41,6 +41,7 @@ def check_dry_run_options(context: typer.Context) -> None:
         "--expected-checksum",
         "--config-file",
         "--freshness",
+        "--allow-deletes",
         *_DESTINATION_OPTIONS,
         *_DRY_RUN_OPTIONS,
     )

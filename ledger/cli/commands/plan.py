@@ -36,6 +36,7 @@ from ledger.cli.terminal.output import (
     write_records,
     write_result,
 )
+from ledger.cli.terminal.runs import format_apply_command
 from ledger.core.exit_codes import ExitCode
 from ledger.review.document import build_review_document
 from ledger.review.render import render_review
@@ -97,7 +98,7 @@ def plan(
     write_result(saved.model_dump(mode="json"), output, stream="planned-run")
     print_next(f"apply-ledger show {saved.run} --detail")
     if saved.needs_apply:
-        print_next(f"apply-ledger apply {saved.run} --expected-checksum {saved.plan_checksum}")
+        print_next(format_apply_command(saved.run, saved.plan_checksum, deletes=saved.deletes_count > 0))
     return ExitCode.CHANGES_PRESENT if detailed_exitcode and saved.has_changes else ExitCode.DONE
 
 
@@ -119,7 +120,8 @@ def show(
         elif review.needs_replan:
             print_next(review.replan_command)
         elif saved.claims or not saved.summary.in_sync:
-            print_next(f"apply-ledger apply {review.run} --expected-checksum {saved.manifest.plan_checksum}")
+            deletes = any(operation.is_executed_delete for operation in saved.operations)
+            print_next(format_apply_command(review.run, saved.manifest.plan_checksum, deletes=deletes))
     else:
         document = build_review_document(saved, kind=kind, ledger=review.ledger, origin=review.origin)
         if output is OutputFormat.JSON:

@@ -121,6 +121,9 @@ FreshnessOption = Annotated[
 AllowStaleOption = Annotated[
     bool, typer.Option("--allow-stale", help="Apply even if this source has since applied a newer plan.")
 ]
+AllowDeletesOption = Annotated[
+    bool, typer.Option("--allow-deletes", help="Accept a plan that deletes objects. Recorded deletes stay unexecuted.")
+]
 AllowChangeOption = Annotated[
     bool,
     typer.Option("--allow-destination-change", help="Apply even if the plan was made for a different destination."),
@@ -131,6 +134,7 @@ OnUnknownOverride = Annotated[OnUnknown | None, typer.Option("--on-unknown", hel
 OnCrashOverride = Annotated[OnCrash | None, typer.Option("--on-crash", help=_AS_COMMITTED)]
 FreshnessOverride = Annotated[Freshness | None, typer.Option("--freshness", help=_AS_COMMITTED)]
 AllowStaleOverride = Annotated[bool | None, typer.Option("--allow-stale/--no-allow-stale", help=_AS_COMMITTED)]
+AllowDeletesOverride = Annotated[bool | None, typer.Option("--allow-deletes/--no-allow-deletes", help=_AS_COMMITTED)]
 AllowChangeOverride = Annotated[
     bool | None, typer.Option("--allow-destination-change/--no-allow-destination-change", help=_AS_COMMITTED)
 ]

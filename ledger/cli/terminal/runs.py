@@ -28,6 +28,7 @@ STATUS_STYLES = {
 }
 OVERRIDE_OPTIONS = {
     "StalePlanError": "--allow-stale",
+    "DeletesNotAllowedError": "--allow-deletes",
     "FieldChangedError": "--freshness none",
     "ObjectExistsError": "--freshness none",
     "PlanNotEquivalentError": "--freshness none",
@@ -157,6 +158,11 @@ def show_result(run: Run, name: str, *, table: bool, fresh: str = "apply-ledger 
         print_next(command)
 
 
+def format_apply_command(run: str, checksum: str | None, *, deletes: bool) -> str:
+    """Return the command that applies a plan. Set ``deletes`` if the plan executes any."""
+    return f"apply-ledger apply {run} --expected-checksum {checksum}{' --allow-deletes' if deletes else ''}"
+
+
 def suggest_commands(run: Run, name: str, plan_command: str) -> list[str]:
     """Return the commands that a user may want to run next, the most likely one first."""
     if run.status == "running":
@@ -164,10 +170,8 @@ def suggest_commands(run: Run, name: str, plan_command: str) -> list[str]:
     if run.is_pending or run.state == "open":
         if run.served:
             return [f"apply-ledger runs show {name}"]
-        return [
-            "apply-ledger work   (executes all queued commands)",
-            f"apply-ledger apply {name} --expected-checksum {run.plan_checksum}   (applies the queue up to this run)",
-        ]
+        apply = format_apply_command(name, run.plan_checksum, deletes=run.commit.policy.allow_deletes)
+        return ["apply-ledger work   (executes all queued commands)", f"{apply}   (applies the queue up to this run)"]
     if run.state == "applied":
         return [f"apply-ledger replay --run {run.run_id}"]
     resume = f"apply-ledger resume {name} --reason TEXT"

@@ -114,6 +114,8 @@ def _print_dry_run(result: DryRunResult, secrets: SecretFields, *, detail: bool)
     if result.passed and summary.operations:
         commit = result.commit
         command = ["apply-ledger", "apply", result.run, "--expected-checksum", commit.plan_checksum]
+        if commit.policy.allow_deletes:
+            command.append("--allow-deletes")
         if commit.policy.freshness:
             command += ["--freshness", commit.policy.freshness]
         if commit.policy.allow_destination_change:

@@ -48,6 +48,7 @@ class PolicyForm(BaseModel):
     on_crash: str = Policy().on_crash
     allow_destination_change: str = ""
     allow_stale: str = ""
+    allow_deletes: str = ""
     freshness: str = ""
 
     @classmethod
@@ -57,7 +58,7 @@ class PolicyForm(BaseModel):
 
     def to_policy_fields(self) -> dict[str, Any]:
         """Return the fields of a ``Policy``. Browsers omit unchecked boxes."""
-        checkboxes = {"allow_destination_change", "allow_stale"}
+        checkboxes = {"allow_destination_change", "allow_stale", "allow_deletes"}
         choices = self.model_dump(include=PolicyForm.model_fields.keys() - checkboxes)
         choices["freshness"] = self.freshness or None
         return choices | {name: getattr(self, name) == "yes" for name in checkboxes}

@@ -185,10 +185,10 @@ class _OperationMatcher:
 
     def _compare(self, line: CoverageLine, operation: PlannedOperation) -> None:
         """Report differences without their values, which may be secret."""
-        if operation.action == "delete":
-            return
         if operation.destination_id not in (None, line.destination_id):
             self._report(operation.operation_id, "the operation's destination_id", "the wrong destination_id")
+        if operation.action == "delete":
+            return
         steps = self._steps.get(operation.target, [])
         if operation.action == "update":
             for step in steps:

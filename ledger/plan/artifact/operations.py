@@ -159,7 +159,9 @@ def _parse_line(line: bytes, number: int, format_version: int) -> PlannedOperati
     if line.count(b"[") + line.count(b"{") > MAX_VALUE_NESTING:
         _check_value_nesting(operation)
     if format_version < EXTENDED_FORMAT_VERSION and operation.needs_extended_format:
-        found = "a step, peer_kinds, a peer's node id or a relationship with cardinality one and 0 peers"  # A34
+        found = (
+            "a cascade, a step, peer_kinds, a peer's node id or a relationship with cardinality one and 0 peers"  # A34
+        )
         raise PlanOperationInvalidError(
             f"The operation on {label} has {found}, which needs plan format {EXTENDED_FORMAT_VERSION}.",
             checked=label,

@@ -5,12 +5,12 @@ from __future__ import annotations
 import hashlib
 import json
 from array import array
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar, overload
 
 from ledger.plan.format.canonical import canonical_json_bytes, object_key
-from ledger.plan.format.model import PlannedOperation, RelationshipReference
+from ledger.plan.format.model import PlannedOperation, RelationshipReference, RemovedObject
 from ledger.plan.storage.private_copy import PrivateCopy
 
 _Item = TypeVar("_Item")
@@ -131,6 +131,8 @@ def _load_operation(line: bytes) -> PlannedOperation:
     references = record.get("relationships")
     if references is not None:
         record["relationships"] = [RelationshipReference.model_construct(**reference) for reference in references]
+    if "cascade" in record:
+        record["cascade"] = [RemovedObject.model_construct(**item) for item in record["cascade"]]
     return PlannedOperation.model_construct(**record)
 
 
@@ -139,6 +141,17 @@ def iter_operation_ids(operations: Sequence[PlannedOperation]) -> Iterator[str]:
     if isinstance(operations, StoredOperations):
         return operations.iter_ids()
     return (operation.operation_id for operation in operations)
+
+
+def list_deletes(operations: Iterable[PlannedOperation]) -> list[PlannedOperation]:
+    """Return the executed deletes in order, without decoding the other stored operations."""
+    candidates = operations.iter_containing("cascade") if isinstance(operations, StoredOperations) else operations
+    return [operation for operation in candidates if operation.is_executed_delete]
+
+
+def collect_removed(operations: Iterable[PlannedOperation]) -> dict[str, RemovedObject]:
+    """Return the objects that the executed deletes remove, cascades included, by node id."""
+    return {item.id: item for operation in list_deletes(operations) for item in operation.cascade or ()}
 
 
 def get_object_keys(operations: Sequence[PlannedOperation]) -> Sequence[bytes]:

@@ -93,6 +93,19 @@ class PlanFormatApplyUnsupportedError(PlanArtifactError):
     """The plan has an old format that can be reviewed but not applied."""
 
 
+class DeletesNotAllowedError(PlanArtifactError):
+    """The plan deletes objects, which needs --allow-deletes."""
+
+    def __init__(self, run_id: str, count: int) -> None:
+        super().__init__(
+            f"The plan deletes {count:,} object{'' if count == 1 else 's'}, which needs --allow-deletes.",
+            checked=f"the deletes of run {run_id}",
+            expected="allow_deletes in the policy",
+            found=f"{count:,} to delete without it",
+            next_action=f"review them with `apply-ledger show {run_id}`, then repeat with --allow-deletes",
+        )
+
+
 class UnsupportedOperationActionError(PlanArtifactError):
     """An operation has an action other than create, update or delete."""
 

@@ -120,11 +120,11 @@ class CollisionIndex:
         )
 
     def add_operation(self, operation: PlannedOperation) -> None:
-        """Add the object of an operation. Deletes are not executed, so their objects still count.
+        """Add the object of an operation. That of a recorded delete still counts, but an executed delete frees its key.
 
         A step is ignored, because the main operation stands for its object.
         """
-        if operation.step is None:
+        if operation.step is None and not operation.is_executed_delete:
             self.add(operation.kind, operation.identity, *_get_final_state(operation))
 
     def hash_keys(self, operation: PlannedOperation) -> list[int]:
@@ -133,7 +133,7 @@ class CollisionIndex:
         The hashes are comparable only within one process.
         """
         definition = self._schema.node(operation.kind)
-        if definition is None or operation.step is not None:
+        if definition is None or operation.step is not None or operation.is_executed_delete:
             return []
         keys = self._iter_keys(definition, *_get_final_state(operation))
         return [hash((rule.scope, rule.name, key)) & _HASH_MASK for rule, key in keys]

@@ -68,10 +68,10 @@ def validate_operation(
 ) -> list[ApplyLedgerError]:
     """Return all errors of one operation, without raising them.
 
-    Deletes are never executed, so they are checked only for secrets. With ``planning``, an unusable key value is an
+    A recorded delete is checked only for secrets. With ``planning``, an unusable key value is an
     ``UnkeyedCreateRefusedError`` (P56) instead of an ``UnaccountedIdentityComponentError`` (P50).
     """
-    if operation.action == "delete":
+    if operation.is_recorded_delete:
         definition = schema.kinds.get(operation.kind, Kind(kind=operation.kind))
         return check_operation_values(operation, definition, schema=schema)
     errors: list[ApplyLedgerError] = []

@@ -6,6 +6,8 @@ import json
 from collections.abc import Sequence
 from itertools import count
 
+from ledger.events.catalog import PolicyChanged
+from ledger.events.precedence import Precedence
 from ledger.plan.format.canonical import canonical_json_text
 from ledger.store.db.pool import Session
 from ledger.store.queries.records import ObjectOutcome, RecentOutcome, Resumption
@@ -22,6 +24,13 @@ class ObjectHistoryQueries:
     async def has_other_sources(self, binding_id: int, source: str) -> bool:
         """Return whether any source but ``source`` can have claims."""
         return bool(await self._session.fetch_value("has_other_sources", binding_id, source))
+
+    async def get_last_policy(self, binding_id: int) -> tuple[int, PolicyChanged]:
+        """Return the position and body of the last ``policy.changed``, or 0 and the defaults."""
+        row = await self._session.fetch_one("last_policy", binding_id)
+        if row is None:
+            return 0, PolicyChanged(precedence=Precedence())
+        return row["position"], PolicyChanged.model_validate_json(row["body"])
 
     async def find_last_transfer(self, binding_id: int, source: str) -> int | None:
         """Return the position of the last release or transfer of claims from or to ``source``, or None."""

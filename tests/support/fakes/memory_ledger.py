@@ -18,8 +18,9 @@ from typing import Any, Literal
 
 from consumers.writer.state.ports import StorePorts
 from ledger.core.binding import DestinationBinding
-from ledger.events.catalog import OUTCOME_KINDS, NewEvent, StoredEvent, WriterOpened, new_event
+from ledger.events.catalog import OUTCOME_KINDS, NewEvent, PolicyChanged, StoredEvent, WriterOpened, new_event
 from ledger.events.commit import PlanCommit, Policy
+from ledger.events.precedence import Precedence
 from ledger.ownership.model import Ownership
 from ledger.projections.ownership.documents import IDENTITIES, OBJECTS, MemoryStore, load_documents, load_precedence
 from ledger.projections.ownership.fold import fold_event
@@ -189,6 +190,12 @@ class MemoryLedger:
 
     async def has_other_sources(self, binding_id: int, source: str) -> bool:
         return any(command.kind == "commit" and command.body.get("source") != source for command in self.commands)
+
+    async def get_last_policy(self, binding_id: int) -> tuple[int, PolicyChanged]:
+        for event in reversed(self.log):
+            if event.kind == "policy.changed":
+                return event.position, PolicyChanged.model_validate_json(event.body)
+        return 0, PolicyChanged(precedence=Precedence())
 
     async def find_last_transfer(self, binding_id: int, source: str) -> int | None:
         transfers = (

@@ -52,6 +52,7 @@ class Pipeline:
     runs: int = 0
     freshness_batch_size: int = 100
     precedence: Precedence = field(default_factory=Precedence)
+    max_deletes: int = 100
     replan: Replanner | None = None
     answered_by: ScriptedInfrahub | None = None
     """If set, receives the writes instead of the sandbox."""
@@ -180,6 +181,7 @@ class Pipeline:
             open_attempts=1,
             freshness_batch_size=self.freshness_batch_size,
             precedence=self.precedence,
+            max_deletes=self.max_deletes,
         )
         opener = InfrahubOpener(build_settings_lookup(self.settings()), factory=self._wire)
         return BindingWriter(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from ledger.plan.format.canonical import operation_id
-from ledger.plan.format.model import PlannedOperation, RelationshipReference
+from ledger.plan.format.model import PlannedOperation, RelationshipReference, RemovedObject
 
 
 def one(field: str, peer_kind: str, **identity: Any) -> RelationshipReference:
@@ -79,3 +79,10 @@ def delete(kind: str, identity: dict[str, Any]) -> PlannedOperation:
     return PlannedOperation(
         operation_id=operation_id("delete", kind, identity), action="delete", kind=kind, identity=identity, tier=0
     )
+
+
+def executed_delete(*cascade: RemovedObject, tier: int = 0) -> PlannedOperation:
+    """Return the delete of the first object, which also removes the others."""
+    root = cascade[0]
+    executed = {"destination_id": root.id, "cascade": list(cascade), "tier": tier}
+    return delete(root.kind, root.identity).model_copy(update=executed)

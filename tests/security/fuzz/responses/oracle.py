@@ -22,7 +22,7 @@ class Form:
     """The field, action and node id of a mutation."""
 
     field: str
-    action: Literal["create", "update"]
+    action: Literal["create", "update", "delete"]
     node_id: str | None
 
 
