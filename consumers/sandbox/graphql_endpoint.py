@@ -169,7 +169,7 @@ class GraphQLEndpoint:
             if credential == "reader"
             else []
         )
-        if not needed:
+        if not needed or (branch != DEFAULT_BRANCH and self._engine.store.granted.issuperset(needed)):
             return None
         if branch == DEFAULT_BRANCH:
             return build_forbidden("You are not allowed to change data in the default branch")

@@ -87,6 +87,7 @@ class KindModel:
     ends_by_slot: Mapping[str, RelationshipEnd] = field(default_factory=dict)
     keyed_slots: frozenset[str] = frozenset()
     mandatory: tuple[str, ...] = ()
+    is_agnostic: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,6 +149,7 @@ def _parse_kind(raw: Mapping[str, Any], schema: DestinationSchema) -> KindModel:
         ends_by_slot={end.slot: end for end in ends.values()},
         keyed_slots=frozenset(end.slot for end in ends.values() if end.name in keyed),
         mandatory=tuple(mandatory),
+        is_agnostic=raw.get("branch") == "agnostic",
     )
 
 

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from consumers.sandbox.model.address_space import is_prefix, reparent_children
 from consumers.sandbox.model.branch import BranchStore
 from consumers.sandbox.model.errors import InvalidFieldsError
 from consumers.sandbox.model.records import Node
 
 
-def delete_node(branch: BranchStore, node: Node) -> list[str]:
-    """Delete an object and its components, and return their ids.
+def delete_node(branch: BranchStore, node: Node, timestamp: str) -> list[Node]:
+    """Delete an object and its components, and return them.
 
     Raises:
         InvalidFieldsError: Another object has a mandatory relationship to one of them.
@@ -16,10 +17,12 @@ def delete_node(branch: BranchStore, node: Node) -> list[str]:
     targets = _collect_cascade(branch, node)
     reasons = [reason for target in targets.values() for reason in _find_blockers(branch, target, targets)]
     if reasons:
-        raise InvalidFieldsError(node.kind.name, reasons)
+        raise InvalidFieldsError(node.kind.name, list(dict(reasons).items()))  # One for each relationship.
+    if is_prefix(node.kind):
+        reparent_children(branch, node, timestamp)
     for target in targets.values():
         branch.remove(target)
-    return list(targets)
+    return list(targets.values())
 
 
 def _collect_cascade(branch: BranchStore, node: Node) -> dict[str, Node]:
@@ -27,8 +30,9 @@ def _collect_cascade(branch: BranchStore, node: Node) -> dict[str, Node]:
     while pending:
         parent = pending.pop()
         for end in parent.kind.ends.values():
-            for peer_id in parent.peer_ids(end.slot) if end.cascade else ():
-                if peer_id not in targets:
+            # Infrahub matches edges by identifier and kinds, but not by direction.
+            for peer_id in parent.peer_ids(end.slot) | parent.peer_ids(end.reverse_slot) if end.cascade else ():
+                if peer_id not in targets and branch.nodes[peer_id].kind.name in end.concrete_peers:
                     targets[peer_id] = branch.nodes[peer_id]
                     pending.append(targets[peer_id])
     return targets

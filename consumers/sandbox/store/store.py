@@ -43,7 +43,8 @@ class SandboxStore:
     """In-memory branches and their objects.
 
     With a ``seed``, the same writes always generate the same ids. Hold ``lock`` when accessing ``branches`` directly
-    while the server is running.
+    while the server is running. ``granted`` holds the write permissions of the reader's token on other branches than
+    the default one, such as ``object:Dcim:Device:delete:allow_other``.
     """
 
     def __init__(
@@ -56,6 +57,7 @@ class SandboxStore:
         self.model: SchemaModel = read_model(schema_document)
         self.lock = threading.RLock()
         self.used_ids: set[str] = set()
+        self.granted: set[str] = set()
         self.sequence = 0
         self._seed = seed if seed is not None else uuid.uuid4().hex
         self._counter = 0

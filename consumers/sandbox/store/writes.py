@@ -16,9 +16,7 @@ from consumers.sandbox.model.address_space import (
     find_update_target,
     get_namespace_id,
     in_address_space,
-    is_prefix,
     reconcile,
-    reparent_children,
     require_address,
 )
 from consumers.sandbox.model.branch import BranchStore, build_unique_key
@@ -122,9 +120,8 @@ class BranchWriter:
     def delete(self, kind_name: str, data: Mapping[str, Any]) -> None:
         """Run ``<Kind>Delete``, cascading to the object's components."""
         node = find_delete_target(self._branch, self._store.model.kinds[kind_name], data)
-        if is_prefix(node.kind):
-            reparent_children(self._branch, node, self._store.now())
-        delete_node(self._branch, node)
+        for removed in delete_node(self._branch, node, self._store.now()):
+            self._share(removed)
 
     def update(self, node: Node, data: Mapping[str, Any], *, check_uniqueness: bool = True) -> Node:
         """Change the fields in ``data``, and return the object as the mutation's response shows it."""
@@ -136,7 +133,23 @@ class BranchWriter:
         if check_uniqueness:
             self._check_update_uniqueness(node, draft)
         self._commit(node, draft)
+        self._share(node)
         return _build_update_result(node, data, draft)
+
+    def _share(self, node: Node) -> None:
+        """Repeat the create, attribute change or delete of a branch-agnostic object on all other branches."""
+        for branch in self._store.branches.values() if node.kind.is_agnostic else ():
+            if branch is self._branch:
+                continue
+            if node.id not in branch.nodes:
+                other = node.copy()
+                other.peers, other.unique_keys = {}, ()
+                branch.add(other)
+            elif node.id in self._branch.nodes:
+                branch.set_values(branch.nodes[node.id], node.values)
+                branch.reindex(branch.nodes[node.id])
+            else:
+                branch.remove(branch.nodes[node.id])
 
     def _create(self, kind: KindModel, data: Mapping[str, Any], *, upserting: bool) -> Node:
         node_id = self._choose_id(kind, data.get("id"))
@@ -168,6 +181,7 @@ class BranchWriter:
             return _copy_as_written(node)
         self._store.used_ids.add(node_id)
         self._branch.add(node)
+        self._share(node)
         if in_address_space(kind):
             reconcile(self._branch, node, timestamp)
         return _copy_as_written(node)

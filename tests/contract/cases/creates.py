@@ -1,10 +1,10 @@
-"""``<Kind>Create``, ids that the client chooses, ``<Kind>Update`` and ``<Kind>Delete``."""
+"""``<Kind>Create``, ids that the client chooses, ``<Kind>Update`` and concurrent writes."""
 
 from __future__ import annotations
 
 from tests.contract.harness.case import Case, case, register
-from tests.contract.harness.objects import create_device, create_port, create_site, create_tag, create_vlan
-from tests.contract.harness.session import Session, peer, peers, values
+from tests.contract.harness.objects import create_device, create_port, create_site, create_tag
+from tests.contract.harness.session import Session, peer, values
 
 
 @case("create")
@@ -197,87 +197,35 @@ def id_of_another_kind(t: Session) -> None:
     t.write("ProbeSiteUpdate", {"id": create_tag(t), **values(description="x")})
 
 
-@case("delete")
-def id_never_there(t: Session) -> None:
-    """Delete an unknown id."""
-    t.write("ProbeTagDelete", {"id": t.new_id("gone")})
+@case("race")
+def same_upsert(t: Session) -> None:
+    """Identical concurrent upserts all return the same object."""
+    replies = t.write_concurrently("ProbeTagUpsert", [values(name=t.name())] * 3)
+    t.note("ids", len({reply.id for reply in replies if reply.ok}))
+    t.find("ProbeTag", {"name__value": t.name()}, "name { value }")
 
 
-@case("delete")
-def twice(t: Session) -> None:
-    """A repeated delete is recognisable."""
-    tag = create_tag(t)
-    t.write("ProbeTagDelete", {"id": tag})
-    t.write("ProbeTagDelete", {"id": tag})
+@case("race")
+def same_create(t: Session) -> None:
+    """Equal creates at once: one wins, the others violate uniqueness."""
+    replies = t.write_concurrently("ProbeTagCreate", [values(name=t.name())] * 3)
+    t.note("won", sum(reply.ok for reply in replies))
+    t.find("ProbeTag", {"name__value": t.name()}, "name { value }")
 
 
-@case("delete")
-def hfid(t: Session) -> None:
-    """Delete by human-friendly id."""
-    tag = create_tag(t)
-    t.write("ProbeTagDelete", {"hfid": [t.name("tag")]})
-    t.read("ProbeTag", tag, "id")
+@case("race")
+def same_own_id_with_a_key(t: Session) -> None:
+    """Of concurrent creates with the same client id and key, one succeeds."""
+    own = t.new_id()
+    replies = t.write_concurrently("ProbeTagCreate", [{"id": own, **values(name=t.name())}] * 2)
+    t.note("won", sum(reply.ok for reply in replies))
+    t.find("ProbeTag", {"name__value": t.name()}, "name { value }")
 
 
-@case("delete")
-def neither_id_nor_hfid(t: Session) -> None:
-    """Delete without an id or hfid."""
-    t.write("ProbeTagDelete", {})
-
-
-@case("delete")
-def required_peer(t: Session) -> None:
-    """An object that another one needs cannot be deleted."""
-    site = create_site(t)
-    t.write("ProbeDeviceUpsert", {**values(name=t.name()), "site": peer(site)})
-    t.write("ProbeSiteDelete", {"id": site})
-    t.read("ProbeSite", site, "name { value }")
-
-
-@case("delete")
-def required_peer_of_two(t: Session) -> None:
-    """One error for each dependant."""
-    site = create_site(t)
-    t.write("ProbeDeviceUpsert", {**values(name=t.name("1")), "site": peer(site)})
-    t.write("ProbeVlanUpsert", {**values(vid=1), "site": peer(site)})
-    t.write("ProbeSiteDelete", {"id": site})
-
-
-@case("delete")
-def parent(t: Session) -> None:
-    """[haz] Deleting a parent silently deletes its components."""
-    port, device = create_port(t)
-    t.write("ProbeDeviceDelete", {"id": device})
-    t.read("ProbePort", port, "id")
-
-
-@case("delete")
-def optional_peer(t: Session) -> None:
-    """An optional peer vanishes from the relationship."""
-    device, backup = create_device(t), create_site(t, "backup")
-    t.write("ProbeDeviceUpsert", {"id": device, "backup": peer(backup)})
-    t.write("ProbeSiteDelete", {"id": backup})
-    t.read("ProbeDevice", device, "backup { node { id } }")
-
-
-@case("delete")
-def one_of_many_peers(t: Session) -> None:
-    """A deleted tag is removed from all relationships."""
-    device, one, other = create_device(t), create_tag(t, "one"), create_tag(t, "other")
-    t.write("ProbeDeviceUpsert", {"id": device, "tags": peers(one, other)})
-    t.write("ProbeTagDelete", {"id": one})
-    t.read("ProbeDevice", device, "tags { count edges { node { display_label } } }")
-
-
-@case("delete")
-def id_of_an_object_of_another_kind(t: Session) -> None:
-    """Delete by the id of another kind."""
-    t.write("ProbeSiteDelete", {"id": create_tag(t)})
-
-
-@case("delete")
-def number_in_the_key(t: Session) -> None:
-    """Delete by a human-friendly id with a number in it."""
-    vlan = create_vlan(t)
-    t.write("ProbeVlanDelete", {"hfid": [t.name("site"), "7"]})
-    t.read("ProbeVlan", vlan, "id")
+@case("race")
+def same_constraint(t: Session) -> None:
+    """Equal upserts of a kind keyed by a constraint alone."""
+    device = create_device(t)
+    replies = t.write_concurrently("ProbePortUpsert", [{**values(name="p1"), "device": peer(device)}] * 2)
+    t.note("won", sum(reply.ok for reply in replies))
+    t.find("ProbePort", {"device__ids": [device]}, "name { value }")

@@ -8,6 +8,7 @@ from tests.contract.cases import (
     attribute_values,
     branches,
     creates,
+    deletes,
     documents,
     generics,
     kinds,
@@ -15,7 +16,6 @@ from tests.contract.cases import (
     merges,
     nulls,
     paging,
-    races,
     relations,
     upserts,
 )
@@ -38,6 +38,6 @@ MODULES = (
         merges,
         access,
     ),
-    *(races, kinds, addresses),
+    *(deletes, kinds, addresses),
 )
 """The modules that register cases when they are imported."""

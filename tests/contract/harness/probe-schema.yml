@@ -50,6 +50,15 @@ generics:
         cardinality: one
         optional: false
 
+  - name: Area
+    namespace: Probe
+    description: A hierarchy
+    include_in_menu: false
+    hierarchical: true
+    human_friendly_id: ["name__value"]
+    attributes:
+      - {name: name, kind: Text, unique: true}
+
 nodes:
   - name: Tag
     namespace: Probe
@@ -471,3 +480,50 @@ nodes:
       - {name: name, kind: Text}
       - {name: suffix, kind: Text, optional: true}
       - {name: description, kind: Text, optional: true}
+
+  - name: Region
+    namespace: Probe
+    description: The parent is optional
+    include_in_menu: false
+    inherit_from: ["ProbeArea"]
+
+  - name: Room
+    namespace: Probe
+    description: The parent is mandatory
+    include_in_menu: false
+    inherit_from: ["ProbeArea"]
+    parent: ProbeRegion
+    children: ""
+
+  - name: Kit
+    namespace: Probe
+    description: Cascades along one-way relationships, to peers that may be shared
+    include_in_menu: false
+    human_friendly_id: ["name__value"]
+    attributes:
+      - {name: name, kind: Text, unique: true}
+    relationships:
+      - {name: letters, peer: ProbeLetter, cardinality: many, optional: true, on_delete: cascade}
+      - {name: tags, peer: ProbeTag, cardinality: many, optional: true, on_delete: cascade}
+      - {name: device, peer: ProbeDevice, cardinality: one, optional: true, on_delete: cascade}
+
+  - name: Shared
+    namespace: Probe
+    description: The same on every branch
+    include_in_menu: false
+    branch: agnostic
+    human_friendly_id: ["name__value"]
+    attributes:
+      - {name: name, kind: Text, unique: true}
+      - {name: description, kind: Text, optional: true}
+
+  - name: Folder
+    namespace: Probe
+    description: Cascades to its own kind
+    include_in_menu: false
+    human_friendly_id: ["name__value"]
+    attributes:
+      - {name: name, kind: Text, unique: true}
+    relationships:
+      - {name: outer, peer: ProbeFolder, identifier: nesting, cardinality: one, direction: outbound}
+      - {name: inner, peer: ProbeFolder, identifier: nesting, cardinality: many, direction: inbound, on_delete: cascade}
