@@ -105,7 +105,7 @@ class DestinationUnavailableError(ApplyLedgerError):
     exit_code: ClassVar[ExitCode] = ExitCode.BUSY
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, order=True)
 class PeerPointer:
     """The concrete kind and node id of a related object."""
 
@@ -152,7 +152,31 @@ class Protection:
     owner: Account | None
 
 
-class DestinationReader(Protocol):
+class NodeReader(Protocol):
+    """Reads selected objects of a destination."""
+
+    async def counts(self, kinds: Sequence[str]) -> Mapping[str, int]:
+        """Return the current number of objects of each kind."""
+        ...
+
+    async def find(
+        self, kind: str, fields: FieldSelection, filters: Mapping[str, Sequence[Any]]
+    ) -> list[ObservedObject]:
+        """Return the objects that have one of the listed values in each filtered field.
+
+        The values for ``id`` and for a relationship are node ids. A password takes no values, and matches if it is set.
+
+        Raises:
+            DestinationUnavailableError: A later attempt may succeed. All other errors are permanent.
+        """
+        ...
+
+    async def is_default_branch(self) -> bool:
+        """Return whether the branch is the destination's default one."""
+        ...
+
+
+class DestinationReader(NodeReader, Protocol):
     """Reads a destination completely, page by page."""
 
     @property
@@ -162,10 +186,6 @@ class DestinationReader(Protocol):
 
     async def schema(self) -> DestinationSchema:
         """Return the schema of the branch, fetching it on first use."""
-        ...
-
-    async def counts(self, kinds: Sequence[str]) -> Mapping[str, int]:
-        """Return the current number of objects of each kind, in one request if possible."""
         ...
 
     def read(self, kind: str, fields: FieldSelection) -> AsyncIterator[ObservedObject]:
@@ -187,26 +207,6 @@ class DestinationReader(Protocol):
 
         Raises:
             IncompleteExtractionError: A peer list does not match its count (FF01).
-        """
-        ...
-
-
-class NodeReader(Protocol):
-    """Reads selected objects of a destination."""
-
-    async def counts(self, kinds: Sequence[str]) -> Mapping[str, int]:
-        """Return the current number of objects of each kind."""
-        ...
-
-    async def find(
-        self, kind: str, fields: FieldSelection, filters: Mapping[str, Sequence[Any]]
-    ) -> list[ObservedObject]:
-        """Return the objects that have one of the listed values in each filtered field.
-
-        The values for ``id`` and for a relationship are node ids.
-
-        Raises:
-            DestinationUnavailableError: A later attempt may succeed. All other errors are permanent.
         """
         ...
 

@@ -150,6 +150,14 @@ class _FileDestination:
     async def counts(self, kinds: Sequence[str]) -> Mapping[str, int]:
         return {kind: sum(1 for _ in self._read_lines(kind)) for kind in kinds}
 
+    async def find(
+        self, kind: str, fields: FieldSelection, filters: Mapping[str, Sequence[Any]]
+    ) -> list[ObservedObject]:
+        raise NotImplementedError("the benchmark plans no deletes")
+
+    async def is_default_branch(self) -> bool:
+        return True
+
     async def find_account(self, name: str, *, group: bool) -> Account | None:
         return None
 

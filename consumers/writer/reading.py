@@ -98,3 +98,7 @@ class RetryingReader:
     ) -> list[ObservedObject]:
         """Return the objects that match all filters."""
         return await self.retrier.call(self.reader.find, kind, fields, filters)
+
+    async def is_default_branch(self) -> bool:
+        """Return whether the branch is the default one."""
+        return await self.retrier.call(self.reader.is_default_branch)

@@ -128,6 +128,7 @@ class Kind:
     key_is_matched: bool = True
     used_by: tuple[str, ...] = ()
     closed_ends: tuple[str, ...] = ()
+    is_branch_agnostic: bool = False
 
     @property
     def has_generated_key(self) -> bool:
@@ -272,6 +273,7 @@ def _parse_kind(raw: Mapping[str, Any], *, is_node: bool) -> Kind:
         relationships=relationships,
         inherit_from=tuple(raw.get("inherit_from") or ()),
         used_by=tuple(raw.get("used_by") or ()),
+        is_branch_agnostic=raw.get("branch") == "agnostic",
         closed_ends=tuple(name for name in ("parent", "children") if raw.get("hierarchy") and raw.get(name) == ""),
     )
 

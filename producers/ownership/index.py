@@ -46,14 +46,14 @@ class OwnershipIndex:
         self.previous = PreviousMatches()
         self.get: Callable[[str], ObjectOwnership | None] = lru_cache(_CACHED_OBJECTS)(ownership.objects.get)
         self.get_reverse = cache(partial(_find_reverse, schema))
-        self._listed: set[str] = set()
+        self._listed: dict[str, str] = {}
         self._peers: dict[End, list[str]] = defaultdict(list)
         for node_id, state in ownership.objects.items():
             for name, claim in state.claims.items():
                 if name == source:
                     self._add_own_claim(node_id, claim)
                 else:
-                    self._add_other_claim(node_id, claim)
+                    self._add_other_claim(name, node_id, claim)
         self._forget_recreated(destination)
 
     def get_shared(self, handle: Handle) -> ObjectOwnership | None:
@@ -77,6 +77,12 @@ class OwnershipIndex:
     def is_claimed_by_others(self, node_id: str) -> bool:
         """Return whether another source maps a node or lists it as a peer."""
         return node_id in self.shared or node_id in self._listed
+
+    def list_other_sources(self, node_id: str) -> list[str]:
+        """Return the other sources that have a claim on a node, or else one that lists it as a peer."""
+        if state := self.get_shared(node_id):
+            return sorted(state.claims.keys() - {self.source})
+        return [self._listed[node_id]] if node_id in self._listed else []
 
     def is_held_by_others(self, handle: Handle, field: str) -> bool:
         """Return whether another source asserts the value of a field, so that this source may not clear it."""
@@ -134,11 +140,11 @@ class OwnershipIndex:
                 if holder.id in self.claimed and holder.id not in renamed:
                     self.previous.identities.pop(node_id, None)
 
-    def _add_other_claim(self, node_id: str, claim: Claim) -> None:
+    def _add_other_claim(self, source: str, node_id: str, claim: Claim) -> None:
         self.shared.add(node_id)
         node = self.nodes.get(node_id)
         for name, peer_ids in claim.peers.items():
-            self._listed.update(peer_ids)
+            self._listed.update(dict.fromkeys(peer_ids, source))
             if node is None:
                 continue
             for peer in filter(None, map(self.nodes.get, peer_ids)):

@@ -157,6 +157,14 @@ class InfrahubReader:
             if len(page) < self._page_size or len(found) in (offset, len(filters.get("id", ()))):
                 return list(found.values())
 
+    async def is_default_branch(self) -> bool:
+        """Return whether the branch is the server's default one, or raise ``DestinationReadError``."""
+        try:
+            data = await self._gateway.read("query Branches { Branch { name is_default } }", {})
+        except FailedExchange as exc:
+            raise self._gateway.build_read_error(exc.exchange, "the branches") from None
+        return {"name": self.binding.branch, "is_default": True} in (data.get("Branch") or ())
+
     async def find_account(self, name: str, *, group: bool) -> Account | None:
         """Return the account, or the account group, with this name.
 

@@ -24,6 +24,8 @@ COVERAGE_ACTIONS: tuple[CoverageAction, ...] = get_args(CoverageAction)
 """All actions, in the order in which summaries list them (H14)."""
 
 _OPERATION_ACTION: Mapping[CoverageAction, str] = {"create": "create", "update": "update", "remove": "delete"}
+DELETE_BLOCKED = "delete blocked: "
+"""The start of the reason of a skipped delete."""
 MAX_DIFFERENCES = 10_000
 """The maximum number of changed fields in one resource."""
 _COLLECTIONS = ("differences", "peer_ids", "inherited", "filters", "protected", "conflicts", "shared_with")
@@ -193,7 +195,7 @@ class CoverageLine(_StrictModel):
             yield "action update requires at least one difference"  # H8
         if self.action == "none" and self.differences:
             yield "action none must not have differences"  # H6
-        if self.entry is None and self.action != "remove":
+        if self.entry is None and self.action != "remove" and not (self.reason or "").startswith(DELETE_BLOCKED):
             yield "the mapping entry is missing"  # H18
 
     def _derive_id(self) -> str | None:

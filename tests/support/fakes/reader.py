@@ -81,6 +81,16 @@ class FakeDestination:
         for item in list(self.objects.get(kind, {}).values()):
             yield self._project(item, fields, known)
 
+    async def find(
+        self, kind: str, fields: FieldSelection, filters: Mapping[str, Sequence[Any]]
+    ) -> list[ObservedObject]:
+        """Fail, because links are stored at one end only."""
+        raise NotImplementedError("plan deletes against the sandbox")
+
+    async def is_default_branch(self) -> bool:
+        """Return whether the branch is ``main``."""
+        return self._binding.branch == "main"
+
     async def find_account(self, name: str, *, group: bool) -> Account | None:
         """Return a member of ``accounts`` or ``groups``."""
         return Account(id=f"id-{name}", name=name) if name in (self.groups if group else self.accounts) else None

@@ -147,7 +147,7 @@ class NodeLookup:
     async def describe(self, fields: Sequence[tuple[ObservedObject, str]], depth: int = _MAX_NAME_DEPTH) -> list[Any]:
         """Return the current value of each ``(node, field)`` for display, with peers named by their keys."""
         peers = {peer for node, name in fields if name not in node.attributes for peer in get_pointers(node, name)}
-        identities = await self._identify(peers, depth) if peers and depth else {}
+        identities = await self.identify(peers, depth) if peers and depth else {}
 
         def name_peer(peer: PeerPointer) -> dict[str, Any]:
             return {"identity": identities.get(peer.id) or {"id": peer.id}, "peer_kind": peer.kind}
@@ -160,7 +160,8 @@ class NodeLookup:
 
         return [get_value(node, name) for node, name in fields]
 
-    async def _identify(self, peers: Collection[PeerPointer], depth: int) -> dict[str, dict[str, Any]]:
+    async def identify(self, peers: Collection[PeerPointer], depth: int = _MAX_NAME_DEPTH) -> dict[str, dict[str, Any]]:
+        """Return the key of each node that has one, by node id."""
         kinds = filter(None, map(self._schema.node, {peer.kind for peer in peers}))
         keys = {kind.kind: [path.field for key in get_candidate_keys(kind)[:1] for path in key] for kind in kinds}
         nodes = await self.read((peer.kind, peer.id, keys[peer.kind]) for peer in peers if keys.get(peer.kind))

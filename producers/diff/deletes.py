@@ -1,0 +1,145 @@
+"""The planner's stage for executed deletes, which pruning, documents and reverts share."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Iterable
+from dataclasses import dataclass, field
+
+from ledger.deletes.graph import DeleteGraph, Link
+from ledger.deletes.schedule import schedule_deletes
+from ledger.destination import PeerPointer
+from ledger.plan.format.canonical import canonical_operation_id, identity_bytes
+from ledger.plan.format.coverage import DELETE_BLOCKED, CoverageLine, Providers
+from ledger.plan.format.model import NODE_ID, PlannedOperation, RemovedObject
+from producers.diff.drafts import Draft
+from producers.diff.matching import Matches
+from producers.extract.destination import DestinationSide
+from producers.ownership.index import OwnershipIndex
+
+
+@dataclass(slots=True)
+class DeletePlan:
+    """The executed deletes of a plan.
+
+    Attributes:
+        objects: Everything that was considered, by node id.
+        operations: The deletes in order, with tiers from 0.
+        blocked: The reason for each root that stays.
+        removed: The id of the operation that removes each node.
+        prerequisites: The ids of the writes and deletes that each delete must follow.
+    """
+
+    objects: dict[str, RemovedObject] = field(default_factory=dict)
+    operations: list[PlannedOperation] = field(default_factory=list)
+    blocked: dict[str, str] = field(default_factory=dict)
+    removed: dict[str, str] = field(default_factory=dict)
+    prerequisites: dict[str, set[str]] = field(default_factory=dict)
+
+    def cover(self, operation: PlannedOperation, providers: Providers) -> CoverageLine:
+        """Return the coverage line of a delete that has its final tier."""
+        shared = operation.model_dump(include={"kind", "identity", "tier", "operation_id", "destination_id"})
+        return CoverageLine(action="remove", providers=providers, **shared)
+
+    def cover_blocked(self, node_id: str, providers: Providers) -> CoverageLine:
+        """Return the coverage line of a root that stays."""
+        item, reason = self.objects[node_id], DELETE_BLOCKED + self.blocked[node_id]
+        shared = item.model_dump(include={"kind", "identity"})
+        return CoverageLine(action="skip", destination_id=node_id, reason=reason, providers=providers, **shared)
+
+
+def plan_deletes(
+    graph: DeleteGraph,
+    roots: Iterable[str],
+    *,
+    owners: OwnershipIndex,
+    destination: DestinationSide,
+    keep: Callable[[str], str | None] = lambda _node_id: None,
+    drafts: Iterable[Draft] = (),
+    matches: Matches | None = None,
+    gone: Collection[str] = (),
+) -> DeletePlan:
+    """Plan the deletes of some nodes. An object that another source claims, or that the plan writes, blocks them.
+
+    Args:
+        graph: The result of ``read_graph`` for the roots. It is not changed.
+        roots: The node ids to delete.
+        owners: The recorded claims.
+        destination: Supplies the identities of the objects that it has.
+        keep: Returns why a root or a member of a cascade must stay, such as "is outside the scope", or None.
+        drafts: The writes that come before the deletes. Those of skipped rows are ignored.
+        matches: The handles of their peers. Needed with ``drafts``.
+        gone: The nodes that earlier deletes of the plan remove.
+    """
+    graph = graph.copy()
+    graph.remove_links(link for node_id in gone for link in graph.links[node_id])
+    planned = {draft.desired.handle: draft for draft in drafts if not draft.record.is_skipped}
+    writers = _apply_drafts(graph, planned.values(), matches) if matches is not None else {}
+    namespace = destination.find_default_namespace()
+
+    def explain(node_id: str) -> str | None:
+        if others := owners.list_other_sources(node_id):
+            return f"is claimed by {' and '.join(others)}"
+        if namespace is not None and node_id == namespace.id:
+            return "is the default namespace"
+        if node_id not in graph.objects:
+            return "is added to it by this plan"
+        return keep(node_id) or ("is updated by this plan" if node_id in planned else None)
+
+    tiers, blocked = schedule_deletes(graph, (graph.objects.keys() & roots).difference(gone), explain)
+    plan = DeletePlan(_identify(graph.objects.values(), destination), blocked=blocked)
+    for tier, cascades in enumerate(tiers):
+        for members in cascades:
+            operation = _build_delete([plan.objects[member] for member in members], tier)
+            holders = {link.holder.id for member in members for link in graph.links[member]}
+            peers = {link.peer.id for member in members for link in graph.links[member]}
+            before = {plan.removed[node_id] for node_id in plan.removed.keys() & (holders | peers)}
+            plan.prerequisites[operation.operation_id] = before.union(*(writers.get(item, ()) for item in members))
+            plan.removed |= dict.fromkeys(members, operation.operation_id)
+            plan.operations.append(operation)
+    return plan
+
+
+def _apply_drafts(graph: DeleteGraph, drafts: Iterable[Draft], matches: Matches) -> dict[str, set[str]]:
+    """Change the graph's links as the drafts do, and return the ids of the drafts that unlink each node."""
+    writers: dict[str, set[str]] = defaultdict(set)
+    dropped: list[Link] = []
+    for draft in drafts:
+        holder = PeerPointer(draft.record.kind, draft.desired.handle)
+        for name in draft.desired.peers.keys() & draft.changed:
+            kinds = {matches.get_handle(peer.kind, peer.text): peer.kind for peer in draft.desired.peers[name]}
+            for link in graph.links.get(holder.id, ()):
+                if (link.holder, link.field) == (holder, name) and link.peer.id not in kinds:
+                    dropped.append(link)
+                    writers[link.peer.id].add(draft.id)
+            for peer_id in graph.objects.keys() & kinds:
+                graph.add_link(Link(holder, name, PeerPointer(kinds[peer_id], peer_id)))
+                graph.labels.setdefault(holder.id, draft.record.label)
+    graph.remove_links(dropped)
+    return writers
+
+
+def _identify(objects: Collection[RemovedObject], destination: DestinationSide) -> dict[str, RemovedObject]:
+    """Name each object as the source does, or else by its key, or else by its node id."""
+    counts = Counter(identity_bytes(item.kind, item.identity) for item in objects)
+    named = {}
+    for item in objects:
+        identity = item.identity if counts[identity_bytes(item.kind, item.identity)] == 1 else {NODE_ID: item.id}
+        node = destination.by_id.get(item.kind, {}).get(item.id)
+        if node and node.identity and len(destination.find_by_identity(node.kind, node.identity_text)) == 1:
+            identity = node.identity
+        named[item.id] = item.model_copy(update={"identity": identity})
+    return named
+
+
+def _build_delete(cascade: list[RemovedObject], tier: int) -> PlannedOperation:
+    root = cascade[0]
+    return PlannedOperation(
+        operation_id=canonical_operation_id("delete", root.kind, root.identity),
+        action="delete",
+        kind=root.kind,
+        identity=root.identity,
+        tier=tier,
+        destination_id=root.id,
+        cascade=cascade,
+    )
