@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
@@ -37,6 +38,48 @@ class Location(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.file}:{self.line}"
+
+
+class ParseError(ValueError):
+    """A problem and its next step, which a ``Report`` gives a location."""
+
+    def __init__(self, problem: str, advice: str) -> None:
+        self.problem, self.advice = problem, advice
+
+
+class Report:
+    """The errors and warnings of a document."""
+
+    def __init__(self) -> None:
+        self.warnings: dict[str, str] = {}
+        self._errors: dict[Finding, Location] = {}
+
+    @property
+    def findings(self) -> list[Finding]:
+        """The errors in order of file and line."""
+        return sorted(self._errors, key=self._errors.__getitem__)
+
+    def add(self, location: Location | str, problem: str, advice: str, client_id: str | None = None) -> None:
+        """Record an error at a line, or in a file as a whole."""
+        place = f"{location} (#{client_id})" if client_id else str(location)
+        error = InvalidDocumentError(
+            f"{place}: {problem}.", checked=place, expected="a valid document", found=problem, next_action=advice
+        )
+        self._errors[error.findings[0]] = Location(location, 0) if isinstance(location, str) else location
+
+    def warn(self, location: Location, message: str) -> None:
+        """Record a warning with the location of its first occurrence."""
+        self.warnings.setdefault(message, f"{location}: {message}")
+
+    @contextmanager
+    def catch(self, location: Location, client_id: str | None = None) -> Iterator[None]:
+        """Record a ``ParseError`` of the block, and continue after it."""
+        try:
+            yield
+        except ParseError as exc:
+            self.add(location, exc.problem, exc.advice, client_id)
+        except RecursionError:
+            self.add(location, "A value is nested too deeply", "flatten it", client_id)
 
 
 @dataclass(frozen=True, slots=True)

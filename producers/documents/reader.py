@@ -1,0 +1,188 @@
+"""Reading of NDJSON and YAML files into values that know their lines. Errors never quote the text (G12)."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import yaml
+
+from producers.documents.model import DocumentRefusedError, Location, Report
+
+MAX_EXPANSION = 5_000_000
+"""Maximum number of values that the aliases of one file may stand for."""
+
+_SUFFIXES = (".ndjson", ".jsonl", ".json", ".yaml", ".yml")
+_NDJSON_START = re.compile(r'\s*\{ *".*(\}[ \r]*$|\n\{)', re.MULTILINE)
+_UNQUOTED_REFERENCE = re.compile(r"[ \t]*#\w")
+
+
+class DocumentFile(NamedTuple):
+    """The name of a file in messages, and its content."""
+
+    name: str
+    content: bytes
+
+
+class Unquoted(str):
+    """A YAML scalar such as ``no``, ``010`` or ``1.10``, whose type depends on the field that it is given for."""
+
+    __slots__ = ()
+
+
+class Table(dict[str, Any]):
+    """A mapping with its location, and the lines of its keys if they differ."""
+
+    __slots__ = ("lines", "location")
+
+    def __init__(self, location: Location, items: Any = (), lines: dict[str, int] | None = None) -> None:
+        super().__init__(items)
+        self.location, self.lines = location, lines
+
+    def locate(self, key: str) -> Location:
+        """Return the location of a key or, if it is missing, of the mapping."""
+        return Location(self.location.file, self.lines[key]) if self.lines and key in self.lines else self.location
+
+
+def read_files(path: Path) -> list[DocumentFile]:
+    """Read a file, stdin (``-``), or the documents below a folder in order of their paths, without hidden ones."""
+    try:
+        if str(path) == "-":
+            return [DocumentFile("stdin", sys.stdin.buffer.read())]
+        return [DocumentFile(str(file), file.read_bytes()) for file in _list_files(path)]
+    except OSError as exc:
+        report = Report()
+        report.add(str(exc.filename or path), f"Cannot read the document: {exc.strerror}", "check the path")
+        raise DocumentRefusedError(report.findings) from exc
+
+
+def compute_digest(files: list[DocumentFile]) -> str:
+    """Return the hexadecimal SHA-256 of the files' contents."""
+    return hashlib.sha256(b"\0".join(file.content for file in files)).hexdigest()
+
+
+def _list_files(path: Path) -> list[Path]:
+    if not path.is_dir():
+        return [path]
+    children = sorted(child for child in path.iterdir() if child.is_dir() or child.suffix.lower() in _SUFFIXES)
+    return [file for child in children if not child.name.startswith(".") for file in _list_files(child)]
+
+
+def read_tables(file: DocumentFile, report: Report) -> Iterator[Table]:
+    """Yield the top-level mappings of a file, also from lists, and report everything else."""
+    try:
+        text = file.content.decode().removeprefix("\ufeff")
+    except UnicodeDecodeError as exc:
+        line = file.content.count(b"\n", 0, exc.start) + 1
+        report.add(Location(file.name, line), "The text is not UTF-8", "save the file as UTF-8")
+        return
+    suffix = Path(file.name).suffix.lower()
+    is_ndjson = suffix in (".ndjson", ".jsonl") or (suffix not in (".yaml", ".yml") and _NDJSON_START.match(text))
+    for location, value in (_JsonReader if is_ndjson else _YamlReader)(file.name, text, report).read():
+        for item in value if isinstance(value, list) else [value]:
+            if isinstance(item, Table):
+                yield item
+            else:
+                report.add(location, "An operation must be a mapping", "give it the keys @type, object and value")
+
+
+class _Reader:
+    def __init__(self, name: str, text: str, report: Report) -> None:
+        self.text, self.report = text, report
+        self.location = Location(name, 1)
+
+    def build_table(self, pairs: list[tuple[str, Any]], lines: dict[str, int] | None = None) -> Table:
+        table = Table(self.location, lines=lines)
+        for key, value in pairs:
+            if key in table:
+                self.report.add(table.locate(key), f"The key {key!r} is written twice", "remove or rename one")
+            table[sys.intern(key)] = value
+        return table
+
+
+class _JsonReader(_Reader):
+    def read(self) -> Iterator[tuple[Location, Any]]:
+        decoder = json.JSONDecoder(object_pairs_hook=self.build_table)
+        for number, line in enumerate(self.text.split("\n"), 1):
+            self.location = Location(self.location.file, number)
+            try:
+                if line.strip():
+                    yield self.location, decoder.decode(line)
+            except (ValueError, RecursionError) as exc:
+                reason = f"{exc.msg} (column {exc.colno})" if isinstance(exc, json.JSONDecodeError) else "too large"
+                self.report.add(self.location, f"Invalid JSON: {reason}", "write one JSON object on each line")
+
+
+class _YamlReader(_Reader):
+    """Builds values from libyaml's events, because PyYAML's tree of nodes takes several times the memory."""
+
+    def read(self) -> Iterator[tuple[Location, Any]]:
+        loader: Any = yaml.CSafeLoader(self.text)
+        self.anchors: dict[str, tuple[Any, int]] = {}
+        self.size = 0
+        try:
+            for event in iter(loader.get_event, None):
+                if isinstance(event, yaml.NodeEvent) and (value := self._build(loader, event)) is not None:
+                    yield self._locate(event.start_mark), value
+        except yaml.MarkedYAMLError as exc:
+            advice = 'check the indentation, and quote text that starts with a symbol, such as "@type" and "#id"'
+            self.report.add(self._locate(exc.problem_mark), f"Invalid YAML: {exc.problem}", advice)
+        except (yaml.YAMLError, RecursionError, UnicodeError):
+            self.report.add(self.location, "The YAML has control characters or is nested too deeply", "correct it")
+
+    def _locate(self, mark: Any) -> Location:
+        return Location(self.location.file, mark.line + 1)
+
+    def _build(self, loader: Any, event: Any) -> Any:
+        mark = event.start_mark
+        if isinstance(event, yaml.AliasEvent):
+            value, size = self.anchors.get(str(event.anchor), (None, 0))
+            self.size += size
+            if not size or self.size > MAX_EXPANSION + len(self.text):
+                raise yaml.MarkedYAMLError(problem="an alias is undefined or too large", problem_mark=mark)
+            return value
+        if event.tag not in (None, "!", "tag:yaml.org,2002:str"):
+            self.report.add(self._locate(mark), "YAML tags are not supported", "write a plain value")
+        start, self.size = self.size, self.size + 1
+        if isinstance(event, yaml.ScalarEvent):
+            value = self._build_scalar(loader, event)
+        elif isinstance(event, yaml.MappingStartEvent):
+            value = self._build_mapping(loader, event)
+        else:
+            value = []
+            while not isinstance(item := loader.get_event(), yaml.SequenceEndEvent):
+                value.append(self._build(loader, item))
+        if event.anchor:
+            self.anchors[event.anchor] = value, self.size - start
+        return value
+
+    def _build_scalar(self, loader: Any, event: Any) -> Any:
+        tag = loader.resolve(yaml.ScalarNode, event.value, event.implicit)
+        if not tag.endswith("null"):
+            return Unquoted(event.value) if tag.endswith(("bool", "int", "float")) else event.value
+        if not event.value and _UNQUOTED_REFERENCE.match(self.text, event.end_mark.index):
+            self.report.add(self._locate(event.end_mark), "YAML reads this #id as a comment", 'quote it: "#id"')
+        return None
+
+    def _build_mapping(self, loader: Any, start: Any) -> Table:
+        pairs, lines = [], {}
+        merged: dict[str, Any] = {}
+        while not isinstance(event := loader.get_event(), yaml.MappingEndEvent):
+            if not isinstance(event, yaml.ScalarEvent):
+                raise yaml.MarkedYAMLError(problem="a key is not text", problem_mark=event.start_mark)
+            value = self._build(loader, loader.get_event())
+            parents = value if isinstance(value, list) else [value]
+            if event.value == "<<" and not event.style and all(isinstance(parent, Table) for parent in parents):
+                merged.update(pair for parent in reversed(parents) for pair in parent.items())
+            else:
+                pairs.append((event.value, value))
+                lines[sys.intern(event.value)] = self._locate(event.start_mark).line
+        self.location = self._locate(start.start_mark)
+        table = self.build_table(pairs, lines)
+        table.update(merged | table)
+        return table
