@@ -75,6 +75,7 @@ class Context:
         self.settings = settings
         self.reporter = reporter or LogReporter()
         self._ledger = ledger
+        self._embedded_dsns: Dsns | None = None
         self._lock = asyncio.Lock()
         self._sync_destinations: dict[DestinationBinding, DestinationSettings] = {}
 
@@ -111,7 +112,14 @@ class Context:
 
     async def get_dsns(self) -> Dsns:
         """Return the connection string of each database role, starting the embedded server if necessary."""
-        return await get_dsns(self.settings)
+        if self.settings.dsn is not None:
+            dsn = self.settings.dsn.get_secret_value()
+            admin = self.settings.admin_dsn.get_secret_value() if self.settings.admin_dsn else ""
+            return Dsns(admin=admin, writer=dsn, projector=dsn, reader=dsn)
+        server = get_embedded_server(self.settings)
+        if self._embedded_dsns is None or server.status().pid is None:
+            self._embedded_dsns = await server.ensure_running()
+        return self._embedded_dsns
 
     async def get_ledger(self) -> ApiLedger:
         """Return the shared ledger, connecting on first use. This creates the embedded database if there is none."""
@@ -143,15 +151,6 @@ class Context:
 def get_embedded_server(settings: Settings) -> EmbeddedPostgres:
     """Return the embedded database server without starting it."""
     return EmbeddedPostgres(settings.data_dir or get_default_data_dir())
-
-
-async def get_dsns(settings: Settings) -> Dsns:
-    """Return the connection string of each database role, starting the embedded server if necessary."""
-    if settings.dsn is None:
-        return await get_embedded_server(settings).ensure_running()
-    dsn = settings.dsn.get_secret_value()
-    admin = settings.admin_dsn.get_secret_value() if settings.admin_dsn else ""
-    return Dsns(admin=admin, writer=dsn, projector=dsn, reader=dsn)
 
 
 def ledger_exists(settings: Settings) -> bool:

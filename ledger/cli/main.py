@@ -140,6 +140,7 @@ def run() -> None:
         sys.stdout.flush()
     except OSError as exc:
         code = _report_output_error(exc)
+    gc.freeze()  # Collecting every loaded module at exit would take a tenth of a short command's time.
     sys.exit(code)
 
 

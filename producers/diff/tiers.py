@@ -8,9 +8,9 @@ optional references, or reported if there are none.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
-
-import networkx as nx
+from graphlib import CycleError, TopologicalSorter
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -42,6 +42,8 @@ def assign_tiers(nodes: Mapping[str, Sequence[Edge]]) -> Tiers:
     Edges to unknown nodes are ignored. The tiers of nodes in a reported cycle are meaningless.
     """
     graph = {node: sorted(edge for edge in nodes[node] if edge.target in nodes) for node in sorted(nodes)}
+    with suppress(CycleError):
+        return Tiers(_compute_depths(graph))
     result = Tiers(tiers={})
     pending = _find_cyclic_components(graph, _list_targets(graph))
     while pending:
@@ -79,16 +81,12 @@ def _list_targets(graph: Mapping[str, Sequence[Edge]]) -> list[str]:
     return sorted({edge.target for edges in graph.values() for edge in edges})
 
 
-def _build_digraph(graph: Mapping[str, Sequence[Edge]], nodes: Collection[str]) -> nx.DiGraph:
-    """Return the edges that leave ``nodes``, reversed to point from dependency to dependant."""
-    digraph = nx.DiGraph()
-    digraph.add_edges_from((edge.target, node) for node in nodes for edge in graph[node])
-    return digraph
-
-
 def _find_cyclic_components(graph: Mapping[str, list[Edge]], nodes: Collection[str]) -> list[frozenset[str]]:
     """Return the strongly connected components among ``nodes`` that contain a cycle."""
-    digraph = _build_digraph(graph, nodes)
+    import networkx as nx  # It is slow to import, and most plans have no cycle.
+
+    digraph = nx.DiGraph()
+    digraph.add_edges_from((edge.target, node) for node in nodes for edge in graph[node])
     loops = set(nx.nodes_with_selfloops(digraph))
     return [
         frozenset(component)
@@ -164,8 +162,9 @@ def _find_back_edges(
 
 
 def _compute_depths(graph: Mapping[str, Sequence[Edge]]) -> dict[str, int]:
-    """Return the length of the longest path from each node of an acyclic graph."""
+    """Return the length of the longest path from each node, or raise ``CycleError``."""
+    dependencies = {node: [edge.target for edge in graph[node]] for node in _list_targets(graph)}
     depths = dict.fromkeys(graph, 0)
-    for depth, generation in enumerate(nx.topological_generations(_build_digraph(graph, _list_targets(graph)))):
-        depths.update(dict.fromkeys(generation, depth))
-    return {node: max((depths[edge.target] + 1 for edge in edges), default=0) for node, edges in graph.items()}
+    for node in (*TopologicalSorter(dependencies).static_order(), *graph):
+        depths[node] = max((depths[edge.target] + 1 for edge in graph[node]), default=0)
+    return depths

@@ -20,12 +20,13 @@ from typing import Any
 import asyncpg
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from ledger.audit import Level, verify_binding
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.checkpoints.verifier import TrustedCheckpoint, load_trusted_checkpoint
 from ledger.audit.export.verifier import verify_export
 from ledger.audit.export.writer import export_binding
+from ledger.audit.model.report import Level
+from ledger.audit.verification.verify import verify_binding
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore
 from tests.support.fakes.unbatched_ledger import UnbatchedLedger

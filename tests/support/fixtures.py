@@ -128,7 +128,7 @@ def _build_dsns(server: PostgresServer, admin_dsn: str) -> dict[str, str]:
 @pytest.fixture
 def in_process_digests(monkeypatch: pytest.MonkeyPatch) -> None:
     """Digest snapshots without a subprocess, for tests that verify hundreds of times."""
-    monkeypatch.setattr(verify, "digest_in_subprocess", lambda paths: [digest_in_process(path) for path in paths])
+    monkeypatch.setattr(verify, "digest_snapshots", lambda paths: [digest_in_process(path) for path in paths])
 
 
 @pytest.fixture(autouse=True)

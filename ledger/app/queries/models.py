@@ -22,7 +22,7 @@ T = TypeVar("T")
 class View(BaseModel):
     """Base class of all read models."""
 
-    model_config = ConfigDict(frozen=True, from_attributes=True)
+    model_config = ConfigDict(frozen=True, from_attributes=True, defer_build=True)
 
 
 class Page(View, Generic[T]):

@@ -38,7 +38,7 @@ from ledger.plan.format.manifest import (
     require_canonical_manifest,
 )
 from ledger.plan.storage.files import open_regular, resolve_inside, unreadable_error
-from ledger.plan.storage.snapshot_process import DigestResult, digest_in_subprocess
+from ledger.plan.storage.snapshot_process import DigestResult, digest_snapshots
 
 MAX_SNAPSHOTS = 1_000
 """The maximum number of source snapshots in a plan. There is one per kind."""
@@ -214,7 +214,7 @@ class _ArtifactVerifier:
             for record, problem in zip(records, path_problems, strict=False)
             if problem is None
         }
-        results = dict(zip(targets, digest_in_subprocess(list(targets.values())), strict=True))
+        results = dict(zip(targets, digest_snapshots(list(targets.values())), strict=True))
         for record, path_problem in zip(records, path_problems, strict=False):
             problem = path_problem or self._check_snapshot_digest(record, results[record["path"]])
             if problem is not None:

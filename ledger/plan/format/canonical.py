@@ -40,6 +40,8 @@ def canonical_value(value: Any, *, kind: str, field: str) -> Any:
 
 
 def _convert(value: Any, kind: str, field: str, depth_left: int) -> Any:
+    if type(value) is str and value.isascii() and "\x00" not in value:
+        return value  # By far the most common case.
     match value:
         case None | bool():
             return value

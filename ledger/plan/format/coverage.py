@@ -225,9 +225,9 @@ class CoverageLine(_StrictModel):
             for name, value in vars(self).items()
             if value is not None and (name not in _COLLECTIONS or value)
         }
-        record["providers"] = dict(self.providers)
+        record["providers"] = vars(self.providers).copy()
         if self.entry is not None:
-            record["entry"] = dict(self.entry)
+            record["entry"] = vars(self.entry).copy()
         if self.differences:
             record["differences"] = {name: dict(difference) for name, difference in self.differences.items()}
         if self.conflicts:

@@ -26,6 +26,7 @@ from ledger.plan.format.layout import short_repr
 from ledger.plan.format.model import SourceSnapshotRecord
 from ledger.plan.storage.files import DurableFile, translate_write_errors
 from ledger.plan.storage.snapshot_digest import EXTRACT_COLUMN, snapshot_digest
+from ledger.plan.storage.snapshot_process import DigestResult, remember_digest
 
 SOURCE_ID_COLUMN: Final = "_source_id"
 TOMBSTONE_COLUMN: Final = "_tombstone"
@@ -182,6 +183,7 @@ class SnapshotWriter:
             self._path.unlink(missing_ok=True)
             found = "a file without that column" if lost else f"{count} rows with another digest"
             raise self._read_back_error(lost or "any field", found)
+        remember_digest(self._path, DigestResult(digest, count))
         relative = f"{self._path.parent.name}/{self._path.name}"
         return SourceSnapshotRecord(path=relative, digest=digest, row_count=count)
 

@@ -7,17 +7,20 @@ too large. If the subprocess cannot start or gets less than its full memory, the
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import importlib
 import json
 import os
 import resource
 import subprocess
 import sys
+from collections import deque
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from ledger.plan.format.errors import PlanArtifactUnreadableError, SnapshotCorruptError
+from ledger.plan.storage.files import read_regular
 from ledger.runtime.resources import ResourceExhaustedError, find_resource_error
 
 MAX_MEMORY = 2 * 1024**3
@@ -26,6 +29,7 @@ MAX_MEMORY = 2 * 1024**3
 MAX_SECONDS = 300
 """The CPU limit per snapshot. A million rows of twenty fields take about 15 seconds."""
 
+_MAX_REMEMBERED_BYTES = 8 * 1024**2
 _READY = "ready"
 _TOO_LARGE = f"a table that cannot be read with {MAX_MEMORY // 1024**2:,} MiB of memory in {MAX_SECONDS} seconds"
 
@@ -43,6 +47,32 @@ class DigestResult:
     rows: int = 0
     problem: str = ""
     unreadable: bool = False
+
+
+_written: deque[tuple[bytes, DigestResult]] = deque(maxlen=1_000)
+"""The SHA-256 and the result of the latest files that this process wrote and read back."""
+
+
+def remember_digest(path: Path, result: DigestResult) -> None:
+    """Record the result for a snapshot that this process has just written."""
+    if file_hash := _hash_file(path):
+        _written.append((file_hash, result))
+
+
+def digest_snapshots(paths: Sequence[Path]) -> list[DigestResult]:
+    """Return a result for each snapshot. No subprocess is needed if this process wrote exactly these bytes."""
+    known = dict(_written.copy())
+    with contextlib.suppress(KeyError):
+        return [known[_hash_file(path)] for path in paths]
+    return digest_in_subprocess(paths)
+
+
+def _hash_file(path: Path) -> bytes:
+    """Return the SHA-256 of a file, or no bytes if it is large or unreadable."""
+    with contextlib.suppress(PlanArtifactUnreadableError):
+        if data := read_regular(path, max_size=_MAX_REMEMBERED_BYTES):
+            return hashlib.sha256(data).digest()
+    return b""
 
 
 def digest_in_subprocess(paths: Sequence[Path]) -> list[DigestResult]:

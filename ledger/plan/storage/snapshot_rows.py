@@ -14,7 +14,7 @@ from typing import Any, Final
 from ledger.core.schema import Attribute, Kind
 from ledger.plan.storage.snapshot import SOURCE_ID_COLUMN, TOMBSTONE_COLUMN, ColumnType
 from ledger.plan.storage.snapshot_digest import corrupt_snapshot_error, iter_snapshot_rows
-from ledger.plan.storage.snapshot_process import digest_in_subprocess
+from ledger.plan.storage.snapshot_process import digest_snapshots
 
 _COLUMN_TYPES: Final[Mapping[str, ColumnType]] = {
     **dict.fromkeys(("Number", "NumberPool", "Bandwidth", "Integer"), ColumnType.INTEGER),
@@ -48,7 +48,7 @@ def read_rows(path: Path, kind: Kind) -> Iterator[SnapshotRow]:
         SnapshotCorruptError: The file or one of its cells is invalid.
         ResourceExhaustedError: The subprocess cannot run.
     """
-    (result,) = digest_in_subprocess([path])
+    (result,) = digest_snapshots([path])
     if result.problem:
         raise corrupt_snapshot_error(path, result.problem)
     for row in iter_snapshot_rows(path):

@@ -11,13 +11,16 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from ledger.app.tokens import Role
-from ledger.audit import iter_states, load_history, publish_checkpoint, verify_binding
 from ledger.audit.checkpoints.proof import encode_proof, prove_operation
 from ledger.audit.checkpoints.proof_check import check_proof
+from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.export.verifier import verify_export
 from ledger.audit.export.writer import export_binding
 from ledger.audit.history.lookup import list_known_kinds
+from ledger.audit.history.objects import load_history
+from ledger.audit.history.state import iter_states
+from ledger.audit.verification.verify import verify_binding
 from ledger.plan.format.canonical import MAX_INTEGER_DIGITS, MAX_VALUE_NESTING, object_key
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore

@@ -12,8 +12,8 @@ import pytest
 from consumers.sandbox import RunningSandbox
 from consumers.simulation.restore_test import run_restore_test
 from ledger.app.tokens import Role
-from ledger.audit import iter_states, load_history
-from ledger.audit.history.objects import require_histories
+from ledger.audit.history.objects import load_history, require_histories
+from ledger.audit.history.state import iter_states
 from ledger.plan.format.model import PlannedOperation
 from ledger.settings.installation import DestinationSettings, Settings
 from ledger.store.ledger import Ledger

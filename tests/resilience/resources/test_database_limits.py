@@ -12,7 +12,7 @@ from structlog.testing import capture_logs
 
 from consumers.sandbox import RunningSandbox
 from consumers.writer.state.failpoints import Failpoint
-from ledger.audit import verify_binding
+from ledger.audit.verification.verify import verify_binding
 from ledger.core.exit_codes import ExitCode
 from ledger.store import writer as store_writer
 from ledger.store.db.connect import Timeouts

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from ledger.audit import Level, Status, VerifyReport, verify_binding
+from ledger.audit.model.report import Level, Status, VerifyReport
+from ledger.audit.verification.verify import verify_binding
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.recorded_runs import BINDING
 from tests.support.ledgers.store import connection_to

@@ -13,8 +13,8 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from ledger.audit import Level
 from ledger.audit.export.layout import describe_file, list_files, read_manifest, write_manifest
+from ledger.audit.model.report import Level
 
 Row = dict[str, Any]
 Forgery = Callable[[Path, Random], None]

@@ -7,8 +7,18 @@ import json
 import pytest
 
 from ledger.app.audit.models import VerificationInfo
-from ledger.audit import Break, LedgerTamperedError, Level, LevelReport, Status, VerifyReport, event_to_dict
-from ledger.audit.model.report import LEVEL_DESCRIPTIONS, LEVEL_UNITS, MAX_FINDINGS
+from ledger.audit.model.errors import LedgerTamperedError
+from ledger.audit.model.records import event_to_dict
+from ledger.audit.model.report import (
+    LEVEL_DESCRIPTIONS,
+    LEVEL_UNITS,
+    MAX_FINDINGS,
+    Break,
+    Level,
+    LevelReport,
+    Status,
+    VerifyReport,
+)
 from ledger.cli.terminal.verification import print_report
 from ledger.core.exit_codes import ExitCode
 from tests.support.ledgers.events import BRANCH, RUN, URL, EventLog

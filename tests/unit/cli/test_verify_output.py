@@ -11,9 +11,9 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from ledger.app.audit.models import Evidence, VerificationInfo
 from ledger.app.audit.service import describe_export
-from ledger.audit import Level, LevelReport, VerifyReport
 from ledger.audit.checkpoints.proof_check import ProofReport
 from ledger.audit.checkpoints.signed_note import SigningKey
+from ledger.audit.model.report import Level, LevelReport, VerifyReport
 from ledger.cli.terminal.output import OutputFormat
 from ledger.cli.terminal.verification import print_report, write_proof_report
 from ledger.core.errors import Finding

@@ -10,10 +10,10 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from consumers.service.checkpoints import CheckpointPolicy, CheckpointScheduler
-from ledger.audit import verify_binding
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.checkpoints.verifier import load_trusted_checkpoint
 from ledger.audit.model.errors import CannotSignError
+from ledger.audit.verification.verify import verify_binding
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
 from tests.support.ledgers.recorded_runs import BINDING, make_commit, make_plan

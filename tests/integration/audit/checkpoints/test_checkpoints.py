@@ -10,12 +10,13 @@ from datetime import UTC, datetime
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from ledger.audit import Break, Level, Status, VerifyReport, verify_binding
 from ledger.audit.checkpoints.checkpoint import Checkpoint
 from ledger.audit.checkpoints.publish import PublishedCheckpoint, compute_seal, publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey, VerifyingKey
 from ledger.audit.checkpoints.verifier import TrustedCheckpoint, load_trusted_checkpoint
 from ledger.audit.model.errors import CheckpointRefusedError, NoTrustedKeyError
+from ledger.audit.model.report import Break, Level, Status, VerifyReport
+from ledger.audit.verification.verify import verify_binding
 from ledger.events.catalog import CheckpointPublished, PlanSealed, new_event
 from ledger.store.db.errors import LedgerPermissionError
 from ledger.store.ledger import Ledger

@@ -12,7 +12,6 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from consumers.service.checkpoints import CheckpointPolicy, CheckpointScheduler
-from ledger.audit import Level, Status, verify_binding
 from ledger.audit.checkpoints.checkpoint import Checkpoint
 from ledger.audit.checkpoints.merkle import EMPTY_ROOT
 from ledger.audit.checkpoints.note_files import publish_and_save, write_note
@@ -21,6 +20,8 @@ from ledger.audit.checkpoints.published import count_uncovered_events
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.checkpoints.verifier import load_trusted_checkpoint
 from ledger.audit.model.errors import CannotSignError, CheckpointRefusedError
+from ledger.audit.model.report import Level, Status
+from ledger.audit.verification.verify import verify_binding
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import NewEvent, new_event

@@ -16,13 +16,14 @@ import pyarrow.parquet as pq
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from ledger.audit import Level, Status, VerifyReport, event_to_dict
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.export.layout import ExportManifest, read_manifest
 from ledger.audit.export.verifier import verify_export
 from ledger.audit.export.writer import export_binding
 from ledger.audit.model.errors import AlreadyExistsError, InvalidAuditFileError
+from ledger.audit.model.records import event_to_dict
+from ledger.audit.model.report import Level, Status, VerifyReport
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
 from tests.support.ledgers.audit_scenario import CREATED, SCENARIO_PLANS, UPDATED

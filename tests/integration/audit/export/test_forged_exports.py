@@ -12,13 +12,13 @@ from typing import Any
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from ledger.audit import Level, Status, VerifyReport
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.export.layout import read_manifest
 from ledger.audit.export.verifier import verify_export
 from ledger.audit.export.writer import export_binding
 from ledger.audit.model.errors import CheckpointBindingError, InvalidAuditFileError
+from ledger.audit.model.report import Level, Status, VerifyReport
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.audit_scenario import UPDATED
 from tests.support.ledgers.forged_exports import FORGERIES, edit_rows, rewrite_manifest

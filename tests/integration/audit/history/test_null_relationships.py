@@ -8,8 +8,9 @@ from typing import Any
 import pytest
 
 from consumers.sandbox import RunningSandbox
-from ledger.audit import iter_states, load_history
 from ledger.audit.history.object_pages import load_blame_summary, load_history_page
+from ledger.audit.history.objects import load_history
+from ledger.audit.history.state import iter_states
 from ledger.store.ledger import Ledger
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN, RealWriter
 from tests.support.ledgers.audit_scenario import make_covered_plan

@@ -6,9 +6,9 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from ledger.audit import Level, verify_binding
-from ledger.audit.model.report import LevelReport
+from ledger.audit.model.report import Level, LevelReport
 from ledger.audit.verification.inbox import check_commands
+from ledger.audit.verification.verify import verify_binding
 from ledger.store.ledger import Ledger
 from ledger.store.queries.inbox import AuditedCommand
 from tests.support.ledgers.audit_reports import edit, get_failed_levels, run_verify

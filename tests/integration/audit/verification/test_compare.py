@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from ledger.audit import verify_binding
 from ledger.audit.checkpoints.publish import compute_seal
 from ledger.audit.export.reader import ExportedLedger
 from ledger.audit.export.writer import export_binding
 from ledger.audit.verification import compare
 from ledger.audit.verification.compare import Comparison, compare_copies
+from ledger.audit.verification.verify import verify_binding
 from ledger.events.catalog import new_event
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.audit_scenario import CREATED

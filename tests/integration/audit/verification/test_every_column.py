@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from ledger.audit import verify_binding
 from ledger.audit.checkpoints.publish import publish_checkpoint
+from ledger.audit.verification.verify import verify_binding
 from ledger.core.errors import ApplyLedgerError
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.audit import Level, LevelReport, Status, verify_binding
+from ledger.audit.model.report import Level, LevelReport, Status
+from ledger.audit.verification.verify import verify_binding
 from ledger.store.db.sql_functions import load_expected_functions
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.recorded_runs import BINDING

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.audit import Level, Status, VerifyReport, verify_binding
+from ledger.audit.model.report import Level, Status, VerifyReport
+from ledger.audit.verification.verify import verify_binding
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore
 from tests.support.ledgers.recorded_runs import BINDING

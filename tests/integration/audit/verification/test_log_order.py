@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from ledger.audit import Level
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
+from ledger.audit.model.report import Level
 from tests.support.ledgers.audit_reports import get_failed_levels, run_verify
 from tests.support.ledgers.recorded_runs import Recorder, make_commit, make_plan
 from tests.support.ledgers.store import connection_to

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from ledger.audit import Level
+from ledger.audit.model.report import Level
 from tests.support.ledgers.audit_reports import get_failed_levels, run_verify
 from tests.support.ledgers.recorded_runs import Recorder, make_plan
 

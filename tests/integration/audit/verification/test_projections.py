@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.audit import Level, LevelReport, Status, verify_binding
+from ledger.audit.model.report import Level, LevelReport, Status
 from ledger.audit.verification import projections
+from ledger.audit.verification.verify import verify_binding
 from ledger.events.catalog import StoredEvent
 from ledger.events.encoding import decode_event
 from ledger.store.ledger import Ledger

@@ -7,8 +7,10 @@ import json
 import asyncpg
 import pytest
 
-from ledger.audit import BindingNotFoundError, LedgerTamperedError, Level, Status, verify_binding
+from ledger.audit.model.errors import BindingNotFoundError, LedgerTamperedError
 from ledger.audit.model.records import event_to_dict
+from ledger.audit.model.report import Level, Status
+from ledger.audit.verification.verify import verify_binding
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
 from ledger.core.exit_codes import ExitCode

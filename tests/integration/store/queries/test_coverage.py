@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from ledger.audit import verify_binding
 from ledger.audit.history.before_images import find_coverage
+from ledger.audit.verification.verify import verify_binding
 from ledger.plan.artifact.checksum import encode_checksum_body, plan_checksum
 from ledger.plan.format.canonical import canonical_json_bytes, operation_id
 from ledger.plan.format.coverage import CoverageLine, MappingEntry, Providers, encode_coverage

@@ -11,7 +11,7 @@ import pytest
 
 from consumers.sandbox import FaultRule
 from consumers.writer.state.failpoints import Failpoint
-from ledger.audit import verify_binding
+from ledger.audit.verification.verify import verify_binding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy

@@ -10,7 +10,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from ledger.plan.storage.snapshot_process import DigestResult, digest_in_process, digest_in_subprocess
+from ledger.plan.storage.snapshot import ColumnType, SnapshotWriter
+from ledger.plan.storage.snapshot_process import DigestResult, digest_in_process, digest_in_subprocess, digest_snapshots
 from ledger.runtime.resources import ResourceExhaustedError
 from tests.support.plans.artifacts import GOLDEN
 
@@ -108,3 +109,17 @@ def test_limits_do_not_affect_parent() -> None:
     before = resource.getrlimit(resource.RLIMIT_AS), resource.getrlimit(resource.RLIMIT_CPU)
     digest_in_subprocess([TAGS])
     assert (resource.getrlimit(resource.RLIMIT_AS), resource.getrlimit(resource.RLIMIT_CPU)) == before
+
+
+@pytest.mark.rules("A76")
+def test_own_snapshot_needs_no_subprocess_until_it_changes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "executable", "/bin/false")
+    path = tmp_path / "BuiltinTag.parquet"
+    with SnapshotWriter(path, kind="BuiltinTag", columns={"name": ColumnType.TEXT}) as writer:
+        writer.write("1", {"name": "red"})
+        writer.close()
+    assert digest_snapshots([path]) == [digest_in_process(path)]
+
+    path.write_bytes(path.read_bytes().replace(b"red", b"tan"))
+    with pytest.raises(ResourceExhaustedError, match="during startup"):
+        digest_snapshots([path])
