@@ -1,0 +1,1 @@
+"""The inverse plan of a run."""
