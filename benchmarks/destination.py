@@ -10,13 +10,14 @@ from multiprocessing.connection import Connection
 import httpx
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, build_settings_lookup
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings
 from consumers.sandbox.faults import FaultRule
 from consumers.sandbox.server import serve
 from ledger.plan.format.model import PlannedOperation
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN
 from tests.support.plans.committed import in_order
 from tests.support.plans.inventory_operations import device_type, interface_template, manufacturer
+from tests.support.servers.sandbox import build_settings_lookup
 
 BRANCH = "main"
 REQUEST_TIMEOUT = 30.0

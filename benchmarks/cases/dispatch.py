@@ -19,7 +19,6 @@ from pathlib import Path
 from benchmarks.destination import BRANCH
 from benchmarks.model import Case, Figure, RunOptions, Series, Target
 from benchmarks.server import ledger_server
-from consumers.sandbox import RunningSandbox
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit, Policy
 from ledger.store.embedded.server import Dsns
@@ -30,6 +29,7 @@ from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN
 from tests.support.kafka.topics import new_topics
 from tests.support.plans.committed import commit_of, in_order, save
 from tests.support.plans.inventory_operations import manufacturer
+from tests.support.servers.sandbox import RunningSandbox
 from tests.support.waiting import until
 
 _PROGRAM = (sys.executable, "-m", "ledger.cli.main", "work")

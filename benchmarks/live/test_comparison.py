@@ -20,10 +20,10 @@ from benchmarks.live.processes import Usage, run_measured
 from benchmarks.live.proxy import count_traffic
 from benchmarks.live.sizes import SIZES
 from benchmarks.model import RunOptions
-from consumers.sandbox import RunningSandbox
 from tests.e2e.live.infrahub import LiveBranch, LiveInfrahub
 from tests.e2e.live.inventories import read_rows
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN
+from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.slow
 

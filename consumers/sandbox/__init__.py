@@ -26,7 +26,7 @@ from __future__ import annotations
 from consumers.sandbox.app import Sandbox, create_app
 from consumers.sandbox.faults import ActiveFault, FaultAnswer, FaultRule, SandboxFaults
 from consumers.sandbox.journal import Journal, JournalEntry
-from consumers.sandbox.server import RunningSandbox, serve
+from consumers.sandbox.server import serve
 from consumers.sandbox.store.store import SandboxStore
 
 __all__ = [
@@ -35,7 +35,6 @@ __all__ = [
     "FaultRule",
     "Journal",
     "JournalEntry",
-    "RunningSandbox",
     "Sandbox",
     "SandboxFaults",
     "SandboxStore",

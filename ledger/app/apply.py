@@ -19,14 +19,13 @@ from consumers.writer.state.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.app.context import Context, ProgressCallback, Reporter, build_infrahub_settings, get_schema_cache
 from ledger.app.planning.replan import SourceReplanner
-from ledger.app.queries.run_models import Run
+from ledger.app.queries.run_models import Run, SummaryView
 from ledger.app.queries.runs import build_open_command
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import shorten_text
 from ledger.plan.format.layout import MANIFEST_FILE
 from ledger.plan.format.manifest import decode_manifest, parse_manifest
-from ledger.projections.run_summary import SUMMARY_KEYS
 from ledger.store.db.errors import EpochMovedError, FencedWriterError, LeaseHeldError
 from ledger.store.db.notifications import CommandListener
 from ledger.store.ledger import Ledger
@@ -166,7 +165,7 @@ def create_writer(
 
 def update_run_directory(run_dir: Path, run: Run) -> None:
     """Write the result to ``run.json``, and the row-count baseline if the run was applied (P122)."""
-    summary = {key: getattr(run, key) for key in SUMMARY_KEYS}
+    summary = {key: getattr(run, key) for key in SummaryView.model_fields}
     finish_run(run_dir, status="open" if run.is_pending else run.state, summary=summary, finished_at=datetime.now(UTC))
     if run.state == "applied":
         manifest = parse_manifest(decode_manifest((run_dir / MANIFEST_FILE).read_bytes()))

@@ -11,7 +11,7 @@ from starlette.types import Receive, Scope, Send
 from ledger.api.application import NO_TELEMETRY
 from ledger.api.http.auth import Authenticator
 from ledger.api.http.dependencies import ApiService
-from ledger.api.http.permissions import Endpoint, require_permission
+from ledger.api.http.permissions import require_permission
 from ledger.api.http.problems import install_error_handlers
 from ledger.api.http.request_bodies import reject_duplicates
 from ledger.core.errors import ApplyLedgerError
@@ -78,16 +78,6 @@ class Dashboard:
     def render_error(self, error: ApplyLedgerError, scope: Scope) -> Response:
         """Render an error that the middleware raised."""
         return render_error_page(self._renderer, Request(scope), error)
-
-
-def list_page_endpoints() -> list[Endpoint]:
-    """Return the method and path of every page and form."""
-    return [
-        (method, str(getattr(route, "path", "")))
-        for router in ROUTERS
-        for route in router.routes
-        for method in sorted(getattr(route, "methods", None) or ())
-    ]
 
 
 def _authorize(request: Request) -> None:

@@ -1,11 +1,11 @@
 """The ``runs`` projection: one document per run and one per attempted operation.
 
-Counts and flags are not stored. :mod:`ledger.projections.run_summary` derives them on read (P138).
+Counts and flags are not stored in these documents (P138).
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict
@@ -112,12 +112,6 @@ class RunState(State):
     def planned(self) -> int | None:
         """The number of operations in the plan, or None without a commit."""
         return self.commitment.operations_count if self.commitment else None
-
-    @property
-    def first_position(self) -> int:
-        """The position of the run's first event."""
-        positions = [transition.position for transition in (*self.starts[:1], *self.ends[:1])]
-        return min([self.commitment.position] if self.commitment else positions or [self.position])
 
 
 class Attempt(_FrozenModel):
@@ -252,3 +246,17 @@ OPERATION_FOLD = Fold(
     model=OperationState, key=_get_operation_key, step=_operation_step, batch_step=_operation_batch_step
 )
 RUNS = Projection(name="runs", version=1, folds=(RUN_FOLD, OPERATION_FOLD))
+
+
+def replay_run(events: Iterable[StoredEvent], run_id: str) -> tuple[RunState, list[OperationState]]:
+    """Return the documents of a run and of its operations, computed from events alone."""
+    run: RunState | None = None
+    operations: dict[str, OperationState] = {}
+    for event in events:
+        if event.run_id != run_id:
+            continue
+        if RUN_FOLD.key(event):
+            run = RUN_FOLD.apply(run, event)
+        elif key := OPERATION_FOLD.key(event):
+            operations[key.item] = OPERATION_FOLD.apply(operations.get(key.item), event)
+    return run or RunState(run_id=run_id, position=0), list(operations.values())

@@ -19,8 +19,6 @@ from ledger.projections.errors import ProjectionCollisionError, ProjectionDrifte
 from ledger.projections.fold import Fold, Key, Projection, State
 from ledger.projections.ownership.fold import OWNERSHIP
 from ledger.projections.registry import PROJECTIONS
-from ledger.projections.run_summary import RunSummary, summarise
-from ledger.projections.runs import RUNS, OperationState, RunState
 from ledger.store.db.connect import Timeouts
 from ledger.store.db.errors import UnreadableValueError
 from ledger.store.db.pool import Session, transaction
@@ -143,19 +141,6 @@ class ProjectionStore:
             processed += count
             if count == 0:
                 return cursor, processed
-
-    async def get_run_summary(self, binding_id: int, run_id: str) -> RunSummary | None:
-        """Return the projected summary of a run, or None if none of its events has been processed."""
-        rows = await self.session.fetch_all("documents_of_subject", RUNS.name, RUNS.version, binding_id, run_id)
-        documents = {row["item"]: row["document"] for row in rows}
-        run = documents.pop("", None)
-        if run is None and not documents:
-            return None
-        state = RunState.read(run, binding_id, Key(run_id, "")) if run else RunState(run_id=run_id, position=0)
-        return summarise(
-            state,
-            [OperationState.read(text, binding_id, Key(run_id, item)) for item, text in documents.items()],
-        )
 
     async def get_binding_statuses(self, binding_ids: Sequence[int]) -> dict[int, BindingStatus]:
         """Return the status of each binding that has events, by ID."""

@@ -58,12 +58,6 @@ where projection = $1 and version = $2 and slot = 'rebuild' and binding_id = $3;
 -- name: try_lock_rebuild
 select pg_try_advisory_xact_lock(hashtextextended('ledger.projection_rebuild', 0));
 
--- name: documents_of_subject
--- A run and its operations.
-select item, document from ledger.projection_document
-where projection = $1 and version = $2 and slot = 'live' and binding_id = $3 and subject = $4
-order by item;
-
 -- name: documents_of_bindings
 -- The binding-level document of each binding in $3.
 select binding_id, document from ledger.projection_document

@@ -18,7 +18,6 @@ from consumers.infrahub.client.gateway import InfrahubGateway
 from consumers.infrahub.client.settings import InfrahubSettings
 from consumers.infrahub.client.transport import PooledTransport, TransportFactory
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ConfigurationError
 from ledger.core.schema import DestinationSchema
 from ledger.destination import DispatchGuard, OpenDestination
 
@@ -29,7 +28,6 @@ __all__ = [
     "InfrahubReader",
     "InfrahubSettings",
     "SchemaCache",
-    "build_settings_lookup",
     "open_reader",
 ]
 
@@ -103,25 +101,6 @@ async def open_gateway(
     """Open a gateway without a dispatch guard, for queries about the server itself."""
     async with _connect(settings, _NullGuard(), settings.request_timeout, factory, planning=True) as gateway:
         yield gateway
-
-
-def build_settings_lookup(*destinations: InfrahubSettings) -> SettingsLookup:
-    """Return a function that finds the settings of a binding among ``destinations``."""
-    by_binding = {settings.binding: settings for settings in destinations}
-
-    def lookup(binding: DestinationBinding) -> InfrahubSettings:
-        settings = by_binding.get(binding.normalised())
-        if settings is None:
-            raise ConfigurationError(
-                f"Destination {binding.normalised()} is not declared.",
-                checked=f"the destination {binding.normalised()}",
-                expected=f"one of {', '.join(sorted(map(str, by_binding))) or 'none'}",
-                found="a destination that is not declared",
-                next_action="declare it, or commit the plan for a declared destination",
-            )
-        return settings
-
-    return lookup
 
 
 class _NullGuard:

@@ -13,7 +13,6 @@ from typing import Any
 
 from consumers.sandbox.model.branch import BranchInfo, BranchStore
 from consumers.sandbox.model.branch_changes import copy_changes
-from consumers.sandbox.model.content import dump_branch
 from consumers.sandbox.model.errors import ResolverError, build_validation_error
 from consumers.sandbox.model.merge_checks import find_changed_fields, find_violations, has_conflicts, list_conflicts
 from consumers.sandbox.model.model import SchemaModel, read_model
@@ -202,11 +201,6 @@ class SandboxStore:
         """Return the number of objects of a kind or generic."""
         with self.lock:
             return self.branches[branch].count(kind)
-
-    def content(self, *, branch: str = DEFAULT_BRANCH) -> list[dict[str, Any]]:
-        """Return all objects in a canonical form without ids and timestamps, for comparing stores."""
-        with self.lock:
-            return dump_branch(self.branches[branch])
 
     def _build_input(self, kind: str, fields: Mapping[str, Any]) -> dict[str, Any]:
         model = self.model.kinds[kind]

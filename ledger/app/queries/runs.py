@@ -15,8 +15,7 @@ from ledger.audit.model.records import try_parse_object
 from ledger.core.errors import Finding
 from ledger.events.catalog import Freshness
 from ledger.projections.run_lines import RUN_LINE_FOLD, RunLine
-from ledger.projections.run_summary import fold_run
-from ledger.projections.runs import SUCCESSES, OperationState, RunState
+from ledger.projections.runs import SUCCESSES, OperationState, RunState, replay_run
 from ledger.store.ledger import ApiLedger
 from ledger.store.queries.pages import CommittedRun, LifecycleEvent, OperationRow, RunRow
 from ledger.store.queries.records import BindingRow, RunCommand
@@ -226,9 +225,9 @@ async def _replay_run(ledger: ApiLedger, run: CommittedRun) -> tuple[RunRow, Run
     line: RunLine | None = None
     for event in events:
         line = RUN_LINE_FOLD.step(line, event)
-    summary = fold_run(events, run.row.run_id)
-    operations = [operation for operation in summary.operations if operation.attempts[0].outcome not in SUCCESSES]
-    return replace(run.row, line=line), summary.run, operations
+    state, attempted = replay_run(events, run.row.run_id)
+    operations = [operation for operation in attempted if operation.attempts[0].outcome not in SUCCESSES]
+    return replace(run.row, line=line), state, operations
 
 
 async def _load_failure(

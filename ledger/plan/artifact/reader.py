@@ -55,11 +55,6 @@ class RawPlanArtifact:
         return artifact_digest(self.manifest_bytes, self.operations)
 
     @property
-    def operations_bytes(self) -> bytes:
-        """The whole operations file, loaded into memory."""
-        return self.operations.read()
-
-    @property
     def coverage_lines(self) -> Collection[bytes] | None:
         """The lines of the coverage file with their newlines, read lazily."""
         return None if self.coverage is None else self.coverage.lines()

@@ -19,17 +19,6 @@ class RelayClaim:
     hash: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class RelayCursor:
-    """The head of a binding and the last position delivered to a topic."""
-
-    binding_id: int
-    url: str
-    branch: str
-    head_position: int
-    relayed_position: int
-
-
 class RelayQueries(BindingQueries):
     """The relay methods of ``Ledger``."""
 
@@ -70,10 +59,3 @@ class RelayQueries(BindingQueries):
     async def release_relay(self, claim: RelayClaim) -> None:
         """Release the claim so that another process can take over immediately."""
         await self._session.fetch_value("release_relay", claim.binding_id, claim.topic, claim.owner, claim.epoch)
-
-    async def list_relay_cursors(self, topic: str) -> list[RelayCursor]:
-        """Return each binding's cursor for a topic, oldest binding first."""
-        return [
-            RelayCursor(row["id"], row["url"], row["branch"], row["head_position"], row["relayed_position"])
-            for row in await self._session.fetch_all("relay_cursors", topic)
-        ]

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, build_settings_lookup
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings
 from consumers.infrahub.adapter.mutations import derive_client_id
 from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from ledger.plan.format.model import PlannedOperation
 from tests.contract.harness.session import Session, peer, values
 from tests.support.fakes.scripted_infrahub import Guard
 from tests.support.plans.operations import create, one
+from tests.support.servers.sandbox import build_settings_lookup
 
 
 class Surface:

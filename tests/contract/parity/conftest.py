@@ -6,12 +6,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from consumers.sandbox import RunningSandbox
 from tests.contract.harness.default_branch import require_main_opt_in
 from tests.contract.harness.recording import open_target
 from tests.contract.harness.schema import ensure_probe_kinds, sandbox_document
 from tests.contract.harness.session import Session
 from tests.e2e.live.infrahub import LiveInfrahub
+from tests.support.servers.sandbox import RunningSandbox
 
 
 @pytest.fixture(scope="module", params=["sandbox", pytest.param("real", marks=pytest.mark.live)])

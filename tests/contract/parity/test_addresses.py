@@ -5,13 +5,14 @@ from __future__ import annotations
 import pytest
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, build_settings_lookup
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings
 from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from consumers.infrahub.client.errors import StaleDestinationIdError
 from ledger.plan.format.model import PlannedOperation
 from tests.contract.harness.session import Session, peer, values
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard
 from tests.support.plans.operations import update
+from tests.support.servers.sandbox import build_settings_lookup
 
 pytestmark = pytest.mark.contract
 

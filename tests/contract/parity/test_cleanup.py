@@ -7,11 +7,11 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.sandbox import RunningSandbox
 from tests.contract.harness.catalog import CASES
 from tests.contract.harness.recording import open_target, run_case
 from tests.contract.harness.schema import PROBE_FILE, declared_kinds, sandbox_document
 from tests.contract.harness.session import Target
+from tests.support.servers.sandbox import RunningSandbox, dump_store
 
 pytestmark = pytest.mark.contract
 
@@ -42,13 +42,13 @@ def test_cleanup_restores_sandbox() -> None:
     with RunningSandbox(
         sandbox_document(), token="contract-token", reader_token="reader-token", seed="made"
     ) as running:
-        before = read_state(running.url, running.token), running.store.content()
+        before = read_state(running.url, running.token), dump_store(running.store)
         with open_target(running.url, running.token, reader=("reader-token", "old")) as target:
             for case in CASES.values():
                 if case.group in ("access", "branch", "generic", "merge"):
                     run_case(target, case)
             assert read_state(running.url, running.token) != before[0]
-        assert (read_state(running.url, running.token), running.store.content()) == before
+        assert (read_state(running.url, running.token), dump_store(running.store)) == before
 
 
 def list_resources(target: Target, http: httpx.Client, *, is_real: bool) -> list[str]:

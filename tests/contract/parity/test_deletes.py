@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from consumers.sandbox import RunningSandbox
 from tests.contract.harness.objects import create_port
 from tests.contract.harness.recording import open_target
 from tests.contract.harness.schema import sandbox_document
 from tests.contract.harness.session import Session, peers, values
+from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.contract
 

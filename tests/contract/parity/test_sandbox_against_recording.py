@@ -6,13 +6,13 @@ from collections.abc import Iterator
 
 import pytest
 
-from consumers.sandbox import RunningSandbox
 from tests.contract.harness.catalog import CASES
 from tests.contract.harness.comparison import find_differences, find_obsolete, find_unexpected
 from tests.contract.harness.known_differences import KNOWN_DIFFERENCES
 from tests.contract.harness.recording import Transcript, open_target, read_recording, run_case
 from tests.contract.harness.schema import sandbox_document
 from tests.contract.harness.session import Target
+from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.contract
 

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from consumers.sandbox import RunningSandbox
 from scripts.paths import ROOT
 from tests.support.harness.graphql_client import GraphQLClient
 from tests.support.plans.sandbox_schema import sandbox_schema
+from tests.support.servers.sandbox import RunningSandbox
 
 REAL_SCHEMA = ROOT / "examples/data/schema-api.json"
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from consumers.sandbox import RunningSandbox
 from tests.support.harness.graphql_client import GraphQLClient, values
+from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.contract
 

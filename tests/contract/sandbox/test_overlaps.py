@@ -9,8 +9,9 @@ from typing import Any
 
 import pytest
 
-from consumers.sandbox import FaultRule, RunningSandbox
+from consumers.sandbox import FaultRule
 from tests.support.harness.graphql_client import GraphQLClient, values
+from tests.support.servers.sandbox import RunningSandbox, dump_store
 
 pytestmark = pytest.mark.contract
 
@@ -118,9 +119,9 @@ def test_content_shows_duplicate_edges(lab: GraphQLClient, sandbox: RunningSandb
     tag = lab.write("LabTagUpsert", values(name="a"))
     data = {"id": device, "tags": [{"id": tag}]}
     lab.write("LabDeviceUpsert", data)
-    original = sandbox.store.content()
+    original = dump_store(sandbox.store)
     lab.write("LabDeviceUpsert", {"id": device, "tags": []})
     with hold_during_write(sandbox, lambda other: other.write("LabDeviceUpsert", data)):
         lab.write("LabDeviceUpsert", data)
-    doubled = sandbox.store.content()
+    doubled = dump_store(sandbox.store)
     assert doubled != original

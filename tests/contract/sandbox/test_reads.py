@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from consumers.sandbox import RunningSandbox
 from tests.support.harness.graphql_client import GraphQLClient, values
+from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.contract
 

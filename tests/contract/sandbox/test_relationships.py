@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from consumers.sandbox import RunningSandbox
 from tests.support.harness.graphql_client import GraphQLClient, values
+from tests.support.servers.sandbox import RunningSandbox, dump_store
 
 pytestmark = pytest.mark.contract
 
@@ -116,9 +116,9 @@ def test_stale_id_is_reported_before_missing_peer(lab: GraphQLClient) -> None:
 
 def test_missing_peer_writes_nothing(lab: GraphQLClient, tags: list[str], sandbox: RunningSandbox) -> None:
     site = lab.write("LabSiteUpsert", {**values(name="s"), "tags": _pointers(tags[:1])})
-    before = sandbox.store.content()
+    before = dump_store(sandbox.store)
     lab.refused("LabSiteUpsert", {"id": site, **values(description="x"), "tags": _pointers([tags[1], UNKNOWN_ID])})
-    assert sandbox.store.content() == before
+    assert dump_store(sandbox.store) == before
 
 
 def test_peer_of_the_wrong_kind_is_rejected(lab: GraphQLClient, tags: list[str]) -> None:

@@ -6,8 +6,8 @@ import uuid
 
 import pytest
 
-from consumers.sandbox import RunningSandbox
 from tests.support.harness.graphql_client import GraphQLClient, values
+from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.contract
 

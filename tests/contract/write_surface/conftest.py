@@ -9,17 +9,11 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.connection import (
-    InfrahubOpener,
-    InfrahubReader,
-    InfrahubSettings,
-    build_settings_lookup,
-    open_reader,
-)
-from consumers.sandbox import RunningSandbox
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubReader, InfrahubSettings, open_reader
 from ledger.destination import OpenDestination
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard
 from tests.support.plans.sandbox_schema import sandbox_schema
+from tests.support.servers.sandbox import RunningSandbox, build_settings_lookup
 
 
 @dataclass(frozen=True)

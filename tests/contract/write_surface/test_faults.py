@@ -6,7 +6,6 @@ import pytest
 
 from consumers.infrahub.adapter.mutations import derive_client_id
 from consumers.infrahub.client import errors
-from consumers.sandbox import RunningSandbox
 from consumers.sandbox.faults import FaultAnswer, FaultRule
 from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.plan.format.model import PlannedOperation
@@ -15,6 +14,7 @@ from tests.contract.write_surface.lab import apply, open_surface
 from tests.support.fakes.scripted_infrahub import RUN_ID
 from tests.support.plans.operations import create, one, update
 from tests.support.plans.sandbox_schema import sandbox_schema
+from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.contract
 

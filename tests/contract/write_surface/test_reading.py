@@ -10,7 +10,6 @@ from graphql import GraphQLSchema, parse, validate
 from consumers.infrahub.adapter.mutations import build_mutation_document
 from consumers.infrahub.adapter.pages import build_count_query, build_page_query
 from consumers.infrahub.adapter.peer_query import Component, build_lookup_query
-from consumers.sandbox import RunningSandbox
 from consumers.sandbox.graphql.schema import build_schema
 from consumers.sandbox.model.model import read_model
 from ledger.core.schema import DestinationSchema, parse_schema
@@ -19,6 +18,7 @@ from scripts.paths import ROOT
 from tests.contract.write_surface.conftest import Lab
 from tests.contract.write_surface.lab import read_all
 from tests.support.plans.sandbox_schema import sandbox_schema
+from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.contract
 

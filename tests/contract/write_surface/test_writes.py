@@ -13,6 +13,7 @@ from ledger.plan.format.model import PlannedOperation
 from tests.contract.write_surface.conftest import Lab
 from tests.contract.write_surface.lab import apply, open_surface, read_all
 from tests.support.plans.operations import create, many, one, update
+from tests.support.servers.sandbox import dump_store
 
 pytestmark = pytest.mark.contract
 
@@ -91,12 +92,12 @@ async def test_g05_stale_id_is_proven_unwritten(lab: Lab, case: str) -> None:
         store.create("LabSite", {"name": "dc1"})
     if case == "another kind":
         node_id = store.create("LabTag", {"name": "dc1"})
-    before = store.content()
+    before = dump_store(store)
     with pytest.raises(StaleDestinationIdError, match="fresh plan"):
         await apply(
             lab, update("LabSite", {"name": "dc1"}, {"name": "dc1", "description": "x"}, destination_id=node_id)
         )
-    assert store.content() == before
+    assert dump_store(store) == before
 
 
 @pytest.mark.rules("P39", "P133", "G5")

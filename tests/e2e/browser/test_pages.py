@@ -10,11 +10,10 @@ import pytest_asyncio
 from playwright.async_api import Browser
 
 from ledger.app.tokens import Role
-from ledger.dashboard.application import list_page_endpoints
 from tests.e2e.browser.conftest import BROWSER_MARKS, Site, create_database, open_site
 from tests.support.servers.postgres import PostgresServer
 from tests.support.web.browser import NARROW, MonitoredPage
-from tests.support.web.page_examples import ALL, EMPTY, EXAMPLES, EXEMPT_ROUTES, PUBLIC, Example
+from tests.support.web.page_examples import ALL, EMPTY, EXAMPLES, EXEMPT_ROUTES, PUBLIC, Example, list_page_endpoints
 
 pytestmark = BROWSER_MARKS
 

@@ -15,12 +15,12 @@ from pathlib import Path
 
 import pytest
 
-from consumers.sandbox.server import RunningSandbox
 from ledger.core.binding import DestinationBinding
 from ledger.store.embedded.server import EmbeddedPostgres
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
 from tests.support.harness.cli import TOKEN, CommandLine, InProcessCli
+from tests.support.servers.sandbox import RunningSandbox
 
 SCHEMA = ROOT / "examples/data/schema-api.json"
 

@@ -13,6 +13,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from ledger.audit.checkpoints.signed_note import SigningKey
 from tests.support.harness.cli import CommandLine, InProcessCli
+from tests.support.servers.sandbox import dump_store
 
 pytestmark = pytest.mark.integration
 
@@ -158,7 +159,7 @@ def test_restore_test_rebuilds_applied_state(cli: CommandLine) -> None:
     restore = ("replay", "--onto", cli.sandbox.url, "--branch", target, *record)
     result = _run_json(cli, *restore)
     assert (result["asserted"], result["equal"], result["different"], result["not_rebuilt_total"]) == (3, 2, 0, 0)
-    content = json.dumps(cli.sandbox.store.content(branch=target))
+    content = json.dumps(dump_store(cli.sandbox.store, branch=target))
     assert all(text in content for text in ("red", "hot", "blue", "cold"))
     assert "warm" not in content
     # Restore the state after the first run.
@@ -167,7 +168,7 @@ def test_restore_test_rebuilds_applied_state(cli: CommandLine) -> None:
     at = str(_run_json(cli, "runs", "show", first["run"])["position"])
     result = _run_json(cli, "replay", "--onto", cli.sandbox.url, "--branch", yesterday, *record, "--at", at)
     assert (result["position"], result["asserted"], result["equal"], result["different"]) == (int(at), 2, 2, 0)
-    content = json.dumps(cli.sandbox.store.content(branch=yesterday))
+    content = json.dumps(dump_store(cli.sandbox.store, branch=yesterday))
     assert "warm" in content
     assert "hot" not in content
     # The target must be empty and must have no events.

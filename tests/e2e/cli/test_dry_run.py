@@ -14,11 +14,11 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.sandbox.server import RunningSandbox
 from ledger.store.embedded.server import EmbeddedPostgres
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
 from tests.support.harness.cli import TOKEN, CommandLine, InProcessCli
+from tests.support.servers.sandbox import RunningSandbox
 
 SCHEMA = ROOT / "examples/data/schema-api.json"
 pytestmark = pytest.mark.integration

@@ -10,7 +10,7 @@ from typing import Any
 
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, build_settings_lookup
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings
 from consumers.infrahub.adapter.peers import InfrahubPeerResolver
 from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from ledger.core.schema import DestinationSchema
@@ -18,6 +18,7 @@ from ledger.plan.format.model import PlannedOperation
 from tests.e2e.live.infrahub import LiveBranch
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard
 from tests.support.proxies.http import HttpProxy
+from tests.support.servers.sandbox import build_settings_lookup
 
 
 @dataclass(frozen=True)

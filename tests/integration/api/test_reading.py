@@ -14,8 +14,8 @@ from ledger.app.tokens import Role
 from ledger.events.catalog import RunResumed
 from ledger.events.chain import event_hash
 from ledger.events.commit import Policy
-from ledger.projections.run_summary import fold_run
 from tests.support.ledgers.recorded_runs import Recorder, make_plan
+from tests.support.ledgers.run_summary import fold_run
 from tests.support.web.api import BASE, Served
 
 pytestmark = pytest.mark.integration

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from consumers.sandbox import RunningSandbox
 from ledger.store.ledger import Ledger
 from tests.resilience.field_failures.broker.conftest import topic
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN, RealWriter
 from tests.support.kafka.commit_paths import CommitPath, Direct, ThroughKafka
 from tests.support.kafka.commit_topic import CommitTopic
+from tests.support.servers.sandbox import RunningSandbox
 
 __all__ = ["topic"]
 

@@ -10,10 +10,9 @@ import pytest
 
 from ledger.api.http.permissions import Endpoint
 from ledger.app.tokens import Role
-from ledger.dashboard.application import list_page_endpoints
 from ledger.dashboard.rendering.permissions import PAGE_PERMISSIONS, PUBLIC_PAGES
 from tests.support.web.api import Served
-from tests.support.web.page_examples import EXAMPLES
+from tests.support.web.page_examples import EXAMPLES, list_page_endpoints
 from tests.support.web.visitors import visitor
 
 pytestmark = pytest.mark.integration

@@ -19,6 +19,7 @@ from ledger.events.catalog import StoredEvent
 from ledger.store.db.errors import AlarmError, RelayFencedError, RelayHeldError
 from ledger.store.ledger import Ledger
 from tests.support.kafka.commit_topic import CommitTopic
+from tests.support.kafka.relay import list_relay_cursors
 from tests.support.ledgers.store import BINDING, connection_to, make_commit
 from tests.support.waiting import until_true
 
@@ -55,7 +56,7 @@ async def read_events(ledger: Ledger, binding_id: int) -> list[StoredEvent]:
 
 async def get_cursor(ledger: Ledger, topic: str, binding_id: int) -> int:
     return next(
-        item.relayed_position for item in await ledger.list_relay_cursors(topic) if item.binding_id == binding_id
+        item.relayed_position for item in await list_relay_cursors(ledger, topic) if item.binding_id == binding_id
     )
 
 
@@ -81,7 +82,7 @@ async def run_relay(
 
 async def relay_everything(settings: RelaySettings, ledger: Ledger, sink: EventSink | None = None) -> None:
     async def is_done() -> bool:
-        cursors = await ledger.list_relay_cursors(settings.topic)
+        cursors = await list_relay_cursors(ledger, settings.topic)
         return all(item.relayed_position == item.head_position for item in cursors)
 
     async with run_relay(settings, ledger, sink):
@@ -109,7 +110,7 @@ async def test_g10_new_events_and_bindings_are_relayed(settings: RelaySettings, 
 
         async def is_done() -> bool:
             cursors = {
-                item.binding_id: item.relayed_position for item in await inbox.list_relay_cursors(settings.topic)
+                item.binding_id: item.relayed_position for item in await list_relay_cursors(inbox, settings.topic)
             }
             return (cursors[first], cursors[second]) == (3, 2)
 

@@ -8,12 +8,12 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from consumers.sandbox import RunningSandbox
 from ledger.app import Application
 from scripts.paths import ROOT
 from tests.support.harness.lab import SCHEMA, Lab
 from tests.support.harness.pipeline import Pipeline
 from tests.support.servers.rest_source import TOKEN
+from tests.support.servers.sandbox import RunningSandbox
 
 
 @pytest.fixture(scope="module")

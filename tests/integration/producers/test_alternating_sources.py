@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from consumers.sandbox import RunningSandbox
 from ledger.app import Application
 from tests.support.plans.planning import LIBRARY, NETBOX, write_config
+from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 

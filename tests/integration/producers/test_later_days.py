@@ -12,7 +12,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consumers.sandbox import RunningSandbox
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.artifact.coverage import read_coverage
 from ledger.plan.format.coverage import CoverageLine
@@ -21,6 +20,7 @@ from producers.planning.sync import PlannedRun
 from tests.support.harness.pipeline import Pipeline, names, operations
 from tests.support.plans.planning import Rows, entry, mapped, write_config
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
+from tests.support.servers.sandbox import RunningSandbox
 
 NAME = attribute("name", optional=False, unique=True)
 BY_NAME = ["name__value"]

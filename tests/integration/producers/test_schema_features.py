@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
-from consumers.sandbox import RunningSandbox
 from producers.errors import PlanRefusedError
 from tests.support.harness.pipeline import Pipeline, Rows
 from tests.support.harness.real_writer import TOKEN
 from tests.support.plans.lab_schema import attribute, node, relationship
 from tests.support.plans.planning import entry, mapped
+from tests.support.servers.sandbox import RunningSandbox
 
 
 def kind(namespace: str, name: str, key: list[str], *fields: dict[str, Any], **more: Any) -> dict[str, Any]:

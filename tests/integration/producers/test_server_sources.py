@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from consumers.sandbox.server import RunningSandbox
 from ledger.app import Application
 from ledger.core.diagnostics import Verdict
 from producers.errors import SourceUnreadableError
 from tests.support.plans.planning import entry, mapped, write_config
 from tests.support.servers.rest_source import RECORDINGS, TOKEN, serve_recording
+from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.integration
 

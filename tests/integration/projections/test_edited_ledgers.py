@@ -14,6 +14,7 @@ from ledger.store.db.errors import UnreadableValueError
 from ledger.store.ledger import ApiLedger
 from ledger.store.projections import ProjectionSlot, ProjectionStore
 from tests.support.ledgers.recorded_runs import Recorder, make_commit, make_plan, recorder
+from tests.support.ledgers.run_summary import get_run_summary
 
 pytestmark = pytest.mark.integration
 
@@ -71,7 +72,7 @@ async def test_g11_malformed_document_is_identified(
     await _edit(ledger_dsns, """update ledger.projection_document set document = '{"position": "many"}'""")
 
     with pytest.raises(UnreadableDocumentError, match="apply-ledger rebuild") as exc_info:
-        await store.get_run_summary(recording.binding_id, "run-1")
+        await get_run_summary(store, recording.binding_id, "run-1")
     assert "run run-1 of binding" in str(exc_info.value)
     assert "many" not in str(exc_info.value), "the error quotes a stored value"
 

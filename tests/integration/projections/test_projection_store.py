@@ -11,12 +11,12 @@ import pytest
 
 from ledger.projections.errors import ProjectionCollisionError, ProjectionDriftedError, RebuildBusyError
 from ledger.projections.registry import PROJECTIONS
-from ledger.projections.run_summary import fold_run
 from ledger.store import projections
 from ledger.store.ledger import ApiLedger
 from ledger.store.projection_rebuild import rebuild
 from ledger.store.projections import ProjectionSlot, ProjectionStore
 from tests.support.ledgers.recorded_runs import Recorder, make_plan, recorder
+from tests.support.ledgers.run_summary import fold_run, get_run_summary
 
 pytestmark = pytest.mark.integration
 
@@ -68,10 +68,10 @@ async def test_g03_stored_summary_matches_event_fold(recording: Recorder, store:
 
     events = [event async for event in recording.ledger.iter_events(recording.binding_id)]
     for run_id in ("run-1", "run-2", "run-3"):
-        summary = await store.get_run_summary(recording.binding_id, run_id)
+        summary = await get_run_summary(store, recording.binding_id, run_id)
         assert summary is not None
         assert summary.to_dict() == fold_run(events, run_id).to_dict()
-    first = await store.get_run_summary(recording.binding_id, "run-1")
+    first = await get_run_summary(store, recording.binding_id, "run-1")
     assert first is not None
     assert (first.state, first.count("applied"), first.skipped_delete_count, first.not_attempted) == (
         "applied",
@@ -79,7 +79,7 @@ async def test_g03_stored_summary_matches_event_fold(recording: Recorder, store:
         1,
         0,
     )
-    assert await store.get_run_summary(recording.binding_id, "no-such-run") is None
+    assert await get_run_summary(store, recording.binding_id, "no-such-run") is None
 
 
 @pytest.mark.rules("G3", "G6")
@@ -104,7 +104,7 @@ async def test_g03_run_list_counts_match_summaries(
 
     assert [line.run_id for line in lines] == ["run-4", "run-3", "run-2", "run-1"]
     for line in lines:
-        summary = await store.get_run_summary(recording.binding_id, line.run_id)
+        summary = await get_run_summary(store, recording.binding_id, line.run_id)
         assert summary is not None
         assert (line.applied, line.skipped) == (summary.count("applied"), summary.count("skipped"))
         assert (line.count("failed"), line.count("unknown")) == (summary.count("failed"), summary.count("unknown"))

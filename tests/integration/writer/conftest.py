@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from consumers.sandbox import RunningSandbox
 from ledger.store.ledger import Ledger
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN, RealWriter
+from tests.support.servers.sandbox import RunningSandbox
 
 
 @pytest.fixture(scope="module")

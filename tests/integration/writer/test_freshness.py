@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from consumers.freshness.monitor import MAX_AGE
-from consumers.sandbox import FaultAnswer, FaultRule, RunningSandbox
+from consumers.sandbox import FaultAnswer, FaultRule
 from consumers.writer.runs import RunOutcome
 from ledger.core.exit_codes import ExitCode
 from ledger.destination import DestinationUnavailableError
@@ -20,6 +20,7 @@ from tests.integration.producers.test_later_days import NODES, Inventory, host, 
 from tests.support.harness.pipeline import Pipeline, operations
 from tests.support.plans.committed import cover, save
 from tests.support.plans.operations import update
+from tests.support.servers.sandbox import RunningSandbox
 
 
 @pytest.fixture(scope="module")

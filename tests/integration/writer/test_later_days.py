@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from consumers.sandbox import RunningSandbox
 from consumers.simulation.restore_test import run_restore_test
 from ledger.app.tokens import Role
 from ledger.audit.history.objects import load_history, require_histories
@@ -21,6 +20,7 @@ from tests.support.harness.real_writer import TOKEN, RealWriter, settings_for
 from tests.support.plans.committed import commit_of, cover, in_order, save
 from tests.support.plans.operations import clear, create, many, one, step, update
 from tests.support.plans.sandbox_schema import sandbox_schema
+from tests.support.servers.sandbox import RunningSandbox
 from tests.support.web.api import BASE, served
 
 pytestmark = pytest.mark.integration

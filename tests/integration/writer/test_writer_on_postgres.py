@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from consumers.sandbox import RunningSandbox
 from consumers.sandbox.faults import FaultAnswer, FaultRule
 from consumers.writer.state.failpoints import Failpoint
 from consumers.writer.worker import Worker
@@ -27,6 +26,7 @@ from tests.support.plans.inventory_operations import (
     device_type,
     manufacturer,
 )
+from tests.support.servers.sandbox import RunningSandbox
 from tests.support.waiting import until_true
 
 pytestmark = pytest.mark.integration

@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
-from consumers.sandbox import RunningSandbox
 from ledger.store.ledger import Ledger
 from tests.resilience.faults.evidence import commit_mixed
 from tests.resilience.faults.writer_process import Task, run
 from tests.support.harness.processes import RealProcess
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN, RealWriter
 from tests.support.ledgers.store import connection_to
+from tests.support.servers.sandbox import RunningSandbox
 
 StartWriter = Callable[..., RealProcess]
 Content = list[dict[str, Any]]

@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from consumers.sandbox import RunningSandbox
 from consumers.writer.state.failpoints import Failpoint
 from ledger.audit.verification.verify import verify_binding
 from ledger.core.exit_codes import ExitCode
@@ -24,6 +23,7 @@ from tests.support.harness.real_writer import RealWriter
 from tests.support.ledgers.store import claim, connection_to
 from tests.support.plans.inventory_operations import manufacturer
 from tests.support.servers.database_faults import refusing
+from tests.support.servers.sandbox import RunningSandbox
 from tests.support.servers.small_database import SmallDatabase, small_database
 from tests.support.waiting import until, until_true
 

@@ -7,9 +7,9 @@ from typing import Any
 
 from ledger.events.catalog import TERMINAL_KINDS, StoredEvent
 from ledger.projections.binding_status import BINDING_FOLD, BindingStatus
-from ledger.projections.run_summary import fold_run
 from tests.resilience.state_machine.builders import OPERATIONS, RUNS
 from tests.resilience.state_machine.model import SUCCESSES, BindingModel
+from tests.support.ledgers.run_summary import fold_run
 
 
 def check_projections(events: Sequence[StoredEvent], model: BindingModel) -> None:

@@ -12,8 +12,7 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
-from consumers.sandbox import RunningSandbox
+from consumers.infrahub.adapter.connection import InfrahubOpener
 from ledger.audit.verification.verify import verify_binding
 from ledger.core.exit_codes import ExitCode
 from ledger.store.ledger import Ledger
@@ -22,6 +21,7 @@ from tests.security.fuzz.responses.generate import build_intact
 from tests.security.fuzz.responses.server import FuzzResponse, FuzzTransport
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN, RealWriter
 from tests.support.plans.inventory_operations import manufacturer
+from tests.support.servers.sandbox import RunningSandbox, build_settings_lookup
 
 pytestmark = pytest.mark.integration
 

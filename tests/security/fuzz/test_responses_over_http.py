@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
+from consumers.infrahub.adapter.connection import InfrahubOpener
 from ledger.core.binding import DestinationBinding
 from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
 from tests.security.fuzz.responses.results import check_error_text
@@ -23,6 +23,7 @@ from tests.security.fuzz.responses.writes import FORMS, TOKEN
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, lab_settings
 from tests.support.plans.lab_schema import lab_document
 from tests.support.servers.raw_http import Behaviour, RawServer, disconnect, hang, raw_server, respond
+from tests.support.servers.sandbox import build_settings_lookup
 
 UPDATE, OPERATION = FORMS[0]
 CONFIRMED = json.dumps({"data": {UPDATE.field: {"ok": True, "object": {"id": UPDATE.node_id}}}}).encode()

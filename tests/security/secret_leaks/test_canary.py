@@ -22,7 +22,6 @@ from urllib.parse import urlsplit
 import asyncpg
 import pytest
 
-from consumers.sandbox.server import RunningSandbox
 from ledger.plan.artifact.checksum import plan_checksum
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.store.embedded.server import Dsns, EmbeddedPostgres
@@ -33,6 +32,7 @@ from tests.security.secret_leaks.canaries import PLANTED, Leak, search
 from tests.security.secret_leaks.echoing import ECHOES, EchoingDestination
 from tests.security.secret_leaks.workplace import Workplace
 from tests.support.plans.field_schema import field_schema
+from tests.support.servers.sandbox import RunningSandbox, dump_store
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.rules("G12")]
 
@@ -119,7 +119,7 @@ def test_g12_password_attribute_is_not_planned_or_read(place: Workplace, sandbox
     place.run("plan", "--config-file", "codes.yml", code=3)
     assert "(LabSafe).code" in place.get_last_stderr()
     assert place.plan("safes")["counts"]["none"] == 1
-    (safe,) = [item for item in sandbox.store.content(branch="main") if canaries.STORED_PASSWORD in str(item)]
+    (safe,) = [item for item in dump_store(sandbox.store, branch="main") if canaries.STORED_PASSWORD in str(item)]
     assert "main safe" in str(safe)
 
 

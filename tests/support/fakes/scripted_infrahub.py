@@ -12,16 +12,11 @@ from typing import Any
 
 import httpx
 
-from consumers.infrahub.adapter.connection import (
-    InfrahubOpener,
-    InfrahubReader,
-    InfrahubSettings,
-    build_settings_lookup,
-    open_reader,
-)
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubReader, InfrahubSettings, open_reader
 from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from ledger.core.binding import DestinationBinding
 from tests.support.plans.lab_schema import lab_document
+from tests.support.servers.sandbox import build_settings_lookup
 
 URL = "http://infrahub.test"
 TOKEN = "s3cr3t-t0ken-of-the-lab"

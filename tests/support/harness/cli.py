@@ -14,11 +14,11 @@ from typing import Any
 
 import pytest
 
-from consumers.sandbox.server import RunningSandbox
 from ledger.cli.main import main
 from ledger.store.db import pool as session
 from ledger.store.db.connect import check_server
 from tests.support.harness.fork_server import get_fork_server
+from tests.support.servers.sandbox import RunningSandbox
 
 PROGRAM = (sys.executable, "-m", "ledger.cli.main")
 TOKEN = "canary-1f6b2c90-token"  # Must never appear in any output.

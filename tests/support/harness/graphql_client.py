@@ -7,7 +7,7 @@ from typing import Any, Self
 
 import httpx
 
-from consumers.sandbox import RunningSandbox
+from tests.support.servers.sandbox import RunningSandbox
 
 
 class GraphQLClient:

@@ -12,10 +12,10 @@ from typing import Any
 import httpx
 
 from consumers.freshness.replan import Replanner
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, build_settings_lookup, open_reader
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, open_reader
 from consumers.infrahub.adapter.peers import InfrahubPeerResolver
 from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
-from consumers.sandbox import JournalEntry, RunningSandbox
+from consumers.sandbox import JournalEntry
 from consumers.writer.runs import RunOutcome
 from consumers.writer.state.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
@@ -35,6 +35,7 @@ from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, ScriptedInfrahu
 from tests.support.plans.artifacts import manifest_document
 from tests.support.plans.committed import commit_of, in_order, save
 from tests.support.plans.planning import CLOCK, write_config
+from tests.support.servers.sandbox import RunningSandbox, build_settings_lookup, dump_store
 
 Rows = Mapping[str, Sequence[Mapping[str, Any]]]
 
@@ -93,7 +94,7 @@ class Pipeline:
 
     def content(self) -> list[dict[str, Any]]:
         """Return the branch's objects without ids and timestamps."""
-        return self.sandbox.store.content(branch=self.branch)
+        return dump_store(self.sandbox.store, branch=self.branch)
 
     def mutations(self) -> list[JournalEntry]:
         """Return the mutations that reached the branch."""

@@ -11,8 +11,8 @@ from typing import Any
 
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, build_settings_lookup
-from consumers.sandbox import JournalEntry, RunningSandbox
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings
+from consumers.sandbox import JournalEntry
 from consumers.writer.state.ports import postgres_connector
 from consumers.writer.state.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
@@ -24,6 +24,7 @@ from ledger.plan.format.model import PlannedOperation
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
 from tests.support.plans.committed import CREATED_AT, SOURCE, commit_of, in_order, save
+from tests.support.servers.sandbox import RunningSandbox, build_settings_lookup, dump_store
 
 REAL_SCHEMA = ROOT / "examples/data/schema-api.json"
 TOKEN = "sandbox-token"
@@ -172,4 +173,4 @@ class RealWriter(WriterOnLedger):
 
     def content(self) -> list[dict[str, Any]]:
         """Return the branch's objects without ids and timestamps."""
-        return self.sandbox.store.content(branch=self.branch)
+        return dump_store(self.sandbox.store, branch=self.branch)

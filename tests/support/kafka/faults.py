@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from ledger.events.commit import PlanCommit
 from ledger.store.ledger import Ledger
 from producers.runs.publish import BrokerNotReachedError, CommitPublisher, PublishSettings, PublishUnknownError
+from tests.support.kafka.relay import list_relay_cursors
 from tests.support.ledgers.store import BINDING, connection_to, make_commit
 from tests.support.waiting import until
 
@@ -83,6 +84,6 @@ class LedgerProbe:
         """Return a condition that the relay has reached ``position``."""
 
         async def condition() -> bool:
-            return any(item.relayed_position >= position for item in await self.ledger.list_relay_cursors(topic))
+            return any(item.relayed_position >= position for item in await list_relay_cursors(self.ledger, topic))
 
         return condition

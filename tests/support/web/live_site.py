@@ -13,11 +13,11 @@ from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from consumers.sandbox.server import RunningSandbox
 from ledger.store.embedded.server import EmbeddedPostgres
 from scripts.paths import ROOT
 from tests.support.harness.cli import PROGRAM, TOKEN, CommandLine
 from tests.support.ledgers.store import until
+from tests.support.servers.sandbox import RunningSandbox
 
 START_TIMEOUT = 180.0
 """Seconds to wait for a process to start, including database creation."""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from ledger.api.http.permissions import Endpoint
+from ledger.dashboard.application import ROUTERS
 from tests.support.ledgers.dashboard_scenario import (
     ENDLESS,
     HOSTILE_RUN,
@@ -75,3 +77,13 @@ EMPTY: Sequence[Example] = [
     if path in ("/", "/runs", "/objects", "/conflicts", "/inbox", "/refused", "/verification", "/workers", "/commit")
 ]
 """The pages that exist in an empty ledger."""
+
+
+def list_page_endpoints() -> list[Endpoint]:
+    """Return the method and path of every page and form."""
+    return [
+        (method, str(getattr(route, "path", "")))
+        for router in ROUTERS
+        for route in router.routes
+        for method in sorted(getattr(route, "methods", None) or ())
+    ]

@@ -12,8 +12,8 @@ from ledger.events.catalog import StoredEvent
 from ledger.projections.binding_status import BINDING_FOLD
 from ledger.projections.fold import Fold, Key, State
 from ledger.projections.registry import PROJECTIONS
-from ledger.projections.run_summary import fold_run
 from tests.support.ledgers.events import EventLog, operation_id
+from tests.support.ledgers.run_summary import fold_run
 
 RUNS = ("run-a", "run-b")
 

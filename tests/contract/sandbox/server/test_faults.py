@@ -8,8 +8,9 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.sandbox import FaultAnswer, FaultRule, RunningSandbox
+from consumers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.graphql_client import GraphQLClient, values
+from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.contract
 

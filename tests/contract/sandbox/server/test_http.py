@@ -10,10 +10,10 @@ from urllib.parse import urlsplit
 import httpx
 import pytest
 
-from consumers.sandbox import RunningSandbox
 from ledger.core.errors import ConfigurationError
 from tests.support.harness.graphql_client import GraphQLClient
 from tests.support.plans.sandbox_schema import sandbox_schema
+from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.contract
 

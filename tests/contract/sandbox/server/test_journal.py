@@ -6,9 +6,10 @@ import time
 
 import pytest
 
-from consumers.sandbox import FaultAnswer, FaultRule, RunningSandbox
+from consumers.sandbox import FaultAnswer, FaultRule
 from consumers.sandbox.journal import SENDER_HEADER
 from tests.support.harness.graphql_client import GraphQLClient, values
+from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.contract
 

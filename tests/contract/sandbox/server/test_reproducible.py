@@ -6,9 +6,10 @@ from datetime import UTC, datetime
 
 import pytest
 
-from consumers.sandbox import RunningSandbox, SandboxStore
+from consumers.sandbox import SandboxStore
 from tests.support.harness.graphql_client import GraphQLClient, values
 from tests.support.plans.sandbox_schema import sandbox_schema
+from tests.support.servers.sandbox import RunningSandbox, dump_store
 
 pytestmark = pytest.mark.contract
 
@@ -46,15 +47,15 @@ def test_content_ignores_ids_and_write_order() -> None:
     one, two = SandboxStore(sandbox_schema()), SandboxStore(sandbox_schema())
     fill(one, ["a", "b"])
     fill(two, ["b", "a"])
-    assert one.content() == two.content()
+    assert dump_store(one) == dump_store(two)
     two.create("LabTag", {"name": "c"})
-    assert one.content() != two.content()
+    assert dump_store(one) != dump_store(two)
 
 
 def test_content_names_peers_by_their_keys() -> None:
     store = SandboxStore(sandbox_schema())
     site = store.create("LabSite", {"name": "s"})
     store.create("LabRack", {"name": "r", "site": site})
-    rack = next(row for row in store.content() if row["kind"] == "LabRack")
+    rack = next(row for row in dump_store(store) if row["kind"] == "LabRack")
     assert rack["name"] == ["LabRack", ["LabSite", "s"], "r"]
     assert rack["relationships"] == {"site": [["LabSite", "s"]]}

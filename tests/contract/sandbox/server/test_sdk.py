@@ -15,7 +15,8 @@ from infrahub_sdk.exceptions import (
     URLNotFoundError,
 )
 
-from consumers.sandbox import FaultAnswer, FaultRule, RunningSandbox
+from consumers.sandbox import FaultAnswer, FaultRule
+from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.contract
 

@@ -18,7 +18,7 @@ import pytest
 from infrahub_sdk import Config
 from pydantic_settings import BaseSettings
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
+from consumers.infrahub.adapter.connection import InfrahubOpener
 from consumers.writer.writer import BindingWriter
 from ledger.destination import DestinationUnavailableError
 from ledger.events.catalog import OUTCOME_KINDS
@@ -27,6 +27,7 @@ from tests.e2e.live.writing import LiveWriter, create
 from tests.support.plans.inventory_operations import device_type, interface_template, manufacturer
 from tests.support.plans.operations import many, update
 from tests.support.proxies.http import CERTIFICATE, HttpFault, HttpProxy, http_proxy
+from tests.support.servers.sandbox import build_settings_lookup
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 

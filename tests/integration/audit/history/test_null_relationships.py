@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from consumers.sandbox import RunningSandbox
 from ledger.audit.history.object_pages import load_blame_summary, load_history_page
 from ledger.audit.history.objects import load_history
 from ledger.audit.history.state import iter_states
@@ -16,6 +15,7 @@ from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN, RealWriter
 from tests.support.ledgers.audit_scenario import make_covered_plan
 from tests.support.ledgers.recorded_runs import recorder
 from tests.support.plans.operations import create, one, update
+from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.integration
 

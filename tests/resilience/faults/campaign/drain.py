@@ -9,7 +9,7 @@ from pathlib import Path
 
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, build_settings_lookup
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings
 from consumers.writer.state.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
@@ -21,6 +21,7 @@ from tests.resilience.faults.campaign.runs import SavedRun
 from tests.resilience.faults.campaign.trail import Trail
 from tests.resilience.faults.campaign.writer_process import TaggingTransport, WriterState, logging_connector
 from tests.support.harness.real_writer import TOKEN
+from tests.support.servers.sandbox import build_settings_lookup
 
 _WITHIN = 40.0
 

@@ -8,7 +8,6 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from consumers.sandbox import RunningSandbox
 from consumers.sandbox.model.branch import BranchStore
 from tests.resilience.faults.campaign.runs import SavedRun
 from tests.resilience.faults.campaign.script import Script, describe
@@ -16,6 +15,7 @@ from tests.resilience.faults.campaign.trail import read_trail
 from tests.resilience.faults.campaign.writers import Writer
 from tests.resilience.faults.checker import starved, strays, violations
 from tests.resilience.faults.facts import Facts, Node, fetch_rows, parse_request
+from tests.support.servers.sandbox import RunningSandbox
 
 _WRITER_FAILED = "writer failed"
 Seen = Mapping[str, Sequence[tuple[int, str]]]

@@ -20,13 +20,13 @@ from typing import Any
 
 import structlog
 
-from consumers.sandbox import RunningSandbox
 from tests.resilience.faults.campaign.episode import Episode
 from tests.resilience.faults.campaign.plans import Pool, prepare
 from tests.resilience.faults.campaign.script import generate_script
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN
 from tests.support.proxies.postgres import PostgresProxy, postgres_proxy
 from tests.support.servers.postgres import ROLES, PostgresServer, Version, migrate_fully
+from tests.support.servers.sandbox import RunningSandbox
 
 
 @dataclass

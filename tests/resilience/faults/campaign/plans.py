@@ -16,7 +16,6 @@ from typing import Any
 
 from consumers.infrahub.adapter.connection import open_reader
 from consumers.infrahub.client.settings import InfrahubSettings
-from consumers.sandbox import RunningSandbox
 from ledger.core.binding import DestinationBinding
 from ledger.destination import PlannedWriteDestination
 from ledger.plan.artifact.reader import load_plan_artifact
@@ -27,6 +26,7 @@ from producers.planning.sync import PlanOptions, make_plan
 from tests.support.fakes.reader import DATA, real_schema
 from tests.support.harness.real_writer import TOKEN, opener_for
 from tests.support.plans.planning import CLOCK, LIBRARY, NETBOX, edit_config
+from tests.support.servers.sandbox import RunningSandbox
 
 Operations = Sequence[PlannedOperation]
 _NETBOX_KINDS = [

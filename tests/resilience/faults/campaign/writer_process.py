@@ -22,7 +22,7 @@ import httpx
 import structlog
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, build_settings_lookup
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings
 from consumers.infrahub.client.transport import KEEPALIVE_SECONDS
 from consumers.sandbox.journal import SENDER_HEADER
 from consumers.writer.state.failpoints import Failpoint
@@ -35,6 +35,7 @@ from ledger.events.catalog import NewEvent
 from ledger.store.queries.records import AppendResult, CommandState, InFlight, Lease
 from tests.resilience.faults.campaign.trail import SelfFault, Trail
 from tests.support.harness.real_writer import TOKEN
+from tests.support.servers.sandbox import build_settings_lookup
 
 
 @dataclass(frozen=True)

@@ -16,6 +16,7 @@ from ledger.store.db.errors import RunFinishedError, RunStillOpenError, StoreErr
 from ledger.store.ledger import Ledger
 from tests.resilience.faults.soak.plans import POLICY
 from tests.resilience.faults.soak.reconciliation import Message
+from tests.support.kafka.relay import list_relay_cursors
 
 _ENDED = (
     "select b.url, b.branch, e.run_id from (select distinct on (binding_id, run_id) binding_id, run_id, kind from"
@@ -97,7 +98,7 @@ async def _describe_remaining(deployment: Deployment, runs: int) -> tuple[str, s
     finally:
         await connection.close()
     async with await Ledger.open(deployment.writer) as ledger:
-        cursors = await ledger.list_relay_cursors(deployment.events_topic)
+        cursors = await list_relay_cursors(ledger, deployment.events_topic)
     behind = sum(cursor.head_position - cursor.relayed_position for cursor in cursors)
     unread = await _get_lag(deployment)
     state = f"{dict(row)}, {behind} events to relay, {unread} messages to read, {runs} runs in all"

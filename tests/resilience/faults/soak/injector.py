@@ -11,11 +11,11 @@ from dataclasses import dataclass, field
 
 import asyncpg
 
-from consumers.sandbox import RunningSandbox
 from scripts.servers.kafka_broker import KafkaCluster
 from tests.resilience.faults.soak.script import ScheduledFault
 from tests.resilience.faults.soak.workers import WorkerProcess
 from tests.support.servers.postgres import PostgresServer
+from tests.support.servers.sandbox import RunningSandbox
 
 _SEEN = "select branch, head_position, encode(head_hash, 'hex') as hash from ledger.binding where head_position > 0"
 

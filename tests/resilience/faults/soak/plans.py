@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from consumers.sandbox import RunningSandbox
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit, Policy
 from ledger.plan.format.model import PlannedOperation
@@ -25,6 +24,7 @@ from tests.support.plans.inventory_operations import (
     interface_template,
     manufacturer,
 )
+from tests.support.servers.sandbox import RunningSandbox
 
 KNOWN = tuple(f"Known {number}" for number in range(SOURCES))
 """The seeded manufacturers, one for each source."""

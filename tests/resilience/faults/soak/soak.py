@@ -16,7 +16,6 @@ from typing import Any
 
 import asyncpg
 
-from consumers.sandbox import RunningSandbox
 from ledger.core.binding import DestinationBinding
 from ledger.kafka.commit_message import encode_message_key
 from producers.runs.publish import PublishSettings
@@ -32,6 +31,7 @@ from tests.resilience.faults.soak.sources import Published, commit_all
 from tests.resilience.faults.soak.workers import WorkerProcess
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN
 from tests.support.servers.postgres import ROLES, PostgresServer, migrate_fully
+from tests.support.servers.sandbox import RunningSandbox
 
 _PROGRAM = (sys.executable, "-m", "ledger.cli.main")
 _COMMITS, _EVENTS, _GROUP = "plan-commits", "ledger-events", "apply-ledger-intake"

@@ -11,12 +11,13 @@ from aiokafka import AIOKafkaConsumer
 from aiokafka.errors import CommitFailedError, IllegalStateError
 
 from consumers.intake.handler import MessageHandler
-from consumers.sandbox import FaultRule, RunningSandbox
+from consumers.sandbox import FaultRule
 from ledger.store.ledger import Ledger
 from producers.runs.publish import CommitPublisher
 from tests.support.harness.real_writer import RealWriter
 from tests.support.kafka.commit_topic import CommitTopic
 from tests.support.plans.committed import commit_of, in_order, save, tag
+from tests.support.servers.sandbox import RunningSandbox
 from tests.support.waiting import until, until_true
 
 pytestmark = [pytest.mark.integration, pytest.mark.broker]

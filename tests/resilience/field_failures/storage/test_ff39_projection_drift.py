@@ -12,11 +12,11 @@ import pytest
 from ledger.events.catalog import StoredEvent
 from ledger.projections.errors import RebuildBusyError
 from ledger.projections.registry import PROJECTIONS
-from ledger.projections.run_summary import RunSummary, fold_run
 from ledger.store.ledger import ApiLedger
 from ledger.store.projection_rebuild import RebuildResult, rebuild
 from ledger.store.projections import ProjectionStore
 from tests.support.ledgers.recorded_runs import Recorder, make_plan, recorder
+from tests.support.ledgers.run_summary import RunSummary, fold_run, get_run_summary
 from tests.support.ledgers.store import connection_to
 from tests.support.proxies.postgres import postgres_proxy
 
@@ -131,7 +131,7 @@ async def test_ff39_projector_survives_lost_connection(
             relay.arm(fault, after=4 + 3 * number)
             async with await ProjectionStore.open(dsn, allow_unsafe_fsync=True) as store:
                 await store.catch_up(page_size=4)
-                assert counts(await store.get_run_summary(recording.binding_id, f"run-{number}")) == EXPECTED_COUNTS
+                assert counts(await get_run_summary(store, recording.binding_id, f"run-{number}")) == EXPECTED_COUNTS
             triggered += relay.triggered.is_set()
             relay.disarm()
     assert triggered >= 4
@@ -156,7 +156,7 @@ async def test_ff39_concurrent_projectors_count_once(
 
     await asyncio.gather(*(follow() for _ in range(3)))
     async with await ProjectionStore.open(postgres18_ledger_dsns["reader"], allow_unsafe_fsync=True) as store:
-        assert counts(await store.get_run_summary(recording.binding_id, "run-1")) == EXPECTED_COUNTS
+        assert counts(await get_run_summary(store, recording.binding_id, "run-1")) == EXPECTED_COUNTS
     async with await ApiLedger.open(postgres18_ledger_dsns["reader"], allow_unsafe_fsync=True) as ledger:
         [line] = [row.line for row in await ledger.list_runs(before=None, limit=10) if row.line]
     listed = (line.applied, line.skipped, line.count("failed"), line.count("unknown"), line.not_attempted)
@@ -184,7 +184,7 @@ async def test_ff39_rebuild_matches_live_during_appends(
         await task
         await store.catch_up()
         for number in range(1, 8):
-            assert counts(await store.get_run_summary(recording.binding_id, f"run-{number}")) == EXPECTED_COUNTS
+            assert counts(await get_run_summary(store, recording.binding_id, f"run-{number}")) == EXPECTED_COUNTS
     assert_matches_live(await rebuild(dsn, allow_unsafe_fsync=True))
 
 

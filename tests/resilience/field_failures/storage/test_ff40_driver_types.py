@@ -36,6 +36,7 @@ from tests.support.ledgers.store import (
 )
 from tests.support.plans.artifacts import manifest_document, raw_run
 from tests.support.plans.inventory_operations import manufacturer
+from tests.support.servers.sandbox import dump_store
 
 pytestmark = pytest.mark.integration
 
@@ -285,7 +286,7 @@ def test_ff40_cli_reports_utc_in_any_client_time_zone(cli: CommandLine) -> None:
     for timestamp in timestamps:
         assert timestamp.endswith("+00:00")
         assert before <= datetime.fromisoformat(timestamp) <= after
-    content = cli.sandbox.store.content(branch=cli.branch)
+    content = dump_store(cli.sandbox.store, branch=cli.branch)
     assert "2026-01-01 10:00" in json.dumps(content)
 
 

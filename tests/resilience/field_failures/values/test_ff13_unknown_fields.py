@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from consumers.infrahub.adapter.operation_checks import SchemaMismatchError
-from consumers.sandbox import RunningSandbox
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan.format.model import PlannedOperation
@@ -18,6 +17,7 @@ from tests.support.harness.real_writer import TOKEN
 from tests.support.plans.field_schema import field_schema
 from tests.support.plans.operations import create, many, one, update
 from tests.support.plans.planning import Rows, entry, mapped
+from tests.support.servers.sandbox import RunningSandbox
 
 SITES = entry("LabSite", "sites", ["name"], *map(mapped, ("name", "description", "asset")))
 ROWS: Rows = {"sites": [{"id": 1, "name": "dc1", "description": "x", "asset": "a"}]}

@@ -9,12 +9,13 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
+from consumers.infrahub.adapter.connection import InfrahubOpener
 from consumers.sandbox import FaultAnswer, FaultRule
 from ledger.core.exit_codes import ExitCode
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.real_writer import RealWriter
 from tests.support.plans.inventory_operations import interface_template, manufacturer
+from tests.support.servers.sandbox import build_settings_lookup
 
 pytestmark = pytest.mark.integration
 

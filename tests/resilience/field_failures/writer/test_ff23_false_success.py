@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
+from consumers.infrahub.adapter.connection import InfrahubOpener
 from consumers.sandbox import FaultAnswer, FaultRule
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
@@ -21,6 +21,7 @@ from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, graphql
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.real_writer import REAL_SCHEMA, RealWriter
 from tests.support.plans.inventory_operations import changed_manufacturer, manufacturer
+from tests.support.servers.sandbox import build_settings_lookup
 
 pytestmark = pytest.mark.integration
 

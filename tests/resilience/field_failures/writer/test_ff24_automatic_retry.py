@@ -7,8 +7,8 @@ import json
 import httpx
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
-from consumers.sandbox import FaultAnswer, FaultRule, RunningSandbox
+from consumers.infrahub.adapter.connection import InfrahubOpener
+from consumers.sandbox import FaultAnswer, FaultRule
 from consumers.writer.state.failpoints import Failpoint
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
@@ -18,6 +18,7 @@ from tests.support.harness.memory_writer import ScriptedFailpoints
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN, RealWriter
 from tests.support.plans.inventory_operations import interface_template, manufacturer
 from tests.support.servers.raw_http import raw_server, respond
+from tests.support.servers.sandbox import RunningSandbox, build_settings_lookup
 
 pytestmark = pytest.mark.integration
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
+from consumers.infrahub.adapter.connection import InfrahubOpener
 from consumers.sandbox import FaultRule
 from consumers.writer.state.errors import LeaseLostError
 from consumers.writer.state.failpoints import Failpoint
@@ -30,6 +30,7 @@ from tests.support.harness.real_writer import TOKEN, RealWriter
 from tests.support.ledgers.store import connection_to, expire_lease, until
 from tests.support.plans.inventory_operations import manufacturer
 from tests.support.proxies.transaction_pooler import transaction_pooler
+from tests.support.servers.sandbox import build_settings_lookup
 
 pytestmark = [pytest.mark.integration, pytest.mark.faults]
 

@@ -15,7 +15,7 @@ import httpx
 import pytest
 from pydantic import SecretStr, ValidationError
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, build_settings_lookup, open_reader
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, open_reader
 from ledger.audit.model.records import event_to_dict
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
@@ -31,6 +31,7 @@ from tests.support.plans.forged import FORGED, commit_forged
 from tests.support.plans.inventory_operations import device_type, manufacturer
 from tests.support.plans.lab_schema import lab_document
 from tests.support.plans.operations import create, one
+from tests.support.servers.sandbox import build_settings_lookup
 
 pytestmark = pytest.mark.integration
 

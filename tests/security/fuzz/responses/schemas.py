@@ -6,7 +6,7 @@ import copy
 from random import Random
 from typing import Any
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
+from consumers.infrahub.adapter.connection import InfrahubOpener
 from ledger.core.errors import ApplyLedgerError
 from tests.security.fuzz.responses.documents import corrupt, mutate, serialize
 from tests.security.fuzz.responses.generate import build_intact, draw_response, randomize_transfer
@@ -17,6 +17,7 @@ from tests.security.fuzz.responses.server import FuzzResponse, FuzzTransport
 from tests.security.fuzz.responses.writes import BINDING, FORMS, TOKEN
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, lab_settings
 from tests.support.plans.lab_schema import lab_document
+from tests.support.servers.sandbox import build_settings_lookup
 
 _DOCUMENT = lab_document()
 _SITE_ID = "18ec9baa-2624-4515-e315-189fdf3551df"

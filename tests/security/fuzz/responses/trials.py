@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from random import Random
 from typing import Any, Self
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup, open_reader
+from consumers.infrahub.adapter.connection import InfrahubOpener, open_reader
 from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from tests.security.fuzz.responses.lookups import Lookups
 from tests.security.fuzz.responses.pages import Pages
@@ -17,6 +17,7 @@ from tests.security.fuzz.responses.schemas import Schemas
 from tests.security.fuzz.responses.server import FuzzTransport
 from tests.security.fuzz.responses.writes import BINDING, SCHEMA, TOKEN, Writes
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, lab_settings
+from tests.support.servers.sandbox import build_settings_lookup
 
 
 class Trials:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
+from consumers.infrahub.adapter.connection import InfrahubOpener
 from consumers.writer.state.errors import WriterConfigurationError
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, ScriptedInfrahub, lab_settings
 from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import tag
+from tests.support.servers.sandbox import build_settings_lookup
 
 
 @pytest.mark.rules("G2", "G11")

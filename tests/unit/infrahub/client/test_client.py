@@ -10,7 +10,7 @@ from infrahub_sdk import Config
 from infrahub_sdk.config import ProxyMountsConfig
 from pydantic import SecretStr, ValidationError
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
+from consumers.infrahub.adapter.connection import InfrahubOpener
 from consumers.infrahub.client.client import build_sdk_options, create_client
 from consumers.infrahub.client.errors import DestinationReadError
 from consumers.infrahub.client.settings import InfrahubSettings
@@ -27,6 +27,7 @@ from tests.support.fakes.scripted_infrahub import (
     open_surface,
 )
 from tests.support.plans.operations import create
+from tests.support.servers.sandbox import build_settings_lookup
 
 HOSTILE = {
     "INFRAHUB_ADDRESS": "http://elsewhere.test",

@@ -53,7 +53,7 @@ def test_g01_files_replaced_after_the_read_change_nothing(tmp_path: Path) -> Non
     run_dir = _plan(tmp_path)
     other, _ = write_plan(tmp_path / "other", tags("intruder"))
     raw = read_raw_artifact(run_dir)
-    expected = raw.operations_bytes
+    expected = raw.operations.read()
 
     for file in (MANIFEST_FILE, OPERATIONS_FILE):
         (run_dir / file).write_bytes((other / file).read_bytes())
@@ -72,7 +72,7 @@ def test_g01_files_replaced_after_the_read_change_nothing(tmp_path: Path) -> Non
 def test_g01_parsing_preserves_order_and_bytes(tmp_path: Path) -> None:
     artifact = load_plan_artifact(_plan(tmp_path))
 
-    assert artifact.lines == tuple(artifact.raw.operations_bytes.splitlines(keepends=True))
+    assert artifact.lines == tuple(artifact.raw.operations.read().splitlines(keepends=True))
     assert [operation.line() for operation in artifact.operations] == list(artifact.lines)
 
 

@@ -34,7 +34,7 @@ def test_golden_plan_verifies_and_parses(name: str) -> None:
     artifact = load_plan_artifact(GOLDEN / name)
     require_applicable(artifact)
     assert len(artifact.operations) == artifact.manifest.operations_count
-    assert b"".join(artifact.lines) == raw.operations_bytes
+    assert b"".join(artifact.lines) == raw.operations.read()
 
 
 @pytest.mark.rules("A5", "A14", "A21", "A53", "A57", "A58", "A59", "A61", "A66", "A69", "C13")
@@ -65,7 +65,7 @@ def test_writer_reproduces_golden_bytes(name: str, tmp_path: Path) -> None:
 def test_golden_checksum_matches(name: str) -> None:
     artifact = load_plan_artifact(GOLDEN / name)
 
-    assert plan_checksum(artifact.manifest_document, artifact.raw.operations_bytes) == artifact.manifest.plan_checksum
+    assert plan_checksum(artifact.manifest_document, artifact.raw.operations.read()) == artifact.manifest.plan_checksum
 
 
 @pytest.mark.rules("A61", "A74")
@@ -95,7 +95,7 @@ def test_g01_any_flipped_byte_is_detected(name: str, tmp_path: Path) -> None:
             failures = verify_plan(artifact=raw, run_id=RUN_ID, config_version=CONFIG_VERSION)
             if file == MANIFEST_FILE and offset in _created_at(original):
                 # The checksum excludes created_at, but the commit's artifact digest covers it.
-                assert raw.artifact_digest != artifact_digest(original, raw.operations_bytes)
+                assert raw.artifact_digest != artifact_digest(original, raw.operations.read())
             else:
                 assert failures, (file, offset)
         (run_dir / file).write_bytes(original)

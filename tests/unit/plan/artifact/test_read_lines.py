@@ -145,7 +145,7 @@ def test_operations_keep_stored_order(tmp_path: Path) -> None:
     stored = [(item.tier, item.operation_id) for item in artifact.operations]
     assert stored == sorted((item.tier, item.operation_id) for item in operations)
     assert artifact.lines == tuple(item.line() for item in artifact.operations)
-    assert b"".join(artifact.lines) == artifact.raw.operations_bytes
+    assert b"".join(artifact.lines) == artifact.raw.operations.read()
 
 
 PLAIN_TEXT = st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\x00"), max_size=8)

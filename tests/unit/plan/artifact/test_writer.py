@@ -62,7 +62,7 @@ def test_written_plan_verifies_and_round_trips(tmp_path: Path) -> None:
     assert manifest.format_version == 3
     assert manifest.operations_count == 4
     assert manifest.source == "from-netbox"
-    assert manifest.plan_checksum == plan_checksum(artifact.manifest_document, raw.operations_bytes)
+    assert manifest.plan_checksum == plan_checksum(artifact.manifest_document, raw.operations.read())
     assert (run_dir / MANIFEST_FILE).read_bytes().count(b"\n") == 0
 
 

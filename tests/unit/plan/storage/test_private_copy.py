@@ -73,7 +73,7 @@ def test_g01_copy_ignores_later_changes(tmp_path: Path) -> None:
     (run_dir / OPERATIONS_FILE).unlink()
     artifact = parse_artifact(raw)
 
-    assert b"".join(artifact.lines) == expected == raw.operations_bytes
+    assert b"".join(artifact.lines) == expected == raw.operations.read()
     assert b"".join(operation.line() for operation in artifact.operations) == expected
     assert artifact.operations[299].line() == artifact.lines[-1]
     assert [item.operation_id for item in artifact.operations[7:9]] == [

@@ -1,14 +1,15 @@
-"""Run summaries, derived from the documents of the ``runs`` projection (P125)."""
+"""A reference summary of a run, derived from its operations, against which the running totals are checked."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from datetime import datetime
 from typing import Any, Literal
 
 from ledger.events.catalog import StoredEvent
-from ledger.projections.runs import OPERATION_FOLD, RUN_FOLD, OperationState, Outcome, RunState
+from ledger.projections.fold import Key
+from ledger.projections.runs import RUNS, OperationState, Outcome, RunState, replay_run
+from ledger.store.projections import ProjectionStore
 
 SUMMARY_KEYS = (
     "applied_operations",
@@ -88,21 +89,6 @@ class RunSummary:
         """Count the operations whose overall outcome is ``outcome``. Each has exactly one (G3)."""
         return sum(operation.outcome == outcome for operation in self.operations)
 
-    @property
-    def operations_per_second(self) -> float | None:
-        """The throughput since the latest start or resumption, or None until the run ends.
-
-        Recorded deletes are excluded because they send no request.
-        """
-        if not self.run.starts or not self.run.ends or self.is_running:
-            return None
-        start, end = self.run.starts[-1], self.run.ends[-1]
-        seconds = (datetime.fromisoformat(end.at) - datetime.fromisoformat(start.at)).total_seconds()
-        dispatched = sum(
-            operation.position > start.position and operation.outcome != "skipped" for operation in self.operations
-        )
-        return dispatched / seconds if seconds > 0 and dispatched else None
-
     def get_summary_fields(self) -> dict[str, Any]:
         """Return the six summary fields, which are present for every outcome (P125, P126)."""
         return {name: getattr(self, name) for name in SUMMARY_KEYS}
@@ -153,14 +139,25 @@ def summarise(run: RunState, operations: Iterable[OperationState]) -> RunSummary
 
 
 def fold_run(events: Iterable[StoredEvent], run_id: str) -> RunSummary:
-    """Compute a run's summary from ordered events, ignoring those of other runs."""
-    run: RunState | None = None
-    operations: dict[str, OperationState] = {}
-    for event in events:
-        if event.run_id != run_id:
-            continue
-        if RUN_FOLD.key(event):
-            run = RUN_FOLD.apply(run, event)
-        elif key := OPERATION_FOLD.key(event):
-            operations[key.item] = OPERATION_FOLD.apply(operations.get(key.item), event)
-    return summarise(run or RunState(run_id=run_id, position=0), operations.values())
+    """Compute the summary of a run from its events."""
+    return summarise(*replay_run(events, run_id))
+
+
+async def get_run_summary(store: ProjectionStore, binding_id: int, run_id: str) -> RunSummary | None:
+    """Return the projected summary of a run, or None if none of its events has been processed."""
+    query = (
+        "select item, document from ledger.projection_document"
+        " where projection = $1 and version = $2 and slot = 'live' and binding_id = $3 and subject = $4"
+    )
+    rows = await store.session.run(
+        lambda connection: connection.fetch(query, RUNS.name, RUNS.version, binding_id, run_id), action="read a run"
+    )
+    documents = {row["item"]: row["document"] for row in rows}
+    run = documents.pop("", None)
+    if run is None and not documents:
+        return None
+    state = RunState.read(run, binding_id, Key(run_id, "")) if run else RunState(run_id=run_id, position=0)
+    return summarise(
+        state,
+        [OperationState.read(text, binding_id, Key(run_id, item)) for item, text in documents.items()],
+    )
