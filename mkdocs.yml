@@ -71,6 +71,7 @@ nav:
       - reference/errors.md
       - reference/settings.md
       - reference/sources.md
+      - reference/documents.md
       - reference/schema-support.md
       - reference/python-api.md
       - reference/api.md

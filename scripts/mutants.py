@@ -47,6 +47,13 @@ MUTANTS = (
         "tests/integration/producers/test_schema_features.py::test_computed_key_is_never_upserted",
     ),
     Mutant(
+        "a null never widens a scope or a filter",
+        "producers/documents/parser.py",
+        "table[name] is None or ",
+        "",
+        "tests/unit/producers/documents/test_parser.py::test_invalid_filter_is_rejected",
+    ),
+    Mutant(
         "a release precedes the write that needs it",
         "producers/diff/dependencies.py",
         "list(self.get_releasers(draft)), []",

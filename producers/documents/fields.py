@@ -48,7 +48,7 @@ def parse_field(schema: DestinationSchema, kind: Kind, name: str, value: Any) ->
         value = list(value)
     if not isinstance(value, list):
         raise ParseError(f"Field {name!r} must be a list of references", 'write ["#a"] or {"#a": true}')
-    if not (value or relationship.optional or relationship.read_only):
+    if relationship.cardinality == "one" and not (value or relationship.optional or relationship.read_only):
         raise ParseError(f"Field {name!r} is mandatory, but has no peer", "name a peer")
     return tuple(dict.fromkeys(parse_reference(schema, relationship.peer, name, item) for item in value))
 

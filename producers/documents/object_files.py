@@ -20,6 +20,7 @@ from producers.documents.model import ParseError, Report
 from producers.documents.reader import Table
 
 MAX_RANGE = 100_000
+_BLOCK_KEYS = ("kind", "data", "parameters")
 
 
 class ObjectFileConverter:
@@ -48,8 +49,10 @@ class ObjectFileConverter:
         from infrahub_sdk.spec.object import InfrahubObjectFileData
 
         with self._report.catch(block.location):
-            for key in block:  # infrahubctl loads nothing if ``data`` is misspelled.
-                require_name(key, ("kind", "data", "parameters"), "key")
+            for key in (key for key in block if key not in _BLOCK_KEYS):
+                if "data" not in block:  # infrahubctl would silently load nothing.
+                    require_name(key, _BLOCK_KEYS, "key")
+                self._report.warn(block.locate(key), f"The key {key!r} is ignored, because it is outside data.")
             bodies: Any = [block["data"]] if isinstance(block.get("data"), Table) else block.get("data")
             spec = _validate(InfrahubObjectFileData, {**block, "kind": kind, "data": bodies})
             for key in block.get("parameters", ()):

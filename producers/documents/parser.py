@@ -63,6 +63,7 @@ class _Parser:
         self.operations: list[Operation] = []
         self.get_variants = cache(schema.concrete_kinds)
         self.get_default_key = cache(lambda kind: find_default_key(schema.kinds[kind]))
+        self.get_fields = cache(self._list_fields)
         # By client id. The number of the operation is also known for invalid entries, to avoid follow-up errors.
         self.numbers: dict[str, int] = {}
         self.kinds: dict[str, str] = {}
@@ -120,7 +121,7 @@ class _Parser:
         operation.match_on = "*"  # Also stands in for an invalid key, so that the entries are still checked.
         with self.report.catch(location):
             if isinstance(names, list) and (names := [name for name in names if name != "@type"]):
-                known = self._list_fields(operation.selector.kinds)
+                known = self.get_fields(operation.selector.kinds)
                 operation.match_on = tuple(dict.fromkeys(require_name(n, known, "field in matchOn") for n in names))
             elif names != "*":
                 raise ParseError('matchOn must be a list of fields or "*"', 'write, for example, ["name"]')
@@ -155,8 +156,8 @@ class _Parser:
     def _narrow(self, operation: Operation, table: Table, name: str, noun: str) -> Selector:
         """Return the operation's selector with one more field, for the variants in which its value is valid."""
         selector, parsed, errors = operation.selector, {}, []
-        require_name(name, self._list_fields(selector.kinds), f"field in the {noun}")
-        for kind in (self.schema.kinds[kind] for kind in selector.kinds if name in self._list_fields([kind])):
+        require_name(name, self.get_fields(selector.kinds), f"field in the {noun}")
+        for kind in (self.schema.kinds[kind] for kind in selector.kinds if name in self.get_fields((kind,))):
             if table[name] is None or (name in kind.relationships and table[name] in ([], {})):
                 raise ParseError(f"Field {name!r} of the {noun} is null or empty", "select on a field that is set")
             if noun == "scope" and (kind.attributes.get(name) or kind.relationships[name]).read_only:
@@ -227,7 +228,7 @@ class _Parser:
                 if operation.match_on or not (name == NAMESPACE_FIELD or (field and field.optional)):
                     problem = f"Field {name!r} of the match key is missing"
                     self.report.add(entry.location, problem, "add it, or change matchOn", entry.client_id)
-            if all(name in fields for name in key):
+            if len(bodies) > 1 and all(name in fields for name in key):
                 first = seen.setdefault(repr([entry.kind, [(name, fields[name]) for name in key]]), entry)
                 if first is not entry:
                     problem = f"The entry is a duplicate of {first.label}"

@@ -12,6 +12,7 @@ from scripts.docs import (
     classification,
     cli,
     contract,
+    document_schema,
     errors,
     field_failures,
     log_events,
@@ -27,6 +28,7 @@ _MODULES = (classification, cli, contract, errors, field_failures, log_events, m
 
 GENERATORS: dict[Path, Callable[[], str]] = {
     **{module.PAGE: module.render for module in _MODULES},
+    document_schema.PAGE: document_schema.render,
     **{messages.FOLDER / name: partial(messages.render, name) for name in messages.DOCUMENTS},
 }
 

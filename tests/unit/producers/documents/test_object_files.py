@@ -43,6 +43,11 @@ def test_values_are_read_as_infrahubctl_reads_them() -> None:
     assert convert("name: h, tags: ['#1'], extra: {a: yes}") == [{"name": "h", "tags": ["'#1'"], "extra": {"a": True}}]
 
 
+def test_stray_key_is_ignored_with_a_warning() -> None:
+    document = parse(HEADER, "  data: [{name: h}]", "  note: a")
+    assert document.warnings == ["doc:7: The key 'note' is ignored, because it is outside data."]
+
+
 def test_metadata_is_dropped_with_a_warning() -> None:
     document = parse(HEADER, "  data: [{name: {value: h, is_protected: true}}]")
     assert document.operations[0].entries[0].values == {"name": "h"}
