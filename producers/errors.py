@@ -67,6 +67,10 @@ class RowCountDropError(PlanningError):
     """A kind has fewer than half as many rows as in the last applied plan of this source."""
 
 
+class PruneRefusedError(PlanningError):
+    """Pruning is impossible, or needs confirmation because the source may show different rows than before."""
+
+
 class SourceUnreadableError(PlanningError):
     """A source endpoint is missing or has invalid content."""
 

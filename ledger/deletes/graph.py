@@ -78,15 +78,27 @@ class DeleteGraph:
         """Return the definition of an end."""
         return self.schema.kinds[link.holder.kind].relationships[link.field]
 
+    def iter_cascading_peers(self, node_id: str) -> Iterator[PeerPointer]:
+        """Yield the peers that are deleted with an object.
+
+        Infrahub matches links by identifier and peer kind, and ignores their direction. If a kind cascades into
+        itself, deleting a child therefore also deletes its parent.
+        """
+        ends = self.schema.kinds[self.objects[node_id].kind].relationships.values() if node_id in self.objects else ()
+        for end in (end for end in ends if end.on_delete == "cascade"):
+            kinds = self.schema.concrete_kinds(end.peer)
+            for link in self.links[node_id]:
+                peer = link.peer if link.holder.id == node_id else link.holder
+                if peer.kind in kinds and self.get_relationship(link).identifier == end.identifier:
+                    yield peer
+
     def get_cascade(self, root: str) -> list[str]:
         """Return an object's id, followed by the sorted ids of everything that is deleted with it."""
         found, pending = {root}, [root]
         while pending:
-            for link in self.links[pending.pop()]:
-                leads_out = link.holder.id in found and link.peer.id not in found
-                if leads_out and self.get_relationship(link).on_delete == "cascade":
-                    found.add(link.peer.id)
-                    pending.append(link.peer.id)
+            peers = {peer.id for peer in self.iter_cascading_peers(pending.pop())} - found
+            found |= peers
+            pending += peers
         return [root, *sorted(found - {root})]
 
     def find_references(self, node_ids: Iterable[str]) -> list[Link]:
@@ -154,14 +166,14 @@ async def read_graph(reader: NodeReader, schema: DestinationSchema, roots: Itera
     graph, pending = DeleteGraph(schema), set(roots)
     while objects := await read_objects(reader, schema, pending):
         graph.objects |= objects
-        pending = set()
         for item in objects.values():
             graph.labels[item.id] = format_object(item.kind, item.identity)
             for link in _iter_links(item):
                 graph.add_link(link)
-                if graph.get_relationship(link).on_delete == "cascade" and link.peer.id not in graph.objects:
-                    pending.add(link.peer)
-    await _read_one_way_links(reader, graph)
+        await _read_one_way_links(reader, graph, _group_by_kind(objects.values()))
+        pending = {
+            peer for item in objects for peer in graph.iter_cascading_peers(item) if peer.id not in graph.objects
+        }
     holders = {link.holder for link in graph.find_references(graph.objects)}
     identities = await NodeLookup(reader, schema).identify(holders)
     for holder in holders:
@@ -172,9 +184,9 @@ async def read_graph(reader: NodeReader, schema: DestinationSchema, roots: Itera
     return graph
 
 
-async def _read_one_way_links(reader: NodeReader, graph: DeleteGraph) -> None:
-    """Search for the references that cannot be seen from the objects that they refer to."""
-    schema, ids = graph.schema, _group_by_kind(graph.objects.values())
+async def _read_one_way_links(reader: NodeReader, graph: DeleteGraph, ids: dict[str, list[str]]) -> None:
+    """Search for the references that cannot be seen from their peers, whose ids are given by kind."""
+    schema = graph.schema
     get_kinds = cache(schema.concrete_kinds)
     searches: dict[tuple[str, Relationship], list[str]] = defaultdict(list)
     for kind in filter(None, map(schema.node, schema.kinds)):

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 
-import networkx as nx
-
 from ledger.deletes.graph import DeleteGraph
 
 Cascade = list[str]
@@ -90,6 +88,8 @@ def _pick_disjoint(cascades: Iterable[Cascade]) -> list[Cascade]:
 
 def _find_unreferenced(graph: DeleteGraph, cascades: list[Cascade]) -> list[Cascade]:
     """Return the cascades that no other one refers to, except in a cycle, such as that of a device and its address."""
+    import networkx as nx  # Slow to import, and most plans delete nothing.
+
     roots = {member: members[0] for members in cascades for member in members}
     references = nx.DiGraph()
     references.add_nodes_from(roots.values())

@@ -12,6 +12,7 @@ from ledger.destination import PeerPointer
 from ledger.plan.format.canonical import canonical_operation_id, identity_bytes
 from ledger.plan.format.coverage import DELETE_BLOCKED, CoverageLine, Providers
 from ledger.plan.format.model import NODE_ID, PlannedOperation, RemovedObject
+from producers.diff.dependencies import is_inseparable
 from producers.diff.drafts import Draft
 from producers.diff.matching import Matches
 from producers.extract.destination import DestinationSide
@@ -111,7 +112,9 @@ def _apply_drafts(graph: DeleteGraph, drafts: Iterable[Draft], matches: Matches)
             for link in graph.links.get(holder.id, ()):
                 if (link.holder, link.field) == (holder, name) and link.peer.id not in kinds:
                     dropped.append(link)
-                    writers[link.peer.id].add(draft.id)
+                    end = graph.get_relationship(link)
+                    if not is_inseparable(end, graph.schema.find_reverse(end, link.peer.kind)):
+                        writers[link.peer.id].add(draft.id)
             for peer_id in graph.objects.keys() & kinds:
                 graph.add_link(Link(holder, name, PeerPointer(kinds[peer_id], peer_id)))
                 graph.labels.setdefault(holder.id, draft.record.label)

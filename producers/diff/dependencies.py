@@ -46,7 +46,13 @@ class _LinkChange:
 
 
 class Dependencies:
-    """The dependencies of a plan's drafts. Building them adds errors to the rows that cannot be written."""
+    """The dependencies of a plan's drafts. Building them adds errors to the rows that cannot be written.
+
+    The nodes in ``removed`` are pruned, which releases their unique values and links.
+
+    Attributes:
+        awaited_deletes: The nodes that must be gone before each draft, with the field that needs it.
+    """
 
     def __init__(
         self,
@@ -55,14 +61,17 @@ class Dependencies:
         matches: Matches,
         mapping: CompiledMapping,
         destination: DestinationSide,
+        removed: Collection[str] = (),
     ) -> None:
+        self.awaited_deletes: dict[str, dict[str, str]] = defaultdict(dict)
+        self._removed = set(removed)
         self._objects = objects
         self._matches = matches
         self._mapping = mapping
         self._drafts = {draft.desired.handle: draft for draft in drafts}
         self._nodes = {node.id: node for nodes in destination.by_id.values() for node in nodes.values()}
         self._rekeyed = {handle for handle, draft in self._drafts.items() if self._is_rekeyed(draft)}
-        self._unique = UniqueValues(self._drafts, matches, mapping.schema, destination)
+        self._unique = UniqueValues(self._drafts, matches, mapping.schema, destination, removed)
         self._get_reverse = cache(partial(_find_reverse, mapping.schema))
         self._releasers: dict[str, list[tuple[str, Draft]]] = defaultdict(list)
         self._awaited: set[_End] = set()
@@ -145,7 +154,10 @@ class Dependencies:
                 _reject(draft, names[0], problem, "change the value of one of them")
             for holder in self._unique.get_releasers(value):
                 name = next((name for name in names if self._unique.can_clear(draft, name)), names[0])
-                self._releasers[draft.id].append((name, holder))
+                if holder in self._removed:
+                    self.awaited_deletes[draft.id][holder] = name
+                else:
+                    self._releasers[draft.id].append((name, self._drafts[holder]))
 
     def _iter_link_changes(self, draft: Draft, name: str) -> Iterator[_LinkChange]:
         """Yield the peers that a field gains or loses, if they have an end of their own."""
@@ -163,14 +175,17 @@ class Dependencies:
             links = [name for name in draft.changed if name in draft.desired.peers]
             for change in (change for name in links for change in self._iter_link_changes(draft, name)):
                 stated = get_stated(change.far_end)
-                if stated is not None and (draft.desired.handle in stated) != change.is_added:
+                end = draft.desired.kind.relationships[change.field]
+                if change.peer in self._removed and is_inseparable(end, change.reverse):
+                    self.awaited_deletes[draft.id][change.peer] = change.field
+                elif stated is not None and (draft.desired.handle in stated) != change.is_added:
                     problem = f"{self._describe(change.peer)} contradicts it in {change.reverse.name}"
                     _reject(draft, change.field, problem, "make both rows agree, or map only one end of the link")
                 elif _get_capacity(change.reverse):
                     limited[change.far_end].append(change)
         holders = self._find_holders(limited) if limited else {}
-        for end, changes in limited.items():
-            self._order_link_changes(changes, holders[end], get_stated(end))
+        for far_end, changes in limited.items():
+            self._order_link_changes(changes, holders[far_end], get_stated(far_end))
 
     def _find_stated_peers(self, end: _End) -> set[Handle] | None:
         """Return the peers that a row gives for one of its relationships, or None if no row does."""
@@ -201,7 +216,7 @@ class Dependencies:
         capacity = _get_capacity(reverse)
         takers = {change.draft.desired.handle: change for change in changes if change.is_added}
         leavers = {change.draft.desired.handle: change for change in changes if not change.is_added}
-        final = (holders - leavers.keys()) | takers.keys() if stated is None else stated
+        final = (holders - leavers.keys() - self._removed) | takers.keys() if stated is None else stated
         mover = None if stated is None else self._drafts.get(peer)
         if capacity == 1 and not reverse.optional:
             for change in leavers.values():
@@ -230,6 +245,8 @@ class Dependencies:
                     self._wait(change, mover, reverse.name)
                 elif holder in leavers:
                     self._wait(change, leavers[holder].draft, leavers[holder].field)
+                elif holder in self._removed:
+                    self.awaited_deletes[change.draft.id][holder] = change.field
 
     def _wait(self, change: _LinkChange, releaser: Draft, field: str) -> None:
         self._releasers[change.draft.id].append((change.field, releaser))
@@ -240,6 +257,11 @@ class Dependencies:
             return self._objects[handle].record.label
         node = self._nodes.get(handle)
         return handle if node is None else node.label
+
+
+def is_inseparable(end: Relationship, reverse: Relationship | None) -> bool:
+    """Return whether only the peer requires a link, so that it is deleted before this end is written without it."""
+    return end.optional and reverse is not None and not reverse.optional
 
 
 def _find_reverse(schema: DestinationSchema, kind: str, name: str, peer_kind: str) -> Relationship | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from ledger.plan.format.model import PlannedOperation
+from producers.diff.deletes import DeletePlan
 from producers.diff.dependencies import Dependencies
 from producers.diff.drafts import Draft, draft_change
 from producers.diff.tiers import Edge, Tiers, assign_tiers, follow_positions
@@ -18,30 +19,57 @@ _Graph = dict[str, list[Edge]]
 
 
 def order_operations(
-    drafts: Sequence[Draft], deletes: Sequence[Delete], dependencies: Dependencies, mapping: CompiledMapping
+    drafts: Sequence[Draft],
+    deletes: Sequence[Delete],
+    dependencies: Dependencies,
+    mapping: CompiledMapping,
+    pruned: DeletePlan,
 ) -> dict[str, int] | None:
     """Return the tier of each operation by id, and give drafts the steps that they need.
 
     If a cycle cannot be broken, add an error to its rows and return None. The other drafts can then be ordered again.
+    Pruned objects go last, so that a run that stops has deleted as little as possible, unless a write needs them gone.
     """
     for draft in drafts:
         if draft.step is not None:  # Left by an earlier attempt.
             draft.operation, draft.step = draft_change(draft.desired, draft.changed, mapping.schema).operation, None
     by_id = {draft.id: draft for draft in drafts}
     graph = {draft.id: dependencies.build_edges(draft) for draft in drafts} | _build_delete_edges(drafts, deletes)
+    early = _add_awaited_deletes(graph, dependencies, pruned)
     positions: dict[str, int] = {}
     if mapping.order:
         operations = [*(draft.operation for draft in drafts), *(operation for _, operation in deletes)]
         positions = {operation.operation_id: mapping.order.index(operation.kind) for operation in operations}
     tiers = _assign_within_order(graph, by_id, positions) if positions else assign_tiers(graph)
     if tiers.deferred and not tiers.cycles:
-        by_id |= _add_steps(graph, tiers, by_id, dependencies, mapping)
+        steps = _add_steps(graph, tiers, by_id, dependencies, mapping)
+        by_id |= steps
+        for node in early:
+            graph[node] += [Edge(step, "") for step, draft in steps.items() if draft.id in pruned.prerequisites[node]]
         tiers = assign_tiers({node: [edge.as_mandatory() for edge in edges] for node, edges in graph.items()})
     for cycle in tiers.cycles:
-        _report_cycle(list({by_id[node].id: by_id[node] for node in cycle}.values()), dependencies)
+        _report_cycle(list({by_id[node].id: by_id[node] for node in cycle if node in by_id}.values()), dependencies)
     if tiers.cycles:
         return None
-    return follow_positions(graph, tiers.tiers, positions, len(mapping.order)) if positions else tiers.tiers
+    final = follow_positions(graph, tiers.tiers, positions, len(mapping.order)) if positions else tiers.tiers
+    offset = max(final.values(), default=-1) + 1
+    for operation in pruned.operations:
+        final.setdefault(operation.operation_id, offset + operation.tier)
+    return final
+
+
+def _add_awaited_deletes(graph: _Graph, dependencies: Dependencies, pruned: DeletePlan) -> set[str]:
+    """Add the deletes that writes wait for, directly or not, to the graph, and return their ids."""
+    needed: set[str] = set()
+    for node in graph.keys() & dependencies.awaited_deletes:
+        edges = [Edge(pruned.removed[node_id], name) for node_id, name in dependencies.awaited_deletes[node].items()]
+        graph[node] += edges
+        needed.update(edge.target for edge in edges)
+    for node, before in reversed(pruned.prerequisites.items()):
+        if node in needed:
+            graph[node] = [Edge(target, "") for target in before]
+            needed |= pruned.prerequisites.keys() & before
+    return needed
 
 
 def _assign_within_order(graph: _Graph, drafts: Mapping[str, Draft], positions: Mapping[str, int]) -> Tiers:

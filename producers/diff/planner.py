@@ -1,7 +1,7 @@
-"""Computation of operations and coverage from the objects of both sides, without I/O.
+"""Computation of operations and coverage from the objects of both sides.
 
 The stages are: resolve references, match rows to nodes, build the desired state, yield to other sources, compare with
-the observed state, check the drafts, and order them.
+the observed state, check the drafts, prune, and order them.
 """
 
 from __future__ import annotations
@@ -9,10 +9,13 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 
 from diffsync.enum import DiffSyncFlags
 
 from ledger.core.errors import Finding
+from ledger.deletes.graph import DeleteGraph
+from ledger.destination import PeerPointer
 from ledger.ownership.model import Ownership
 from ledger.plan.artifact.claims import encode_claims
 from ledger.plan.format.claims import ClaimChange
@@ -21,6 +24,7 @@ from ledger.plan.format.model import PlannedOperation
 from producers.compact import copy_compactly
 from producers.diff.compare import Side, compare
 from producers.diff.coverage import CoverageBuilder
+from producers.diff.deletes import DeletePlan, plan_deletes
 from producers.diff.dependencies import Dependencies
 from producers.diff.desired import DesiredObject, build_desired_objects
 from producers.diff.drafts import Draft, draft_change, draft_delete
@@ -44,6 +48,7 @@ from producers.ownership.conflicts import ConflictResolver
 from producers.ownership.index import OwnershipIndex
 from producers.ownership.keys import keep_owned_keys
 from producers.ownership.peer_sets import PeerSets
+from producers.ownership.pruning import Pruning
 from producers.ownership.renames import find_renames, require_stable_ids, skip_ambiguous, warn_about_renamed_peers
 
 _MISSING_PEER = "{field} refers to {other}, which is left out and not at the destination"
@@ -81,6 +86,7 @@ class Planner:
         confirm_renames: Accept renames that look like reassigned row ids.
         rebind_rows: Forget the tracked row ids and match rows by key.
         ignore_unclaimed: Record deletes only for the objects that this source has dropped.
+        pruning: Execute the deletes of the objects that this source has dropped.
     """
 
     def __init__(
@@ -100,6 +106,7 @@ class Planner:
         confirm_renames: bool = False,
         rebind_rows: bool = False,
         ignore_unclaimed: bool = False,
+        pruning: Pruning | None = None,
     ) -> None:
         self._name = name
         self._mapping = mapping
@@ -115,6 +122,10 @@ class Planner:
         self._confirm_renames = confirm_renames
         self._rebind_rows = rebind_rows
         self._ignore_unclaimed = ignore_unclaimed
+        self._pruning = pruning
+        self._providers = providers
+        self._graph: DeleteGraph | None = None
+        self._pruned = DeletePlan()
         self._kind_tiers = compute_kind_tiers(mapping)
         self._lines = CoverageBuilder(mapping, destination, providers, self._kind_tiers)
         self._index = PeerIndex(records, mapping, destination, self._owners.list_peer_identities)
@@ -160,8 +171,12 @@ class Planner:
         self._compare(objects, matches)
         self._report_phase("checking operations", 0)
         check_drafts(self._drafts, self._mapping.schema)
+        self._prune(matches)
         self._check_collisions(matches)
-        tiers = self._order(Dependencies(self._drafts, objects, matches, self._mapping, self._destination), matches)
+        removed = self._pruned.removed
+        tiers = self._order(
+            Dependencies(self._drafts, objects, matches, self._mapping, self._destination, removed), matches
+        )
         self._raise_for_errors()
         for record in self._records:
             record.dependencies.clear()  # The coverage report reuses their memory.
@@ -269,17 +284,51 @@ class Planner:
             and (node.kind, node.identity_text) not in self._index.destination_peers
         )
 
+    def _prune(self, matches: Matches) -> None:
+        """Replace the recorded deletes of the objects that this source may delete with executed or blocked ones."""
+        if self._pruning is None:
+            return
+        dropped = {node.id: node for node in self._iter_unmatched_nodes(matches) if self._is_removable(node)}
+        in_use = {node.id for kind in self._mapping.kinds for node in self._destination.get_records(kind)} - set(
+            dropped
+        )
+        in_use |= find_skipped_nodes(self._records, matches, self._owners, self._mapping)
+        keep = partial(self._pruning.explain_kept, self._owners, in_use)
+        roots = {node.id: PeerPointer(node.kind, node.id) for node in dropped.values() if not keep(node.id)}
+        self._graph = self._graph or self._pruning.read_graph(list(roots.values()))
+        self._pruned = plan_deletes(
+            self._graph,
+            roots,
+            owners=self._owners,
+            destination=self._destination,
+            keep=keep,
+            drafts=self._drafts,
+            matches=matches,
+        )
+        self._deletes = [(node, operation) for node, operation in self._deletes if node.id not in roots]
+
     def _check_collisions(self, matches: Matches) -> None:
         """Check for key collisions, ignoring rows that are already skipped."""
         drafts = [item for item in self._drafts if not (self._continue_on_error and item.record.is_skipped)]
-        self._result.warnings += check_collisions(drafts, matches, self._destination, self._mapping)
+        self._result.warnings += check_collisions(
+            drafts, matches, self._destination, self._mapping, self._pruned.removed
+        )
 
     def _order(self, dependencies: Dependencies, matches: Matches) -> dict[str, int]:
         """Return the tiers of the operations, skipping rows in unbreakable cycles until none remain."""
         while True:
             self._skip_dependants(dependencies, matches)
+            self._prune(matches)  # A row that is skipped no longer moves or unlinks anything.
             planned = [item for item in self._drafts if not item.record.is_skipped]
-            tiers = order_operations(planned, self._deletes, dependencies, self._mapping)
+            for draft in planned:
+                for node_id, name in dependencies.awaited_deletes.get(draft.id, {}).items():
+                    if node_id not in self._pruned.removed:
+                        draft.record.skip_reason = _MISSING_RELEASE.format(
+                            field=name, other=self._owners.nodes[node_id].label
+                        )
+            if any(draft.record.is_skipped for draft in planned):
+                continue
+            tiers = order_operations(planned, self._deletes, dependencies, self._mapping, self._pruned)
             if tiers is not None:
                 return tiers
 
@@ -335,6 +384,10 @@ class Planner:
         for observed, operation in self._deletes:
             orphan_of = self._owners.get_last_claimant(observed.id)
             coverage.append(self._lines.cover_delete(observed, self._add_operation(operation, tiers), orphan_of))
+        for operation in self._pruned.operations:
+            line = self._pruned.cover(self._add_operation(operation, tiers), self._providers)
+            coverage.append(line.model_copy(update={"orphan_of": self._name}))
+        coverage += [self._pruned.cover_blocked(node_id, self._providers) for node_id in self._pruned.blocked]
         coverage += self._cover_skipped_rows(matches)
         if self._result.delete_operations_computed:
             coverage += self._cover_unmatched_nodes(matches)

@@ -128,6 +128,7 @@ def check_collisions(
     matches: Matches,
     destination: DestinationSide,
     mapping: CompiledMapping,
+    removed: Container[str] = (),
 ) -> list[str]:
     """Reject creates whose key collides with any other object once the plan is applied (P61).
 
@@ -143,7 +144,8 @@ def check_collisions(
     updates = {draft.observed.id: draft for draft in drafts if draft.observed is not None}
     for kind in filter(index.can_collide, destination.by_id):
         for observed in destination.get_records(kind):
-            _add_observed(index, observed, matches, updates.get(observed.id))
+            if observed.id not in removed:
+                _add_observed(index, observed, matches, updates.get(observed.id))
     for collision in index.find_collisions():
         for kind, identity in collision.objects:
             for record in creates.get(identity_bytes(kind, identity), ()):

@@ -27,12 +27,16 @@ class UniqueValue(NamedTuple):
 
 
 class UniqueValues:
-    """An index of the constraints that an update touches. Under the others, nothing is released."""
+    """An index of the constraints that an update or a ``removed`` node touches. The others release nothing."""
 
     def __init__(
-        self, drafts: Mapping[Handle, Draft], matches: Matches, schema: DestinationSchema, destination: DestinationSide
+        self,
+        drafts: Mapping[Handle, Draft],
+        matches: Matches,
+        schema: DestinationSchema,
+        destination: DestinationSide,
+        removed: Collection[str],
     ) -> None:
-        self._drafts = drafts
         self._matches = matches
         self._get_rules = cache(partial(_find_rules, schema))
         self._touched = {
@@ -41,13 +45,15 @@ class UniqueValues:
             for rule in self._get_rules(draft.record.kind)
             if draft.observed is not None and any(name in draft.changed for name in rule[1])
         }
+        for kind, nodes in destination.by_id.items():
+            self._touched.update(self._get_rules(kind) if nodes.keys() & removed else ())
         self._before: dict[UniqueValue, list[Handle]] = defaultdict(list)
         self._after: dict[UniqueValue, list[Handle]] = defaultdict(list)
         for kind, nodes in destination.by_id.items():
             for node in nodes.values():
                 for value in self._list_values(kind, node):
                     self._before[value].append(node.id)
-                    if node.id not in drafts:
+                    if node.id not in drafts and node.id not in removed:
                         self._after[value].append(node.id)
         for handle, draft in drafts.items():
             for value in self._list_values(draft.record.kind, draft.observed, draft):
@@ -66,10 +72,10 @@ class UniqueValues:
         """Return the objects that would have a value after the plan."""
         return self._after.get(value, ())
 
-    def get_releasers(self, value: UniqueValue) -> list[Draft]:
-        """Return the drafts that give up a value."""
+    def get_releasers(self, value: UniqueValue) -> list[Handle]:
+        """Return the objects that give up a value."""
         final = self.get_final_holders(value)
-        return [self._drafts[handle] for handle in self._before.get(value, ()) if handle not in final]
+        return [handle for handle in self._before.get(value, ()) if handle not in final]
 
     def get_cleared(self, draft: Draft, names: Collection[str]) -> list[UniqueValue]:
         """Return the new values that an object would have if the named attributes were null."""

@@ -24,7 +24,7 @@ from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.coverage import OnConflict, count_by_action, encode_coverage
 from ledger.plan.format.describe import format_object
 from ledger.plan.format.layout import COVERAGE_FILE, OPERATIONS_FILE
-from ledger.plan.format.model import PlanManifest
+from ledger.plan.format.model import PlanManifest, PruneMode
 from ledger.plan.storage.files import write_durably
 from ledger.plan.storage.plan_table import write_plan_table
 from producers.diff.planner import ComputedPlan
@@ -78,6 +78,10 @@ class PlanOptions:
         force_conflicts: Take over the fields of open conflicts.
         confirm_renames: Accept renames that look like reassigned row ids.
         rebind_rows: Forget the tracked row ids and match rows by key.
+        prune: Delete the objects that were created through this ledger and that this source was the last to map.
+        prune_adopted: Prune, and include objects that existed before a source mapped them.
+        confirm_prune: Prune even if the source's address, user, filters or mapped kinds have changed.
+        history: The manifests of the source's started runs, newest first. Only pruning needs them.
     """
 
     continue_on_error: bool = False
@@ -91,6 +95,15 @@ class PlanOptions:
     force_conflicts: bool = False
     confirm_renames: bool = False
     rebind_rows: bool = False
+    prune: bool = False
+    prune_adopted: bool = False
+    confirm_prune: bool = False
+    history: Sequence[PlanManifest] = ()
+
+    @property
+    def prune_mode(self) -> PruneMode | None:
+        """The objects to prune, as the manifest records it."""
+        return "adopted" if self.prune_adopted else "created" if self.prune else None
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,29 +6,39 @@ valid or, with ``--continue-on-error``, skipped.
 
 from __future__ import annotations
 
+import asyncio
 import os
+from collections import Counter
 from collections.abc import Callable, Mapping
 from datetime import datetime
+from functools import partial
 from pathlib import Path
+from typing import NoReturn
 
+from diffsync.enum import DiffSyncFlags
+
+from ledger.deletes.graph import read_graph
 from ledger.destination import DestinationReader
 from ledger.plan.format.coverage import Providers
 from producers.config.loader import LoadedConfiguration
 from producers.config.model import SyncConfiguration
 from producers.config.settings import expand_variables
 from producers.diff.planner import ComputedPlan, Planner
+from producers.errors import PruneRefusedError
 from producers.extract.destination import DestinationSide
 from producers.extract.loading import Explainer, load_sides
 from producers.extract.mapping import CompiledMapping, compile_mapping
 from producers.extract.progress import PlanProgress
 from producers.extract.snapshots import SnapshotSet
 from producers.extract.source import SourceSide
+from producers.ownership.pruning import Pruning
 from producers.planning.lineage import mark_protected, resolve_lineage
 from producers.planning.run import PlannedRun, PlanOptions, Run, open_run
 from producers.runs.guards import require_no_rowcount_drop
 from producers.runs.run_directory import (
     read_rowcounts,
 )
+from producers.runs.source_view import compute_view, find_view_changes
 from producers.sources import Source, close_source, get_location, open_source
 from producers.sources.context import InfrahubConnector, SourceContext
 
@@ -89,6 +99,9 @@ async def _plan_source(
 ) -> PlannedRun:
     config, reader = loaded.config, run.reader
     run.details["source_location"] = get_location(source)
+    settings = getattr(source, "effective_settings", None) or expand_variables(config.source.settings, environ)
+    view, prune = compute_view(config, settings), run.options.prune_mode
+    pruning = await _prepare_pruning(run, config, view) if prune else None
     mapping = compile_mapping(config, await reader.schema())
     lineage = await resolve_lineage(config, reader, environ, run.warnings.append)
     with SnapshotSet(run.directory, mapping, extracted_at=run.clock()) as snapshots:
@@ -98,13 +111,21 @@ async def _plan_source(
         run.details["filtered_rows"] = {entry.label: desired.filtered[entry.index] for entry in mapping.entries}
         run.details["source_rows"] = desired.rows
         _check_row_counts(run, desired.count_rows(mapping.kinds))
-        computed = await run.reporter.run_in_thread(_compute, run, config, mapping, desired, observed)
+        computed = await run.reporter.run_in_thread(_compute, run, config, mapping, desired, observed, pruning)
+        if pruning and not run.options.allow_rowcount_drop:
+            _check_pruned_counts(run, desired.count_rows(mapping.kinds), computed)
         computed.coverage = await mark_protected(computed.coverage, reader, observed, lineage)
         source_snapshot = await run.reporter.run_in_thread(snapshots.close)
     run.warnings += desired.collect_warnings(mapping)
     del desired, observed  # Writing reuses their memory.
     return await run.save(
-        computed, mapping, config_version=loaded.config_version, lineage=lineage, source_snapshot=source_snapshot
+        computed,
+        mapping,
+        config_version=loaded.config_version,
+        lineage=lineage,
+        source_snapshot=source_snapshot,
+        source_view=view,
+        prune=prune,
     )
 
 
@@ -115,8 +136,44 @@ def _check_row_counts(run: Run, rows: Mapping[str, int]) -> None:
         require_no_rowcount_drop(rows, baseline, allowed=options.allow_rowcount_drop_of)
 
 
+def _check_pruned_counts(run: Run, rows: Mapping[str, int], computed: ComputedPlan) -> None:
+    """Apply the row-count guard to what is deleted, which may have been dropped over several passes."""
+    before = Counter(rows)
+    before.subtract(operation.kind for operation in computed.operations if operation.action == "create")
+    before.update(item.kind for operation in computed.operations for item in operation.cascade or ())
+    require_no_rowcount_drop(rows, before, allowed=run.options.allow_rowcount_drop_of, since="prune")
+
+
+async def _prepare_pruning(run: Run, config: SyncConfiguration, view: Mapping[str, str]) -> Pruning:
+    """Return the planner's request to prune, or raise ``PruneRefusedError``."""
+
+    def refuse(found: str, next_action: str) -> NoReturn:
+        message, expected = f"Cannot prune {run.name}: {found}.", "evidence that missing rows were deleted"
+        raise PruneRefusedError(message, checked="--prune", expected=expected, found=found, next_action=next_action)
+
+    options = run.options
+    if options.ownership is None:
+        refuse("the ledger cannot be reached to find out what it owns", "plan again later, or without --prune")
+    if config.flags & DiffSyncFlags.SKIP_UNMATCHED_DST:
+        refuse("diffsync_flags tells it to ignore objects without a row", "remove that flag, or --prune")
+    if not options.confirm_prune:
+        advice = "check that the missing rows are deleted and not only hidden, and add --confirm-prune"
+        states = options.ownership.objects.values()
+        if not options.history and any(run.name in (state.orphan_of, *state.claims) for state in states):
+            refuse("its earlier address, user, filters and mapped kinds are not known here", advice)
+        if changes := find_view_changes(view, options.history):
+            refuse(f"a change of its {' and '.join(changes)} has not been confirmed", advice)
+    read, loop = partial(read_graph, run.reader, await run.reader.schema()), asyncio.get_running_loop()
+    return Pruning(lambda roots: asyncio.run_coroutine_threadsafe(read(roots), loop).result(), options.prune_adopted)
+
+
 def _compute(
-    run: Run, config: SyncConfiguration, mapping: CompiledMapping, desired: SourceSide, observed: DestinationSide
+    run: Run,
+    config: SyncConfiguration,
+    mapping: CompiledMapping,
+    desired: SourceSide,
+    observed: DestinationSide,
+    pruning: Pruning | None,
 ) -> ComputedPlan:
     return Planner(
         name=config.name,
@@ -133,4 +190,5 @@ def _compute(
         confirm_renames=run.options.confirm_renames,
         rebind_rows=run.options.rebind_rows,
         ignore_unclaimed=config.ignore_unclaimed,
+        pruning=pruning,
     ).compute()

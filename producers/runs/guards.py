@@ -20,7 +20,7 @@ _NEXT_ACTION = (
 
 
 def require_no_rowcount_drop(
-    rows: Mapping[str, int], baseline: Mapping[str, int] | None, *, allowed: Container[str] = ()
+    rows: Mapping[str, int], baseline: Mapping[str, int] | None, *, allowed: Container[str] = (), since: str = "apply"
 ) -> None:
     """Compare the row counts with those of the source's last applied plan (C55).
 
@@ -28,28 +28,29 @@ def require_no_rowcount_drop(
         rows: Selected rows per kind. Kinds that are no longer mapped are not checked.
         baseline: Rows per kind in the last applied plan, or None if there is none.
         allowed: Kinds that are exempt.
+        since: The event that the baseline is from, for messages.
 
     Raises:
         PlanRefusedError: A kind has fewer than half of its previous rows.
     """
     findings = [
-        _build_finding(kind, rows[kind], before)
+        _build_finding(kind, rows[kind], before, since)
         for kind, before in sorted((baseline or {}).items())
         if kind in rows and rows[kind] < before * MINIMUM_SHARE and kind not in allowed
     ]
     if findings:
         raise PlanRefusedError(
-            "The source has far fewer rows than at the last apply.",
+            f"The source has far fewer rows than at the last {since}.",
             checked="the row counts of the source against the last applied plan",
             findings=findings,
             next_action=_NEXT_ACTION,
         )
 
 
-def _build_finding(kind: str, current: int, before: int) -> Finding:
+def _build_finding(kind: str, current: int, before: int, since: str) -> Finding:
     return Finding(
         name=RowCountDropError.code,
-        message=f"{kind} dropped from {before:,} to {current:,} rows since the last apply.",
+        message=f"{kind} dropped from {before:,} to {current:,} rows since the last {since}.",
         checked=f"the rows of {kind}",
         expected=f"at least half of {before:,}",
         found=f"{current:,}",

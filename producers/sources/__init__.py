@@ -5,6 +5,7 @@ A plug-in is a class or function that takes ``settings`` and ``base_directory`` 
 
 - ``KNOWN_SETTINGS`` on the plug-in lists the settings that it reads. Any other setting is then an error.
 - ``location`` on the source shows reviewers where the data came from. It must not contain credentials.
+- ``effective_settings`` on the source includes the settings from the environment, so that pruning notices changes.
 - ``VERIFIES_READS = True`` declares that ``rows`` detects missing rows itself, so ``count`` only drives progress.
 - ``YIELDS_TEXT = True`` has text converted to the types of the mapped fields, as for CSV.
 - ``close()`` is called after the last read.

@@ -36,6 +36,7 @@ class RestSource:
         self._client = RestClient(self._settings, base_directory)
         self._single_pages: dict[str, Page] = {}
         self.location = self._client.base_url
+        self.effective_settings = self._settings.model_dump(exclude_defaults=True) | {"url": self.location}
 
     def close(self) -> None:
         """Close the connections."""

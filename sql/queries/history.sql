@@ -61,6 +61,14 @@ join ledger.artifact a on a.binding_id = $1 and a.run_id = i.run_id
 where i.binding_id = $1 and i.kind = 'commit' and i.source = $2
 order by last.position desc offset $3 limit 1;
 
+-- name: started_manifests
+-- The manifests of the admitted runs of source $2, newest first.
+select a.manifest
+from ledger.inbox i
+join ledger.artifact a on a.binding_id = $1 and a.run_id = i.run_id
+where i.binding_id = $1 and i.kind = 'commit' and i.source = $2
+order by i.inbox_id desc;
+
 -- name: node_keys
 -- The object keys under which node $2 was written, or was meant to be.
 select o.object_key

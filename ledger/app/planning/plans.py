@@ -135,6 +135,9 @@ class PlanArguments(TypedDict, total=False):
         force_conflicts: Take such fields over, unless their owner has precedence.
         confirm_renames: Accept renames that look like reassigned row ids.
         rebind_rows: Forget the tracked row ids and match rows by key.
+        prune: Delete the objects that were created through this ledger and that this source was the last to map.
+        prune_adopted: Prune, and include objects that existed before a source mapped them.
+        confirm_prune: Prune even if the source's address, user, filters or mapped kinds have changed.
     """
 
     continue_on_error: bool
@@ -145,6 +148,9 @@ class PlanArguments(TypedDict, total=False):
     force_conflicts: bool
     confirm_renames: bool
     rebind_rows: bool
+    prune: bool
+    prune_adopted: bool
+    confirm_prune: bool
 
 
 class Plans:
@@ -209,6 +215,10 @@ class Plans:
                 ownership=ownership,
                 **arguments,
             )
+            if options.prune_mode and position:
+                ledger = await self._context.get_ledger()
+                if row := await ledger.get_binding(reader.binding):
+                    options = replace(options, history=await ledger.list_manifests(row.id, loaded.config.name))
             with self._reporter.progress("objects") as report:
                 planned = await make_plan(
                     loaded,

@@ -23,6 +23,7 @@ from producers.config.starter import StarterSource, write_starter
 from producers.errors import PlanRefusedError
 from producers.runs.guards import count_snapshot_rows, require_no_rowcount_drop
 from producers.runs.run_directory import write_rowcounts
+from producers.runs.source_view import find_view_changes
 
 
 class SyncResult(BaseModel):
@@ -110,6 +111,10 @@ class Syncs:
         stored = await ledger.get_baseline_manifest(row.id, source) if row and source else None
         if row is None or stored is None:
             return not plan.operations
+        if plan.manifest.prune and source:  # A confirmation must be recorded, or the next pass would ask again.
+            history = await ledger.list_manifests(row.id, source)
+            if find_view_changes(plan.manifest.source_view or {}, history):
+                return False
         previous = parse_manifest(decode_manifest(stored))
         try:
             require_no_rowcount_drop(

@@ -14,6 +14,7 @@ from ledger.cli.terminal.options import (
     AllowDropOption,
     ConcurrentLoadOption,
     ConfigFileOption,
+    ConfirmPruneOption,
     ConfirmRenamesOption,
     ContinueOnErrorOption,
     DirectoryOption,
@@ -21,6 +22,8 @@ from ledger.cli.terminal.options import (
     NameOption,
     OnConflictOption,
     OutputOption,
+    PruneAdoptedOption,
+    PruneOption,
     RebindRowsOption,
     RunArgument,
     SourceSettingOption,
@@ -69,6 +72,9 @@ def plan(
     force_conflicts: ForceConflictsOption = False,
     confirm_renames: ConfirmRenamesOption = False,
     rebind_rows: RebindRowsOption = False,
+    prune: PruneOption = False,
+    prune_adopted: PruneAdoptedOption = False,
+    confirm_prune: ConfirmPruneOption = False,
     detailed_exitcode: Annotated[
         bool, typer.Option("--detailed-exitcode", help="Exit with 2 if the plan contains a create or an update.")
     ] = False,
@@ -89,6 +95,9 @@ def plan(
             force_conflicts=force_conflicts,
             confirm_renames=confirm_renames,
             rebind_rows=rebind_rows,
+            prune=prune,
+            prune_adopted=prune_adopted,
+            confirm_prune=confirm_prune,
         )
         if output is OutputFormat.TABLE:
             print_summary(await app.plans.review(saved.run), get_stdout_console())

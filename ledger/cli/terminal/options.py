@@ -61,6 +61,15 @@ ConfirmRenamesOption = Annotated[
 RebindRowsOption = Annotated[
     bool, typer.Option("--rebind-rows", help="Match rows by key, after the source has reassigned its ids.")
 ]
+PruneOption = Annotated[
+    bool, typer.Option("--prune", help="Delete what this ledger created and only this source had, if it is gone there.")
+]
+PruneAdoptedOption = Annotated[
+    bool, typer.Option("--prune-adopted", help="Prune, including objects that this ledger did not create.")
+]
+ConfirmPruneOption = Annotated[
+    bool, typer.Option("--confirm-prune", help="Prune although the source's address, user, filters or kinds changed.")
+]
 AllowDropOption = Annotated[
     bool, typer.Option("--allow-rowcount-drop", help="Plan even if a kind lost more than half of its rows.")
 ]

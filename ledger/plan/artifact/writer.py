@@ -43,6 +43,7 @@ from ledger.plan.format.model import (
     Lineage,
     PlanManifest,
     PlannedOperation,
+    PruneMode,
     SourceSnapshotRecord,
 )
 from ledger.plan.storage.files import already_written_error, sync_directory, translate_write_errors, write_durably
@@ -65,6 +66,8 @@ def write_plan_artifact(
     delete_operations_computed: bool,
     partial_updates: bool = False,
     rebind_rows: bool = False,
+    prune: PruneMode | None = None,
+    source_view: dict[str, str] | None = None,
     lineage: Lineage | None = None,
     reverts: str | None = None,
     claims: Iterable[ClaimChange] | None = None,
@@ -86,6 +89,8 @@ def write_plan_artifact(
         delete_operations_computed: False if the destination was not read completely (A63, C37).
         partial_updates: True if the coverage lines list every field that an update changes, identity fields included.
         rebind_rows: True if rows were matched by key in spite of their tracked ids.
+        prune: The objects that the plan was allowed to prune.
+        source_view: The fingerprints of the settings that decide which rows the source returns.
         lineage: The source and owner to record on written values.
         reverts: The id of the run that the plan undoes.
         claims: The changed claims in any order, or None if the plan was made without knowledge of ownership.
@@ -111,6 +116,8 @@ def write_plan_artifact(
         **_omit_if_none("destination_binding", None if binding is None else dict(binding)),
         **_omit_if_none("lineage", None if lineage is None else lineage.model_dump()),
         **_omit_if_none("rebind_rows", rebind_rows or None),
+        **_omit_if_none("prune", prune),
+        **_omit_if_none("source_view", source_view),
         **_validate_extra_keys(extra or {}),
     }
     if partial_updates and any(operation.action == "update" for operation in ordered):

@@ -41,6 +41,7 @@ READABLE_FORMATS = frozenset({2, 3, 4})
 APPLICABLE_FORMATS = frozenset({3, 4})
 
 Action = Literal["create", "update", "delete"]
+PruneMode = Literal["created", "adopted"]
 ACTIONS: tuple[Action, ...] = ("create", "update", "delete")
 CHECKSUM_EXCLUDED = ("plan_checksum", "run_id", "created_at")
 REGISTRY_KEYS = ("config_id", "registry_version", "package_checksum")
@@ -459,6 +460,8 @@ class PlanManifest(BaseModel):
     claims: Annotated[ClaimsRecord, BeforeValidator(limit_keys)] | None = None
     partial_updates: bool = False
     rebind_rows: bool = False
+    prune: PruneMode | None = None
+    source_view: Annotated[dict[str, str], BeforeValidator(limit_keys)] | None = None
     reverts: NonEmptyText | None = None
     config_id: NonEmptyText | None = None
     registry_version: int | None = Field(default=None, ge=0)

@@ -9,6 +9,8 @@ from itertools import count
 from ledger.events.catalog import PolicyChanged
 from ledger.events.precedence import Precedence
 from ledger.plan.format.canonical import canonical_json_text
+from ledger.plan.format.manifest import decode_manifest, parse_manifest
+from ledger.plan.format.model import PlanManifest
 from ledger.store.db.pool import Session
 from ledger.store.queries.records import ObjectOutcome, RecentOutcome, Resumption
 
@@ -61,6 +63,11 @@ class ObjectHistoryQueries:
                     break
                 reverted.add(manifest["reverts"])
         return baseline
+
+    async def list_manifests(self, binding_id: int, source: str) -> list[PlanManifest]:
+        """Return the manifests of a source's admitted runs, finished or not, newest first."""
+        rows = await self._session.fetch_all("started_manifests", binding_id, source)
+        return [parse_manifest(decode_manifest(row["manifest"])) for row in rows]
 
     async def list_node_keys(self, binding_id: int, node_id: str) -> list[bytes]:
         """Return the object keys of the creates and updates of a node."""

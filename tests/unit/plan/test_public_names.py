@@ -63,7 +63,7 @@ def test_manifest_has_no_retention_or_paging_fields() -> None:
         "format_version", "run_id", "created_at", "config_version", "source_snapshot", "operations_count",
         "delete_operations_computed", "plan_checksum", "destination_binding", "source", "coverage", "config_id",
         "registry_version", "package_checksum", "schema_fingerprint",
-        "claims", "lineage", "partial_updates", "rebind_rows",
+        "claims", "lineage", "partial_updates", "rebind_rows", "prune", "source_view",
     }  # fmt: skip
     assert model.PlanManifest.model_config.get("extra") == "allow"
 

@@ -1,0 +1,267 @@
+"""Pruning with the real planner and writer: what is deleted, in which order, and what blocks it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+
+from ledger.core.exit_codes import ExitCode
+from ledger.events.commit import Policy
+from ledger.plan.artifact.coverage import read_coverage
+from ledger.plan.format.coverage import DELETE_BLOCKED
+from ledger.plan.format.layout import COVERAGE_FILE
+from producers.errors import PlanRefusedError, PruneRefusedError
+from producers.planning.sync import PlannedRun
+from tests.support.harness.lab import BY_NAME, NAME, REFERENCES, Inventory, Lab
+from tests.support.harness.pipeline import Pipeline, operations
+from tests.support.plans.sandbox_schema import attribute, kind, relationship
+from tests.support.servers.sandbox import RunningSandbox
+
+pytestmark = pytest.mark.integration
+
+MANY: dict[str, Any] = {"cardinality": "many", "kind": "Generic"}
+LINKS = {
+    "Campus": [relationship("hosts", "LabHost", "place", **MANY)],
+    "Tag": [],
+    "Kit": [relationship("tags", "LabTag", "kit", on_delete="cascade", **MANY)],
+    "Host": [
+        relationship("place", "LabCampus", "place"),
+        relationship("tags", "LabTag", "tags", **MANY),
+        relationship("cards", "LabCard", "host", on_delete="cascade", **MANY),
+        relationship("address", "LabAddress", "address"),
+    ],
+    "Card": [
+        relationship("host", "LabHost", "host", optional=False),
+        relationship("cable", "LabCable", "cable"),
+        relationship("kit", "LabKit", "card_kit", on_delete="cascade"),
+    ],
+    "Address": [relationship("card", "LabCard", "card")],
+    "Cable": [relationship("cards", "LabCard", "cable", optional=False, **MANY)],
+    "Pair": [relationship("slots", "LabSlot", "pair", on_delete="cascade", **MANY)],
+    "Slot": [relationship("pair", "LabPair", "pair"), relationship("backup", "LabPair", "backup", optional=False)],
+    "Folder": [
+        relationship("above", "LabFolder", "folder", direction="outbound"),
+        relationship("below", "LabFolder", "folder", direction="inbound", on_delete="cascade", **MANY),
+    ],
+}
+ATTRIBUTES = [NAME, attribute("mtu", "Number"), attribute("key", "Password"), attribute("mode", default_value="auto")]
+NODES = [
+    *(kind(name, ATTRIBUTES, links, hfid=BY_NAME) for name, links in LINKS.items()),
+    kind("Pool", [NAME], hfid=BY_NAME) | {"branch": "agnostic"},
+    kind("Asset", [NAME, attribute("serial", unique=True)], hfid=BY_NAME, constraints=[BY_NAME, ["serial__value"]]),
+    kind("Lease", [NAME], [relationship("asset", "LabAsset", "asset", optional=False)], hfid=BY_NAME),
+]
+HOST: Inventory = {"Host": {"h": {}}, "Card": {"c": {"host": "h"}}}
+
+
+@pytest.fixture(scope="module")
+def lab_sandbox() -> Iterator[RunningSandbox]:
+    schema = {"main": "prune", "nodes": NODES, "generics": []}
+    with RunningSandbox(schema, token="prune-token") as running, pytest.MonkeyPatch.context() as patch:
+        for link in (link for node in NODES for link in node["relationships"]):
+            patch.setitem(REFERENCES, link["name"], link["peer"])
+        yield running
+
+
+def empty(inventory: Inventory) -> Inventory:
+    return {name: {} for name in inventory}
+
+
+async def load(lab: Lab, inventory: Inventory, source: str = "a") -> None:
+    assert await lab.apply(await lab.plan(source, inventory)) is ExitCode.DONE
+
+
+async def prune(lab: Lab, inventory: Inventory, **options: Any) -> PlannedRun:
+    """Plan and apply, and check that exactly the reviewed objects disappear."""
+    pipeline, defaults = lab.pipeline, {"prune": True, "confirm_prune": True, "allow_rowcount_drop": True}
+    run = await lab.plan("a", inventory, **defaults | options)
+    before = set(pipeline.sandbox.store.branches[pipeline.branch].nodes)
+    outcome = await pipeline.apply(run, policy=Policy(allow_deletes=True), ledger_position=len(pipeline.ledger.log))
+    assert outcome.exit_code is ExitCode.DONE, pipeline.ledger.log[-2:]
+    reviewed = [item.id for operation in operations(run) for item in operation.cascade or ()]
+    assert sorted(before - set(pipeline.sandbox.store.branches[pipeline.branch].nodes)) == sorted(reviewed)
+    return run
+
+
+def list_writes(run: PlannedRun) -> list[str]:
+    return [
+        " ".join(
+            [item.action, item.identity["name"], *sorted(one.identity["name"] for one in (item.cascade or [])[1:])]
+        )
+        for item in operations(run)
+        if not item.is_recorded_delete
+    ]
+
+
+def get_blocked(run: PlannedRun) -> dict[str, str]:
+    lines = read_coverage((run.run_dir / COVERAGE_FILE).read_bytes())
+    return {
+        line.identity["name"]: line.reason.removeprefix(DELETE_BLOCKED)
+        for line in lines
+        if line.reason and line.reason.startswith(DELETE_BLOCKED)
+    }
+
+
+async def test_dependants_go_first_even_around_a_cycle(lab: Lab) -> None:
+    inventory = HOST | {"Campus": {"ams": {}}, "Address": {"ip": {"card": "c"}}, "Cable": {"w": {"cards": ["c"]}}}
+    await load(lab, inventory | {"Host": {"h": {"place": "ams", "address": "ip"}}})
+    create, first, *cycle, last = list_writes(await prune(lab, empty(inventory) | {"Campus": {"fra": {}}}))
+    assert (create, first, sorted(cycle), last) == ("create fra", "delete w", ["delete h c", "delete ip"], "delete ams")
+
+
+async def test_cascades_that_require_each_other_are_taken_apart(lab: Lab) -> None:
+    slots = {"s": {"pair": "p", "backup": "q"}, "t": {"pair": "q", "backup": "p"}}
+    await load(lab, {"Pair": {"p": {}, "q": {}}, "Slot": slots})
+    assert (await prune(lab, {"Pair": {}, "Slot": {}})).deletes_count == 4
+
+
+async def test_g12_adopted_object_needs_its_option_and_is_stored_without_passwords(lab: Lab) -> None:
+    campus = lab.pipeline.add("LabCampus", name="ams")
+    lab.pipeline.add("LabHost", name="h", mtu=9000, key="hunter2", place=campus)
+    lab.pipeline.add("LabHost", name="never mapped")
+    await load(lab, {"Host": {"h": {}}})
+    assert list_writes(await prune(lab, {"Host": {}})) == []
+    run = await prune(lab, {"Host": {}}, prune_adopted=True)
+    (item,) = (item for operation in operations(run) for item in operation.cascade or ())
+    assert (item.values, item.secrets) == ({"name": "h", "mtu": 9000}, ["key"])
+    assert item.links == {"place": {campus: "LabCampus"}}
+
+
+async def test_only_the_last_claimant_prunes(lab: Lab) -> None:
+    await load(lab, {"Tag": {"mine": {}, "theirs": {}, "shared": {}}}, "b")
+    await load(lab, {"Tag": {"mine": {}, "shared": {}}})
+    await load(lab, {"Tag": {"shared": {}}}, "b")
+    assert list_writes(await prune(lab, {"Tag": {}})) == ["delete mine"]
+
+
+async def test_row_count_guard_covers_rows_dropped_in_earlier_passes(lab: Lab) -> None:
+    for names in ("pqrs", "pq", "p"):
+        await load(lab, {"Tag": {name: {} for name in names}})
+    with pytest.raises(PlanRefusedError, match="far fewer rows"):
+        await prune(lab, {"Tag": {"p": {}}}, allow_rowcount_drop=False)
+    run = await prune(lab, {"Tag": {"p": {}}}, allow_rowcount_drop=False, allow_rowcount_drop_of=["LabTag"])
+    assert run.deletes_count == 3
+
+
+async def test_foreign_child_blocks_its_parent_and_what_that_needs(lab: Lab) -> None:
+    inventory = HOST | {"Tag": {"t": {}, "free": {}}, "Host": {"h": {"tags": ["t"]}}}
+    await load(lab, inventory)
+    lab.pipeline.add("LabCard", name="manual", host=lab.find("h").id)
+    run = await prune(lab, empty(inventory))
+    assert list_writes(run) == ["delete free"]
+    assert get_blocked(run) == {
+        "h": 'it cascades to LabCard(name="manual"), which does not belong to a',
+        "c": 'it is part of LabHost(name="h"), whose delete is blocked',
+        "t": 'LabHost(name="h") refers to LabTag(name="t") in tags',
+    }
+
+
+async def test_claim_of_another_source_blocks_the_cascade(lab: Lab) -> None:
+    await load(lab, HOST)
+    await load(lab, {"Card": {"c": {}}}, "b")
+    assert get_blocked(await prune(lab, empty(HOST))) == {
+        "h": 'it cascades to LabCard(name="c"), which is claimed by b'
+    }
+
+
+async def test_cascade_within_a_kind_would_reach_the_parent(lab: Lab) -> None:
+    await load(lab, {"Folder": {"top": {}, "sub": {"above": "top"}}})
+    assert 'cascades to LabFolder(name="top")' in get_blocked(await prune(lab, {"Folder": {"top": {}}}))["sub"]
+
+
+async def test_agnostic_kind_is_pruned_only_on_the_default_branch(lab: Lab, tmp_path: Path) -> None:
+    main = Lab(Pipeline(tmp_path / "main", lab.pipeline.sandbox, "main"))
+    await load(lab, {"Pool": {"p": {}}})
+    await load(main, {"Pool": {"q": {}}})
+    assert "branch-agnostic" in get_blocked(await prune(lab, {"Pool": {}}))["p"]
+    assert list_writes(await prune(main, {"Pool": {}})) == ["delete q"]
+
+
+async def test_child_that_moves_away_survives_unless_its_row_is_skipped(lab: Lab) -> None:
+    await load(lab, HOST)
+    run = await prune(lab, {"Host": {"g": {}}, "Card": {"c": {"host": "g", "mtu": "x"}}}, continue_on_error=True)
+    assert get_blocked(run) == {"h": 'it cascades to LabCard(name="c"), which may still be in the source'}
+    assert list_writes(await prune(lab, {"Host": {"g": {}}, "Card": {"c": {"host": "g"}}})) == ["update c", "delete h"]
+
+
+async def test_row_without_a_usable_key_protects_its_kind(lab: Lab) -> None:
+    await load(lab, {"Tag": {"t": {}}})
+    assert list_writes(await prune(lab, {"Tag": {"t": {"name": None}}}, continue_on_error=True)) == []
+
+
+async def test_unique_value_is_freed_between_two_writes(lab: Lab) -> None:
+    spare = {"spare": {"serial": "0"}}
+    await load(lab, {"Asset": spare | {"old": {"serial": "1"}}, "Lease": {"l": {"asset": "old"}}})
+    assets = spare | {"new": {"serial": "1"}}
+    with pytest.raises(PlanRefusedError):
+        await prune(lab, {"Asset": assets, "Lease": {"l": {"asset": "new"}}})
+    run = await prune(lab, {"Asset": assets, "Lease": {"l": {"asset": "new"}}}, continue_on_error=True)
+    assert (list_writes(run), list(get_blocked(run))) == ([], ["old"])
+    run = await prune(lab, {"Asset": assets, "Lease": {"l": {"asset": "spare"}}})
+    assert list_writes(run) == ["update l", "delete old", "create new"]
+
+
+async def test_cable_is_deleted_before_its_replacement_takes_the_card(lab: Lab) -> None:
+    await load(lab, HOST | {"Cable": {"old": {"cards": ["c"]}}})
+    assert list_writes(await prune(lab, HOST | {"Cable": {"new": {"cards": ["c"]}}})) == ["delete old", "create new"]
+
+
+async def test_child_that_its_parent_lists_is_pruned(lab: Lab) -> None:
+    await load(lab, HOST | {"Host": {"h": {"cards": ["c"]}}})
+    run = await prune(lab, {"Host": {"h": {"cards": ["d"]}}, "Card": {"d": {"host": "h"}}})
+    assert (run.deletes_count, lab.get_peers("h", "cards")) == (1, {"d"})
+
+
+@pytest.mark.parametrize(
+    "options", [{"ownership": None}, {"config": {"diffsync_flags": ["SKIP_UNMATCHED_DST"]}}, {"confirm_prune": False}]
+)
+async def test_prune_needs_ownership_deletes_and_history(lab: Lab, options: dict[str, Any]) -> None:
+    await load(lab, {"Tag": {"t": {}}})
+    with pytest.raises(PruneRefusedError):
+        await prune(lab, {"Tag": {}}, **options)
+
+
+def draw_inventory(random: Random, share: float) -> Inventory:
+    """Return a share of three objects per kind, with random links."""
+    kinds = ("Tag", "Kit", "Host", "Card", "Address")
+    tags, kits, hosts, cards, addresses = ([f"{k}{n}" for n in range(3) if random.random() < share] for k in kinds)
+    cards = cards if hosts else []
+
+    def pick(names: list[str]) -> str | None:
+        return random.choice([None, *names])
+
+    def pick_tags() -> list[str]:
+        return [name for name in tags if random.random() < 0.4]
+
+    return {
+        "Tag": {name: {} for name in tags},
+        "Kit": {name: {"tags": pick_tags()} for name in kits},
+        "Host": {name: {"tags": pick_tags(), "address": pick(addresses)} for name in hosts},
+        "Card": {name: {"host": random.choice(hosts), "kit": pick(kits)} for name in cards},
+        "Address": {name: {"card": pick(cards)} for name in addresses},
+    }
+
+
+@pytest.mark.parametrize("seed", [*range(6), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(6, 20))])
+async def test_random_graph_loses_exactly_what_was_reviewed(lab: Lab, seed: int) -> None:
+    random = Random(seed)
+    before, after = draw_inventory(random, 1), draw_inventory(random, random.choice([0, 0.3, 0.6]))
+    await load(lab, before)
+    name, field, peer = random.choice(
+        [("Kit", "tags", "Tag0"), ("Card", "host", "Host0"), ("Address", "card", "Card0")]
+    )
+    lab.pipeline.add(
+        f"Lab{name}", name="manual", **{field: [lab.find(peer).id] if field == "tags" else lab.find(peer).id}
+    )
+
+    run = await prune(lab, after)
+
+    removed = [item.identity["name"] for operation in operations(run) for item in operation.cascade or ()]
+    dropped = [key for name, rows in before.items() for key in rows if key not in after[name]]
+    assert sorted([*removed, *get_blocked(run)]) == sorted(dropped)
+    assert lab.get_peers("manual", field) == {peer}
+    assert list_writes(await lab.plan("a", after, prune=True, confirm_prune=True)) == []
