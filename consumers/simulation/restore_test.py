@@ -31,7 +31,7 @@ from ledger.destination import (
     ProvenUnwrittenError,
 )
 from ledger.plan.format.canonical import canonical_json_bytes, object_key
-from ledger.plan.format.model import DECODED, PlannedOperation, get_node_id
+from ledger.plan.format.model import DECODED, PlannedOperation, get_node_id, is_placeholder
 from ledger.plan.validation.normal_form import normal_form
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
@@ -115,7 +115,10 @@ async def run_restore_test(
         OutcomeUnknownError: A response was lost, so the target's content is unknown.
     """
     await _require_unrecorded(ledger, target)
-    kinds = Counter([state.kind async for state in iter_states(ledger, row, until=until)])
+    kinds = Counter[str | None]()
+    async for state in iter_states(ledger, row, until=until, include_deleted=True):
+        if state.is_asserted or state.is_created:
+            kinds[state.kind] += state.is_asserted
     if not kinds:
         raise NothingToRebuildError(
             f"Nothing was applied to {row.binding} up to position {until:,}.",
@@ -147,7 +150,8 @@ async def run_restore_test(
                     )
                 else:
                     result.asserted += 1
-                    comparison.expect(operation, restorer.ids_by_original_id[outcome.node_id], values)
+                    if not operation.is_executed_delete:
+                        comparison.expect(operation, restorer.ids_by_original_id[outcome.node_id], values)
                 progress(result.asserted + result.not_rebuilt_total)
             await comparison.compare(reader)
     failed = {restorer.ids_by_key.get(key) for key in restorer.failed_keys}
@@ -203,16 +207,24 @@ class _Restorer:
     def __init__(self, destination: PlannedWriteDestination) -> None:
         self.ids_by_key: dict[bytes, str] = {}
         self.failed_keys: set[bytes] = set()
+        self.deleted_ids: set[str] = set()
         self.ids_by_original_id: dict[str, str] = {}
         self.peers = _RestoredPeers(destination.new_peer_resolver(), self.ids_by_original_id)
         self._destination = destination
 
     async def replay(self, operation: PlannedOperation, original_id: str) -> str | None:
         """Write one operation. Return the reason if that is not possible."""
+        if operation.is_executed_delete:
+            await self._delete(operation)
+            return None
         key = object_key(operation.kind, operation.identity)
+        is_repeat = self.ids_by_key.get(key) in self.deleted_ids or is_placeholder(operation.identity)
+        if operation.action == "create" and is_repeat:
+            # A client id is derived from the operation id, and the server accepts none twice.
+            operation = operation.model_copy(update={"operation_id": f"{operation.operation_id} of {original_id}"})
         if operation.action == "update":
             node_id = self.ids_by_original_id.get(original_id) or self.ids_by_key.get(key)
-            if node_id is None:
+            if node_id is None or node_id in self.deleted_ids:
                 self.failed_keys.add(key)
                 return "the object was created outside this ledger"
             operation = operation.model_copy(update={"destination_id": node_id})
@@ -223,6 +235,15 @@ class _Restorer:
             return f"{exc.code}: {exc.found}"
         self.ids_by_key[key] = self.ids_by_original_id[original_id] = node_id
         return None
+
+    async def _delete(self, operation: PlannedOperation) -> None:
+        """Delete the restored objects of a cascade one by one, because the target may lack the links between them."""
+        for item in operation.cascade or ():
+            if node_id := self.ids_by_original_id.pop(item.id, None):
+                cascade = [item.model_copy(update={"id": node_id})]
+                single = operation.model_copy(update={"kind": item.kind, "destination_id": node_id, "cascade": cascade})
+                await self._destination.apply_planned_operation(operation=single, peers=self.peers)
+                self.deleted_ids.add(node_id)
 
 
 @dataclass(slots=True)
@@ -246,7 +267,8 @@ class _Comparison:
     def expect(self, operation: PlannedOperation, node_id: str, values: dict[str, Any]) -> None:
         """Add the values of a replayed operation. They replace earlier values of the same node and fields."""
         self._fields.setdefault(operation.kind, set()).update(values)
-        self._store(_EXPECTED, node_id, {"kind": operation.kind, "identity": operation.identity, "values": values})
+        record = {"id": node_id, "kind": operation.kind, "identity": operation.identity, "values": values}
+        self._store(_EXPECTED, node_id, record)
 
     async def compare(self, reader: DestinationReader) -> None:
         """Read the target and compare. A missing or unexpected object counts as a difference."""
@@ -259,7 +281,12 @@ class _Comparison:
             for side, data in records:
                 newer = json.loads(data)
                 sides[side] = newer | {"values": sides[side].get("values", {}) | newer["values"]}
-            expected = sides[_EXPECTED]
+            expected, deleted = sides[_EXPECTED], self.restorer.deleted_ids
+            if expected.get("id") in deleted:
+                continue  # The delete was read back.
+            for name, value in expected.get("values", {}).items():
+                if name in self.schema.kinds[expected["kind"]].relationships:
+                    expected["values"][name] = [peer for peer in value if peer not in deleted]
             if not expected or object_key(expected["kind"], expected["identity"]) not in self.restorer.failed_keys:
                 self._compare_object(expected, sides[_ACTUAL])
 

@@ -118,6 +118,18 @@ class ObjectOwnership(BaseModel):
         if is_new:
             self.created_by, self.former_ids = earlier.created_by, earlier.former_ids
 
+    def unlink(self, removed: Collection[str], precedence: Precedence) -> None:
+        """Drop every claim on a link to one of the deleted nodes."""
+        for source, claim in list(self.claims.items()):
+            links = {name: peer for name, peer in claim.links.items() if peer not in removed}
+            peers = {name: [peer for peer in nodes if peer not in removed] for name, nodes in claim.peers.items()}
+            peers = {name: nodes for name, nodes in peers.items() if nodes}
+            self.claims[source] = claim.model_copy(update={"links": links, "peers": peers})
+        for field, owner in list(self.owners.items()):
+            if self.claims[owner].get(field) is None:
+                self._release(field, None, precedence)
+        self.claims = {source: claim for source, claim in self.claims.items() if claim != Claim()}
+
     def transfer(self, source: str, to: str) -> None:
         """Pass everything of a source to another one. Where both assert a field, the value of ``to`` is kept."""
         if (old := self.claims.pop(source, None)) is not None:

@@ -20,6 +20,7 @@ from ledger.review.changes import (
     mask_value,
 )
 from ledger.review.context import NO_LEDGER, ReviewContext
+from ledger.review.deletes import build_cascade_records
 from ledger.review.lineage import get_protected_fields
 from ledger.review.origin import PlanOrigin
 from ledger.review.ownership import build_conflict_records
@@ -53,7 +54,8 @@ def build_review_document(
         "counts": summary.counts,
         "coverage_recorded": summary.coverage_recorded,
         "delete_operations_computed": summary.delete_operations_computed,
-        "deletes": "recorded, not executed",
+        "deletes": "executed" if summary.deletes else "recorded, not executed",
+        **({"removed_objects": summary.removed} if summary.deletes else {}),
         "problems": [finding.model_dump() for finding in saved.problems],
         "stale": [finding.model_dump() for finding in ledger.stale],
         "conflicts": [record for resource in resources for record in build_conflict_records(resource, secrets)],
@@ -100,7 +102,7 @@ def _build_resource(resource: Resource, secrets: SecretFields) -> dict[str, Any]
         "identity": mask_identity(resource.kind, resource.identity, secrets),
         "operation_id": None if operation is None else operation.operation_id,
         "destination_id": resource.destination_id,
-        "executed": resource.action in ("create", "update"),
+        "executed": resource.action in ("create", "update") or bool(resource.cascade),
         "changes": _build_changes(resource, secrets),
         "also_sent": {
             name: mask_value(resource.kind, name, value, secrets)
@@ -114,6 +116,10 @@ def _build_resource(resource: Resource, secrets: SecretFields) -> dict[str, Any]
         "filters": [] if line is None else line.filters,
         "providers": None if line is None else line.providers.model_dump(),
     }
+    if resource.cascade:
+        record["cascade"] = build_cascade_records(resource.cascade, secrets)
+    if resource.blocker:
+        record["delete_blocked"] = resource.blocker
     if resource.steps:
         record["writes"] = [
             {

@@ -9,6 +9,7 @@ from typing import Any
 from rich.text import Text
 
 from ledger.plan.artifact.saved_plan import Resource, SavedPlan
+from ledger.plan.artifact.stored_operations import collect_removed
 from ledger.plan.format.coverage import ConflictStatus, FieldConflict
 from ledger.plan.format.describe import SecretFields, format_name, format_object
 from ledger.review.changes import mask_identity, mask_value
@@ -75,7 +76,9 @@ def print_released(page: Page, saved: SavedPlan, kind: str | None) -> None:
     """Print how many objects of each kind the source has dropped, if no recorded deletes can show them."""
     if saved.manifest.delete_operations_computed:
         return
-    counts = Counter(item.kind for item in saved.claims or () if item.claim is None and kind in (None, item.kind))
+    removed = collect_removed(saved.operations)
+    released = (item for item in saved.claims or () if item.claim is None and item.node not in removed)
+    counts = Counter(item.kind for item in released if kind in (None, item.kind))
     if counts:
         title = f"No longer mapped by this source ({counts.total():,}). These objects stay at the destination."
         page.add_line(Text(title, style="bold"))

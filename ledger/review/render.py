@@ -12,6 +12,7 @@ from ledger.core.schema import DestinationSchema
 from ledger.plan.artifact.saved_plan import SavedPlan
 from ledger.plan.format.describe import SecretFields
 from ledger.review.context import NO_LEDGER, ReviewContext
+from ledger.review.deletes import print_blocked_deletes, print_executed_deletes
 from ledger.review.lineage import print_protected
 from ledger.review.origin import PlanOrigin, print_filtered_rows, print_warnings
 from ledger.review.ownership import print_conflicts, print_released, print_shared
@@ -43,7 +44,7 @@ def render_review(
         saved: The plan.
         console: The console to print to.
         detail: List every resource with its fields.
-        listed: If False, list only recorded deletes.
+        listed: If False, list only deletes.
         kind: Show only resources of this kind.
         ledger: Information about the plan from the ledger.
         origin: The inputs of the plan, if they should be shown.
@@ -65,6 +66,8 @@ def render_review(
     if listed:
         lists.print_groups(resources)
     lists.print_deletes(resources)
+    print_blocked_deletes(page, resources, secrets)
+    print_executed_deletes(page, saved, resources, secrets, detail=detail)
     print_released(page, saved, kind)
     print_notes(page, saved, resources, kind)
     page.finish(Text(saved.summary.line, style="bold"))

@@ -43,7 +43,8 @@ class ResourceLists:
 
     def print_groups(self, resources: Iterable[Resource]) -> None:
         """Print all resources except deletes, by tier and kind. Unchanged ones appear only with ``detail``."""
-        listed = [r for r in resources if r.action != "remove" and (self._detail or r.action != "none")]
+        hidden = ("remove",) if self._detail else ("remove", "none")
+        listed = [resource for resource in resources if resource.action not in hidden and not resource.blocker]
         ordered = sorted(listed, key=lambda r: (r.tier, r.kind, COVERAGE_ACTIONS.index(r.action), self._sort_key(r)))
         for (tier, kind), members in groupby(ordered, key=lambda r: (r.tier, r.kind)):
             group = list(members)
@@ -58,7 +59,7 @@ class ResourceLists:
 
     def print_deletes(self, resources: Iterable[Resource]) -> None:
         """Print the recorded deletes, grouped by the source that last mapped each object."""
-        deletes = [resource for resource in resources if resource.action == "remove"]
+        deletes = [resource for resource in resources if resource.action == "remove" and not resource.cascade]
         if not deletes:
             return
         title = f"Deletes ({len(deletes):,}): recorded, not executed. These objects stay at the destination."

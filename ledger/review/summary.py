@@ -45,6 +45,7 @@ def print_header(page: Page, saved: SavedPlan, origin: PlanOrigin | None) -> Non
         "checksum": manifest.plan_checksum,
         "format": f"{manifest.format_version}{_format_note(manifest.format_version)}",
         "operations": _describe_operations(summary),
+        **({"deletes": _describe_deletes(summary)} if summary.deletes else {}),
         "claims": describe_claims(saved),
     }
     grid = Table.grid(padding=(0, 2))
@@ -57,12 +58,16 @@ def print_header(page: Page, saved: SavedPlan, origin: PlanOrigin | None) -> Non
 
 
 def _describe_operations(summary: PlanSummary) -> str:
-    deletes = summary.counts["remove"]
+    deletes = summary.counts["remove"] - summary.deletes
     text = f"{summary.operations_count:,} in {summary.tiers:,} tier{'' if summary.tiers == 1 else 's'}"
     if not deletes:
         return text
     written = summary.operations_count - deletes
     return f"{text}: {written:,} to write, {deletes:,} recorded delete{'' if deletes == 1 else 's'} (never executed)"
+
+
+def _describe_deletes(summary: PlanSummary) -> str:
+    return f"{summary.deletes:,} to execute, removing {summary.removed:,} object{'' if summary.removed == 1 else 's'}"
 
 
 def _format_note(version: int) -> str:
@@ -120,12 +125,12 @@ def print_notes(page: Page, saved: SavedPlan, resources: Sequence[Resource], kin
     """Print notes about deletes (C39), missing coverage, an empty plan and the kind filter."""
     summary = saved.summary
     notes = []
-    if not summary.delete_operations_computed:
+    if not summary.delete_operations_computed and not summary.deletes:
         notes.append(
             "Deletes were not computed (for example, because of SKIP_UNMATCHED_DST in diffsync_flags), "
             "so objects that exist only at the destination are not listed."
         )
-    elif not summary.counts["remove"] and not saved.manifest.reverts:
+    elif not (summary.counts["remove"] or saved.manifest.reverts or any(item.blocker for item in resources)):
         found = "there are none" if saved.manifest.claims else "no object exists only at the destination"
         notes.append(f"Deletes were computed: {found}.")
     if not summary.coverage_recorded:

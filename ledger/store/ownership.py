@@ -113,11 +113,14 @@ class OwnershipQueries(BindingQueries):
         key = object_key(kind, identity)
         return (await self.find_nodes_by_key(binding_id, [key])).get(key, [])
 
-    async def find_nodes_by_key(self, binding_id: int, object_keys: Collection[bytes]) -> dict[bytes, list[str]]:
+    async def find_nodes_by_key(
+        self, binding_id: int, object_keys: Collection[bytes], *, include_deleted: bool = False
+    ) -> dict[bytes, list[str]]:
         """Return the result of :meth:`find_nodes` for each object key that is known."""
         items = [key.hex() for key in object_keys]
         found = await self._read_current(binding_id, lambda store, _: load_documents(store, IDENTITIES, items))
-        return {bytes.fromhex(item): known.nodes for item, known in found.items()}
+        nodes = {item: known.deleted + known.nodes if include_deleted else known.nodes for item, known in found.items()}
+        return {bytes.fromhex(item): ids for item, ids in nodes.items() if ids}
 
     async def _read_objects(
         self,

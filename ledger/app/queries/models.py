@@ -9,6 +9,7 @@ from pydantic import BaseModel, ConfigDict, Field
 from pydantic.json_schema import SkipJsonSchema
 
 from ledger.core.binding import DestinationBinding
+from ledger.plan.format.model import RemovedObject
 from ledger.projections.binding_status import LifecycleEvent
 from ledger.projections.runs import Attempt
 
@@ -97,6 +98,7 @@ class OperationView(View):
     action: str | None
     kind: str | None
     identity: dict[str, Any]
+    removes: int = Field(default=0, description="The number of objects that an executed delete removes.")
     outcome: OutcomeName
     attempts: list[Attempt]
 
@@ -107,6 +109,7 @@ class OperationDetail(OperationView):
     destination_id: str | None
     payload: dict[str, Any] | None
     observed: dict[str, Any] = Field(description="The previous values of the changed fields, if known.")
+    cascade: list[RemovedObject] = Field(description="What an executed delete removes, the object itself first.")
     line: str = Field(description="The plan line exactly as stored, including its newline.")
 
 

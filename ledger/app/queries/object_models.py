@@ -18,6 +18,7 @@ class ObjectView(View):
     node_id: str | None = Field(description="Identifies the object in URLs. If it is null, use `object_key`.")
     kind: str
     identity: dict[str, Any]
+    deleted: bool = Field(default=False, description="Whether a run has deleted the object.")
     outcome: Result | None = None
     run_id: str | None = None
     position: Position | None = None
@@ -53,6 +54,9 @@ class OutcomeView(View):
     node_id: str | None = Field(description="The object ID that the destination returned.")
     error: str | None
     message: str | None
+    cascade_of: dict[str, Any] | None = Field(
+        default=None, description="The `id`, `kind` and `identity` of the object whose delete includes this one."
+    )
 
 
 class HistoryEntryView(OutcomeView):
@@ -150,3 +154,4 @@ class BlameView(View):
     attributes: list[AttributeView]
     deletes_recorded: list[OutcomeView] = Field(description="Deletes that were recorded and not executed.")
     deletes_recorded_total: int
+    deleted: OutcomeView | None = Field(description="The delete that removed the object or, if `unknown`, may have.")

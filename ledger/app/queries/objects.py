@@ -17,6 +17,7 @@ from ledger.audit.history.object_pages import load_blame_summary, load_history_p
 from ledger.audit.history.objects import get_outcome_name
 from ledger.audit.model.records import get_text, try_parse_object
 from ledger.events.commit import format_utc
+from ledger.plan.format.asserted import parse_cascade
 from ledger.plan.format.canonical import object_key
 from ledger.store.queries.records import BindingRow, ObjectOutcome, RecentOutcome
 
@@ -58,6 +59,10 @@ class ObjectReader:
         objects: dict[str, models.ObjectView] = {}
         for outcome in await self._ledger.list_recent_outcomes(row.id, scan_limit=RECENT_EVENTS):
             view = _build_recent_view(row, outcome)
+            for item in parse_cascade(try_parse_object(outcome.line) or {}):
+                member = {"node_id": item.id, "kind": item.kind, "identity": item.identity}
+                state = {"object_key": object_key(item.kind, item.identity).hex(), "deleted": view.outcome == "applied"}
+                objects.setdefault(item.id, view.model_copy(update=member | state))
             if view.node_id or all(other.object_key != view.object_key for other in objects.values()):
                 objects.setdefault(view.node_id or view.object_key, view)
         # A recorded delete has no node id, and hides the earlier writes with its key.
@@ -117,6 +122,7 @@ def _build_node_view(row: BindingRow, node: Node) -> models.ObjectView:
         node_id=node.id,
         kind=node.kind,
         identity=dict(node.identity),
+        deleted=node.is_deleted,
         **(_describe_outcome(node.outcomes[-1]) if node.outcomes else {}),
     )
 

@@ -11,6 +11,7 @@ from ledger.app.queries import models, run_models
 from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import StoredEvent
 from ledger.events.commit import format_utc
+from ledger.plan.format.asserted import parse_cascade
 from ledger.projections.binding_status import BindingStatus
 from ledger.store.queries.pages import (
     CommandBacklog,
@@ -89,6 +90,7 @@ def build_operation_detail(row: OperationRow, observed: Mapping[str, Any]) -> mo
         destination_id=record.get("destination_id"),
         payload=record.get("payload"),
         observed=dict(observed),
+        cascade=parse_cascade(record),
         line=row.line.decode(),
     )
 
@@ -102,6 +104,7 @@ def _get_operation_fields(row: OperationRow, record: Mapping[str, Any]) -> dict[
         "action": record.get("action"),
         "kind": record.get("kind"),
         "identity": record.get("identity") or {},
+        "removes": len(parse_cascade(record)),
         "outcome": get_outcome(row),
         "attempts": list(row.state.attempts) if row.state else [],
     }

@@ -16,6 +16,7 @@ from ledger.audit.history.before_images import find_coverage
 from ledger.audit.model.records import get_text, try_parse_json, try_parse_object
 from ledger.events.commit import format_utc
 from ledger.ownership.model import ObjectOwnership
+from ledger.plan.format.asserted import parse_cascade
 from ledger.plan.format.canonical import object_key
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import ObjectOutcome
@@ -30,6 +31,7 @@ class Node:
         identities: Every known identity. The current one is last.
         outcomes: Oldest first. Empty if a source claims the object but never had to write it.
         successions: The writes with which the node took an identity that another node had before.
+        is_deleted: Whether a delete of the node, or a cascade into it, was confirmed.
     """
 
     id: str | None
@@ -38,6 +40,7 @@ class Node:
     outcomes: Sequence[ObjectOutcome]
     successions: Sequence[Mapping[str, Any]] = ()
     ownership: ObjectOwnership | None = None
+    is_deleted: bool = False
 
     @property
     def identity(self) -> Mapping[str, Any]:
@@ -71,6 +74,9 @@ class _Entry(NamedTuple):
     def is_applied(self) -> bool:
         return self.outcome.kind == "operation.applied"
 
+    def removes(self, node_id: str) -> bool:
+        return any(item.id == node_id for item in parse_cascade(self.operation))
+
 
 @dataclass(slots=True)
 class NodeFinder:
@@ -83,7 +89,7 @@ class NodeFinder:
     async def find(self, key: bytes) -> list[Node]:
         """Return the nodes that have had the identity with this object key, starting with the one that has it now."""
         entries = await self._load_entries(key)
-        claimed = (await self.ledger.find_nodes_by_key(self.binding_id, [key])).get(key, [])
+        claimed = (await self.ledger.find_nodes_by_key(self.binding_id, [key], include_deleted=True)).get(key, [])
         node_ids = {entry.node_id for entry in entries if entry.node_id}.union(claimed)
         nodes = [node for node_id in sorted(node_ids) if (node := await self.get(node_id))]
         assigned = {outcome.position for node in nodes for outcome in node.outcomes}
@@ -93,7 +99,7 @@ class NodeFinder:
 
         def rank(node: Node) -> tuple[bool, bool, int]:
             is_current = any(object_key(node.kind, identity) == key for identity in node.current_identities)
-            return is_current, not (node.ownership and node.ownership.orphan_of), node.position
+            return is_current and not node.is_deleted, not (node.ownership and node.ownership.orphan_of), node.position
 
         return sorted(nodes, key=rank, reverse=True)
 
@@ -103,14 +109,17 @@ class NodeFinder:
         if known := (await self.ledger.read_identities(self.binding_id, [node_id])).get(node_id):
             keys.update(object_key(known.kind, identity) for identity in known.identities)
         groups = [await self._load_entries(key) for key in keys]
-        entries = _select_entries(groups, node_id)
+        cascades = [
+            await self._load_entries(key) for key in set(map(bytes.fromhex, known.deletes if known else ())) - keys
+        ]
+        entries = _select_entries([*groups, *cascades], node_id)
         owned = (await self.ledger.read_ownership(self.binding_id, [node_id])).objects.get(node_id)
         document = known or owned
         if not entries and document is None:
             return None
         identities = [
             *(known.identities if known else ()),
-            *(entry.identity for entry in entries if entry.is_applied),
+            *(entry.identity for entry in entries if entry.is_applied and not entry.removes(node_id)),
             *(owned.list_identities() if owned else ()),
         ]
         return Node(
@@ -120,6 +129,7 @@ class NodeFinder:
             [entry.outcome for entry in entries],
             _list_successions(groups, node_id),
             owned,
+            any(entry.is_applied and entry.removes(node_id) for entry in entries),
         )
 
     async def _load_entries(self, key: bytes) -> list[_Entry]:
@@ -155,12 +165,14 @@ def _infer_node_ids(entries: Sequence[_Entry]) -> list[_Entry]:
             previous = upcoming.pop()
         looks_ahead = not entry.node_id and (previous is None or entry.operation.get("action") == "create")
         inferred.append(entry._replace(node_id=upcoming[-1] if looks_ahead and upcoming else previous))
+        if entry.is_applied and "cascade" in entry.operation:
+            previous = None
     return inferred
 
 
 def _select_entries(groups: Sequence[Sequence[_Entry]], node_id: str) -> list[_Entry]:
     """Return the entries of one node, without attempts to create an identity while the node had a different one."""
-    candidates = [entry for group in groups for entry in group if entry.node_id == node_id]
+    candidates = [entry for group in groups for entry in group if entry.node_id == node_id or entry.removes(node_id)]
     current: dict[frozenset[str], dict[str, Any]] = {}
     selected = []
     for entry in sorted(candidates, key=lambda entry: entry.outcome.position):
@@ -169,6 +181,8 @@ def _select_entries(groups: Sequence[Sequence[_Entry]], node_id: str) -> list[_E
             current[fields] = entry.identity
         if entry.operation.get("action") != "create" or current.get(fields, entry.identity) == entry.identity:
             selected.append(entry)
+        if entry.is_applied and entry.removes(node_id):
+            break
     return selected
 
 

@@ -14,7 +14,7 @@ async def load_history_page(
     ledger: Ledger, row: BindingRow, node: Node, *, before: int | None, limit: int
 ) -> ObjectHistory:
     """Return a node's last ``limit`` assertions before position ``before``, oldest first."""
-    earlier = [entry for entry in build_assertions(node.outcomes) if before is None or entry.outcome.position < before]
+    earlier = [entry for entry in build_assertions(node) if before is None or entry.outcome.position < before]
     return ObjectHistory(row.url, row.branch, node, await load_details(ledger, row.id, earlier[-limit:]))
 
 

@@ -19,9 +19,10 @@ from ledger.audit.history.outcomes import find_relationships, get_written_fields
 from ledger.audit.model.errors import NeverWrittenError
 from ledger.audit.model.records import get_text, try_parse_json, try_parse_object
 from ledger.events.commit import format_utc
-from ledger.plan.format.asserted import observed_values
+from ledger.plan.format.asserted import get_removed_fields, observed_values, parse_cascade
 from ledger.plan.format.canonical import object_key
 from ledger.plan.format.describe import format_object, format_value
+from ledger.plan.format.model import RemovedObject
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow, ObjectOutcome, Resumption
 
@@ -56,6 +57,7 @@ class Assertion:
         coverage: The operation's coverage record, which has the previous values of changed fields.
         resumed: The resumption that preceded this attempt, if any.
         preceding: The values that earlier operations of the same run wrote to the object.
+        removed: For an executed delete, the object as the plan observed it.
     """
 
     outcome: ObjectOutcome
@@ -64,6 +66,7 @@ class Assertion:
     coverage: Mapping[str, Any] | None = None
     resumed: Resumption | None = None
     preceding: Mapping[str, Any] = field(default_factory=dict)
+    removed: RemovedObject | None = None
 
     @property
     def action(self) -> str:
@@ -100,7 +103,15 @@ class Assertion:
             "error": get_text(body, "error"),
             "message": get_text(body, "message"),
             "resumed": None if self.resumed is None else _describe_resumption(self.resumed),
+            **self._describe_removal(),
         }
+
+    def _describe_removal(self) -> dict[str, Any]:
+        if self.removed is None:
+            return {}
+        root = parse_cascade(self.operation)[0]
+        cause = None if root.id == self.removed.id else root.model_dump(include={"id", "kind", "identity"})
+        return {"node_id": self.removed.id, "cascade_of": cause}
 
     @cached_property
     def changes(self) -> Mapping[str, dict[str, Any]]:
@@ -108,6 +119,10 @@ class Assertion:
 
         The coverage of an update lists every changed field, so any other field already had the value that was sent.
         """
+        if self.removed is not None:
+            identities = {item.id: item.identity for item in parse_cascade(self.operation)}
+            last = {**get_removed_fields(self.removed, identities), **self.preceding}
+            return {name: {"value": None, "before": value} for name, value in last.items()}
         changes: dict[str, dict[str, Any]] = {}
         observed = {**observed_values(self.coverage), **self.preceding}
         for name, value in self.fields.items():
@@ -172,7 +187,13 @@ class ObjectHistory:
             "claimed_by": [] if self.node.ownership is None else self.node.ownership.claimants,
             "attributes": [attribute.to_dict() for attribute in self.blame_attributes()],
             "deletes_recorded": [dict(assertion.provenance) for assertion in self.list_recorded_deletes()],
+            "deleted": dict(last.provenance) if (last := self.find_delete()) else None,
         }
+
+    def find_delete(self) -> Assertion | None:
+        """Return the delete that removed the object or may have, unless a later write shows that it did not."""
+        effective = [entry for entry in self.assertions if entry.result in ("applied", "unknown")]
+        return effective[-1] if effective and effective[-1].removed else None
 
     def list_recorded_deletes(self) -> list[Assertion]:
         """Return the deletes that were recorded but not executed, oldest first."""
@@ -240,11 +261,12 @@ async def load_history(ledger: Ledger, row: BindingRow, kind: str, identity: Map
 
 async def load_node_history(ledger: Ledger, row: BindingRow, node: Node) -> ObjectHistory:
     """Return the complete history of a node."""
-    return ObjectHistory(row.url, row.branch, node, await load_details(ledger, row.id, build_assertions(node.outcomes)))
+    return ObjectHistory(row.url, row.branch, node, await load_details(ledger, row.id, build_assertions(node)))
 
 
-def build_assertions(outcomes: Sequence[ObjectOutcome]) -> list[Assertion]:
+def build_assertions(node: Node) -> list[Assertion]:
     """Convert the outcomes of one object to assertions, without their coverage and resumptions."""
+    outcomes = node.outcomes
     operations = {line: try_parse_object(line) or {} for line in {outcome.line for outcome in outcomes}}
     relationships: set[str] = set()
     for outcome in outcomes:
@@ -254,7 +276,9 @@ def build_assertions(outcomes: Sequence[ObjectOutcome]) -> list[Assertion]:
     written: dict[str, dict[str, Any]] = {}
     for outcome in outcomes:
         preceding = written.get(outcome.run_id, {})
-        assertions.append(Assertion(outcome, operations[outcome.line], fields[outcome.line], preceding=preceding))
+        operation = operations[outcome.line]
+        removed = next((item for item in parse_cascade(operation) if item.id == node.id), None)
+        assertions.append(Assertion(outcome, operation, fields[outcome.line], preceding=preceding, removed=removed))
         if outcome.kind == "operation.applied":
             written[outcome.run_id] = preceding | fields[outcome.line]
     return assertions

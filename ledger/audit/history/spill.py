@@ -52,6 +52,10 @@ class NodeSpill(ScratchDatabase):
         """Give a key to a node, which loses its previous key with the same identifying ``fields``."""
         self._db.execute("replace into holder values (?, ?, ?)", (object_key, node, ",".join(fields)))
 
+    def release(self, node: str) -> None:
+        """Take all keys from a deleted node."""
+        self._db.execute("delete from holder where node = ?", (node,))
+
     def get_holder(self, object_key: bytes) -> str | None:
         """Return the node that has a key, if any."""
         row = self._db.execute("select node from holder where object_key = ?", (object_key,)).fetchone()

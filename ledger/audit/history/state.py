@@ -21,6 +21,8 @@ from ledger.audit.history.outcomes import (
 from ledger.audit.history.spill import NodeSpill
 from ledger.audit.model.records import get_text, try_parse_json, try_parse_object
 from ledger.audit.model.source import Progress
+from ledger.plan.format import canonical
+from ledger.plan.format.asserted import parse_cascade
 from ledger.plan.format.canonical import same_bytes
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
@@ -44,6 +46,9 @@ class ObjectState:
         node_id: None if the only write is an unconfirmed create.
         in_doubt: The fields of unknown outcomes that have not been overwritten since, by position.
         delete_recorded: The position of a delete that was recorded but not executed.
+        delete_in_doubt: The position of a delete with an unknown outcome.
+        is_deleted: Whether the outcome at ``position`` removed the object.
+        is_created: Whether the object was created through the ledger.
     """
 
     object_key: bytes
@@ -56,15 +61,21 @@ class ObjectState:
     node_id: str | None = None
     in_doubt: dict[int, dict[str, Any]] = field(default_factory=dict)
     delete_recorded: int | None = None
+    delete_in_doubt: int | None = None
+    is_deleted: bool = False
+    is_created: bool = field(default=False, compare=False)
     _relationships: frozenset[str] = field(default=frozenset(), repr=False, compare=False)
 
     @property
     def is_asserted(self) -> bool:
-        """Whether the object was, or may have been, written."""
-        return self.position > 0 or bool(self.in_doubt)
+        """Whether the object was, or may have been, written and has not been deleted."""
+        return not self.is_deleted and bool(self.position or self.in_doubt or self.delete_in_doubt)
 
     def to_dict(self) -> dict[str, Any]:
         """Return the state as a JSON object."""
+        in_doubt = [{"position": position, "fields": fields} for position, fields in self.in_doubt.items()]
+        if self.delete_in_doubt:
+            in_doubt.append({"position": self.delete_in_doubt, "fields": {}, "delete": True})
         return {
             "object_key": self.object_key.hex(),
             "kind": self.kind,
@@ -74,7 +85,7 @@ class ObjectState:
             "recorded_at": self.recorded_at,
             "run_id": self.run_id,
             "node_id": self.node_id,
-            "in_doubt": [{"position": position, "fields": fields} for position, fields in self.in_doubt.items()],
+            "in_doubt": in_doubt,
             "delete_recorded": self.delete_recorded,
         }
 
@@ -86,12 +97,18 @@ class ObjectState:
         """Update the state with the object's next outcome."""
         self.kind = operation.get("kind", self.kind)
         self.node_id = outcome.node_id or get_text(operation, "destination_id") or self.node_id
-        if self.identity is None or outcome.kind == "operation.applied":
+        is_delete = operation.get("action") == "delete"
+        if self.identity is None or (outcome.kind == "operation.applied" and not is_delete):
             self.identity = operation.get("identity", self.identity)
             self.object_key = bytes.fromhex(outcome.object_key)
         if outcome.kind == "operation.skipped":
             self.delete_recorded = outcome.position
             return
+        if is_delete and outcome.kind == "operation.unknown":
+            self.delete_in_doubt = outcome.position
+            return
+        if is_delete:
+            self.is_deleted, self.fields, self.in_doubt = True, {}, {}
         discovered = find_relationships(operation, outcome.note) - self._relationships
         self._relationships |= discovered
         for position, uncertain in self.in_doubt.items():
@@ -103,7 +120,8 @@ class ObjectState:
             return
         self.fields |= fields
         self.position, self.run_id, self.recorded_at = outcome.position, outcome.run_id, outcome.recorded_at
-        self.delete_recorded = None
+        self.delete_recorded = self.delete_in_doubt = None
+        self.is_created |= operation.get("action") == "create"
         for position, uncertain in list(self.in_doubt.items()):
             self.in_doubt[position] = {name: value for name, value in uncertain.items() if name not in fields}
             if not self.in_doubt[position]:
@@ -124,7 +142,9 @@ class StateChange:
 
     @property
     def change(self) -> str:
-        """``added``, ``changed`` or, when comparing backwards in time, ``removed``."""
+        """``added``, ``changed`` or ``removed``. Backwards in time, a create is removed and a delete is added."""
+        if self.before is not None and self.before.is_deleted:
+            return "added"
         if not self.after.is_asserted:
             return "removed"
         return "added" if self.before is None else "changed"
@@ -156,7 +176,13 @@ class StateChange:
 
 
 async def iter_states(
-    ledger: Ledger, row: BindingRow, *, until: int, kind: str | None = None, progress: Progress | None = None
+    ledger: Ledger,
+    row: BindingRow,
+    *,
+    until: int,
+    kind: str | None = None,
+    include_deleted: bool = False,
+    progress: Progress | None = None,
 ) -> AsyncGenerator[ObjectState, None]:
     """Yield the state of each object at position ``until``, sorted by object key and optionally filtered by kind.
 
@@ -171,7 +197,7 @@ async def iter_states(
             state = ObjectState(object_key)
             for _, record in records:
                 state.apply(*_decode_record(record))
-            if state.is_asserted and kind in (None, state.kind):
+            if (state.is_asserted or (include_deleted and state.is_deleted)) and kind in (None, state.kind):
                 yield state
 
 
@@ -218,13 +244,15 @@ def _replay_pair(object_key: bytes, records: Iterable[tuple[int, bytes]], low: i
 
 
 def _diff_states(older: ObjectState, newer: ObjectState, *, backwards: bool) -> StateChange | None:
+    if newer.is_deleted and not older.is_deleted and (older.is_asserted or not newer.is_created):
+        return StateChange(newer, older) if backwards else StateChange(older, newer)
     if newer is older or (not newer.is_asserted and newer.delete_recorded is None):
         return None
     start, end = (newer, older) if backwards else (older, newer)
     change = StateChange(start if start.is_asserted else None, end)
     document = change.to_dict()
     differs = document["fields"] or start.in_doubt != end.in_doubt or start.delete_recorded != end.delete_recorded
-    return change if differs else None
+    return change if differs or start.delete_in_doubt != end.delete_in_doubt else None
 
 
 async def _spill_outcomes(
@@ -235,6 +263,9 @@ async def _spill_outcomes(
     deletes = _DeleteTargets(ledger, row)
     async for outcome, line in iter_outcomes(ledger, row, until=until, progress=progress):
         key, operation = bytes.fromhex(outcome.object_key), try_parse_object(line) or {}
+        if "cascade" in operation:
+            _spill_cascade(spill, outcome, operation)
+            continue
         record = json.dumps(outcome).encode() + b"\n" + line
         applied, identity = outcome.kind == "operation.applied", operation.get("identity")
         node = outcome.node_id or get_text(operation, "destination_id") or spill.get_holder(key)
@@ -250,6 +281,17 @@ async def _spill_outcomes(
     for key, records in unconfirmed.items():
         for position, data in records:
             spill.put(key.hex(), key, position, data, applied=False)
+
+
+def _spill_cascade(spill: NodeSpill, outcome: OperationOutcome, operation: dict[str, Any]) -> None:
+    """Spill an executed delete as one delete of each object that it removes."""
+    for item in parse_cascade(operation):
+        key = canonical.object_key(item.kind, item.identity)
+        own = outcome._replace(node_id=item.id, object_key=key.hex())
+        line = {"action": "delete", "kind": item.kind, "identity": item.identity}
+        spill.put(item.id, key, outcome.position, f"{json.dumps(own)}\n{json.dumps(line)}".encode(), applied=False)
+        if outcome.kind == "operation.applied":
+            spill.release(item.id)
 
 
 @dataclass(slots=True)

@@ -74,9 +74,9 @@ class PlanDigest:
         return bytes(self._digest.digest())
 
 
-def encode_success(operation_id: bytes, action: bytes) -> bytes:
-    """Return the digest entry for an operation's success. A delete succeeds by being skipped."""
-    return operation_id + (_SKIPPED if action == b"delete" else _APPLIED)
+def encode_success(operation_id: bytes, *, skipped: bool) -> bytes:
+    """Return the digest entry for an operation's success. A recorded delete succeeds by being skipped."""
+    return operation_id + (_SKIPPED if skipped else _APPLIED)
 
 
 Page = tuple[Sequence[bytes], Sequence[bytes], Sequence[bytes]]
@@ -90,7 +90,7 @@ _PLAIN_LINE = re.compile(
     rb'"kind":(%(text)s),"operation_id":"([ !#-\[\]-~]*)",.*\n' % {b"text": _TEXT},
     re.MULTILINE,
 )
-"""A typical plan line, whose identity has only scalars in unescaped ASCII. The captured groups are canonical JSON."""
+"""A typical plan line: no cascade, and only scalars in unescaped ASCII as identity. The groups are canonical JSON."""
 
 
 async def iter_plan_pages(source: AuditSource, checksum: str) -> AsyncIterator[Page]:
@@ -128,7 +128,7 @@ def derive_columns(lines: Sequence[bytes], data: bytes) -> DerivedColumns:
         return (
             [op_id for *_, op_id in matches],
             keys,
-            [encode_success(op_id, action) for action, _, _, op_id in matches],
+            [encode_success(op_id, skipped=action == b"delete") for action, _, _, op_id in matches],
         )
     rows = [_derive_row(line) for line in lines]
     return [op_id for op_id, _, _ in rows], [key for _, key, _ in rows], [record for *_, record in rows]
@@ -139,8 +139,8 @@ def _derive_row(line: bytes) -> tuple[bytes, bytes, bytes]:
     record = try_parse_json(line)
     record = record if isinstance(record, dict) else {}
     op_id = str(record.get("operation_id")).encode("utf-8", "surrogatepass")
-    action = str(record.get("action")).encode("utf-8", "surrogatepass")
-    return op_id, _derive_key(record), encode_success(op_id, action)
+    skipped = record.get("action") == "delete" and "cascade" not in record
+    return op_id, _derive_key(record), encode_success(op_id, skipped=skipped)
 
 
 def _to_columns(page: Sequence[tuple[bytes, bytes, bytes]]) -> Page:

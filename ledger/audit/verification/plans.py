@@ -32,6 +32,7 @@ class _Line:
     ordinal: int
     operation_id: str
     action: str
+    has_cascade: bool
     done: bool = False
 
 
@@ -254,8 +255,10 @@ class _OutcomeMatcher:
             self._report_mismatch(event, f"operation {line.operation_id}", f"operation {event.operation_id}")
         elif line.done:
             self._report_mismatch(event, "no outcome after a success", event.kind)
-        elif line.action == "delete" and event.kind == "operation.applied":
+        elif line.action == "delete" and not line.has_cascade and event.kind == "operation.applied":
             self._report_mismatch(event, "a recorded delete that is skipped", event.kind)
+        elif line.has_cascade and event.kind == "operation.skipped":
+            self._report_mismatch(event, "a delete that is executed", event.kind)
         elif event.kind in _SUCCESSES:
             line.done = True
             self.successes += 1
@@ -273,7 +276,8 @@ class _OutcomeMatcher:
         # An unreadable line has no id. The checksum check reports it.
         record = try_parse_json(stored.line)
         record = record if isinstance(record, dict) else {}
-        self.current = _Line(self.lines_seen, str(record.get("operation_id")), str(record.get("action")))
+        operation_id, action = str(record.get("operation_id")), str(record.get("action"))
+        self.current = _Line(self.lines_seen, operation_id, action, "cascade" in record)
         self.lines_seen += 1
         return True
 

@@ -29,6 +29,7 @@ from ledger.cli.terminal.output import (
     write_rows,
 )
 from ledger.core.errors import Finding
+from ledger.plan.format.asserted import parse_cascade
 from ledger.plan.format.describe import format_object, format_value
 
 _STATUS_LABELS = {
@@ -159,6 +160,7 @@ def _print_proven_facts(facts: Mapping[str, Any]) -> None:
     rows = [("operation", f"{operation['operation_id']}: {operation['action']} {target}")]
     if operation.get("payload") is not None:
         rows.append(("values", json.dumps(operation["payload"], ensure_ascii=False)))
+    rows += [("removes", format_object(item.kind, item.identity)) for item in parse_cascade(operation)]
     rows.append(("run", f"{facts['run_id']}, source {facts['source']}"))
     rows.append(("committed", f"by {facts['actor']} ({facts['reason'] or 'no reason given'})"))
     for resume in facts["resumptions"]:

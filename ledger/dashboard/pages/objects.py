@@ -19,6 +19,7 @@ from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.dashboard.rendering.pages import PageRenderer, Query, Renderer, format_object_command
 from ledger.plan.format.canonical import object_key
 from ledger.plan.format.errors import UnserializablePayloadValueError
+from ledger.plan.format.model import get_node_id
 
 router = APIRouter()
 
@@ -136,6 +137,6 @@ def parse_reference(value: Any) -> Peer | None:
     if not isinstance(kind, str) or not isinstance(identity, dict):
         return None
     try:
-        return Peer(kind=kind, identity=identity, key=object_key(kind, identity).hex())
+        return Peer(kind=kind, identity=identity, key=get_node_id(identity) or object_key(kind, identity).hex())
     except UnserializablePayloadValueError:
         return None

@@ -21,7 +21,7 @@ from ledger.audit.model.records import try_parse_object
 from ledger.dashboard.rendering import run_view
 from ledger.dashboard.rendering.pages import PageRenderer, Query, Renderer
 from ledger.events.catalog import StoredEvent
-from ledger.plan.format.asserted import asserted_fields
+from ledger.plan.format.asserted import asserted_fields, get_removed_fields
 from ledger.plan.format.canonical import object_key
 
 router = APIRouter()
@@ -197,6 +197,7 @@ async def show_operation(
         )
         messages = {event.position: _parse_attempt(event) for event in events}
     values = asserted_fields(try_parse_object(operation.line.encode()) or {})
+    identities = {item.id: item.identity for item in operation.cascade}
     return renderer.render(
         request,
         "operation.html",
@@ -208,6 +209,7 @@ async def show_operation(
         binding=await reader.get_head(binding_id),
         changes=run_view.list_changes(values, operation.observed),
         key=object_key(operation.kind, operation.identity).hex() if operation.kind and operation.identity else None,
+        removed=[(item, get_removed_fields(item, identities)) for item in operation.cascade],
         messages=messages,
     )
 

@@ -20,16 +20,18 @@ from ledger.plan.artifact.reader import (
     read_raw_artifact,
 )
 from ledger.plan.artifact.steps import group_steps
+from ledger.plan.artifact.stored_operations import collect_removed, list_deletes
 from ledger.plan.artifact.verify import verify_plan
 from ledger.plan.format.claims import ClaimChange
 from ledger.plan.format.coverage import (
     COVERAGE_ACTIONS,
+    DELETE_BLOCKED,
     CoverageAction,
     CoverageLine,
     count_by_action,
 )
 from ledger.plan.format.errors import CoverageInvalidError
-from ledger.plan.format.model import PlanManifest, PlannedOperation
+from ledger.plan.format.model import PlanManifest, PlannedOperation, RemovedObject
 
 _COVERAGE_ACTION: dict[str, CoverageAction] = {"create": "create", "update": "update", "delete": "remove"}
 
@@ -42,8 +44,10 @@ class PlanSummary:
         counts: The count of each action. ``skip`` and ``none`` are 0 without a coverage report.
         coverage_recorded: Whether the plan has a usable coverage report.
         delete_operations_computed: Whether planning looked for objects that exist only at the destination.
-        operations_count: The number of creates, updates and recorded deletes.
+        operations_count: The number of creates, updates and deletes.
         tiers: The number of tiers.
+        deletes: The number of executed deletes. Any other ``remove`` is only recorded.
+        removed: The number of objects that they remove, cascades included.
     """
 
     counts: dict[str, int]
@@ -51,6 +55,8 @@ class PlanSummary:
     delete_operations_computed: bool
     operations_count: int
     tiers: int
+    deletes: int = 0
+    removed: int = 0
 
     @property
     def line(self) -> str:
@@ -60,7 +66,7 @@ class PlanSummary:
     @property
     def in_sync(self) -> bool:
         """Whether an apply would write nothing (H30)."""
-        return not self.counts["create"] and not self.counts["update"]
+        return not (self.counts["create"] or self.counts["update"] or self.deletes)
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +99,17 @@ class Resource:
     def tier(self) -> int:
         """The tier of the operation or, without one, of the kind."""
         return self._source.tier
+
+    @property
+    def cascade(self) -> Sequence[RemovedObject]:
+        """The objects that an executed delete removes. It is empty for any other resource."""
+        return (self.operation.cascade if self.operation is not None else None) or ()
+
+    @property
+    def blocker(self) -> str:
+        """What blocks the delete of a skipped object. It is empty for any other resource."""
+        reason = (self.line.reason if self.action == "skip" and self.line is not None else None) or ""
+        return reason.removeprefix(DELETE_BLOCKED) if reason.startswith(DELETE_BLOCKED) else ""
 
     @property
     def destination_id(self) -> str | None:
@@ -142,6 +159,8 @@ class SavedPlan:
             delete_operations_computed=self.manifest.delete_operations_computed,
             operations_count=len(self.operations),
             tiers=len({operation.tier for operation in self.operations}),
+            deletes=len(list_deletes(self.operations)),
+            removed=len(collect_removed(self.operations)),
         )
 
     @property
@@ -149,10 +168,11 @@ class SavedPlan:
         """The sorted kinds in the plan, including those without source rows."""
         extracted = {PurePosixPath(record.path).stem for record in self.manifest.source_snapshot}
         covered = {line.kind for line in self.coverage or ()}
+        covered.update(item.kind for item in collect_removed(self.operations).values())
         return sorted(extracted | covered | {operation.kind for operation in self.operations})
 
     def resources(self, kind: str | None = None) -> tuple[Resource, ...]:
-        """Return all resources, or those of ``kind``. Resources with an operation come first, in stored order."""
+        """Return all resources, or those that affect ``kind``. Those with an operation come first, in stored order."""
         lines_by_id = {line.operation_id: line for line in self.coverage or () if line.operation_id is not None}
         steps = group_steps(self.operations)
         items = [
@@ -166,7 +186,7 @@ class SavedPlan:
             if operation.step is None
         ]
         items += [Resource(line.action, None, line) for line in self.coverage or () if line.operation_id is None]
-        return tuple(resource for resource in items if kind is None or resource.kind == kind)
+        return tuple(item for item in items if kind is None or kind in (item.kind, *(m.kind for m in item.cascade)))
 
 
 def read_saved_plan(run_dir: Path) -> SavedPlan:

@@ -9,8 +9,11 @@ import json
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
+from pydantic import ValidationError
+
 from ledger.core.errors import ApplyLedgerError
 from ledger.plan.format.canonical import canonical_json_text, operation_id
+from ledger.plan.format.model import NODE_ID, RemovedObject
 
 
 def asserted_fields(record: Mapping[str, Any]) -> dict[str, Any]:
@@ -26,6 +29,23 @@ def asserted_fields(record: Mapping[str, Any]) -> dict[str, Any]:
         if isinstance(reference, Mapping) and isinstance(reference.get("field"), str):
             fields[reference["field"]] = _get_peers(reference)
     return dict(sorted(fields.items()))
+
+
+def parse_cascade(record: Mapping[str, Any]) -> list[RemovedObject]:
+    """Return the objects that an operation record removes. Only an executed delete has any."""
+    try:
+        return [RemovedObject.model_validate(item) for item in record.get("cascade", ())]
+    except (ValidationError, TypeError):
+        return []
+
+
+def get_removed_fields(item: RemovedObject, identities: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the last values and peers of an object. A peer is named by its node id unless ``identities`` has it."""
+    links = {
+        name: [{"identity": identities.get(node, {NODE_ID: node}), "peer_kind": kind} for node, kind in peers.items()]
+        for name, peers in item.links.items()
+    }
+    return dict(sorted((item.values | links).items()))
 
 
 def observed_values(coverage: Mapping[str, Any] | None) -> dict[str, Any]:
@@ -72,6 +92,8 @@ def join_coverage(
 
 def encode_old_and_new(record: Mapping[str, Any], coverage: Mapping[str, Any] | None) -> tuple[str, str]:
     """Return the observed and the written values of an operation as JSON, each empty if there are none."""
+    if "cascade" in record:
+        return _encode({"cascade": record["cascade"]}), ""
     action = record.get("action")
     old, new = observed_values(coverage) if action == "update" else {}, asserted_fields(record)
     return _encode(old), _encode(new) if action in ("create", "update") else ""

@@ -44,18 +44,32 @@ class ObjectWrites(BaseModel):
     identity: dict[str, Any]
     fields: dict[str, LastWrite] = Field(default_factory=dict)
 
+    def unlink(self, removed: Collection[str]) -> None:
+        """Drop deleted nodes from the written relationships, as the destination did."""
+        for write in self.fields.values():
+            peers = write.peers or []
+            kept = [index for index, peer in enumerate(peers) if peer not in removed]
+            if len(kept) < len(peers):
+                write.value = [write.value[index] for index in kept] if isinstance(write.value, list) else None
+                write.peers = [peers[index] for index in kept]
+
 
 class KnownIdentity(BaseModel):
-    """The nodes that have had an identity or were claimed under it, the most recent last."""
+    """The nodes that have had an identity or were claimed under it, the most recent last. Deleted ones are apart."""
 
-    nodes: list[str]
+    nodes: list[str] = Field(default_factory=list)
+    deleted: list[str] = Field(default_factory=list)
 
 
 class KnownNode(BaseModel):
-    """Every identity that a node has had or was claimed under, in order of first appearance."""
+    """Every identity that a node has had or was claimed under, in order of first appearance.
+
+    ``deletes`` has the object key, in hex, of each attempted delete with this node in its cascade.
+    """
 
     kind: str
     identities: list[dict[str, Any]]
+    deletes: list[str] = Field(default_factory=list)
 
 
 class SourceState(BaseModel):

@@ -109,17 +109,19 @@ class _Batch:
         self.conflicts.put(node, owned if len(owned.claims) > 1 and any(owned.iter_conflicts()) else None)
 
     def add_identity(self, name: _Name, node: str) -> None:
-        known = self.identities.get(name.key)
-        nodes = known.nodes if known else []
-        if node not in nodes:
-            earlier = self.nodes[node].identities if node in self.nodes else []
-            self.nodes.put(node, KnownNode(kind=name.kind, identities=[*earlier, name.identity]))
-        if nodes[-1:] != [node]:
-            self.identities.put(name.key, KnownIdentity(nodes=[*(other for other in nodes if other != node), node]))
+        known = self.identities.get(name.key) or KnownIdentity()
+        if node in known.deleted or known.nodes[-1:] == [node]:
+            return
+        if node not in known.nodes:
+            document = self.nodes.get(node) or KnownNode(kind=name.kind, identities=[])
+            document.identities.append(name.identity)
+            self.nodes.put(node, document)
+        known.nodes = [*(other for other in known.nodes if other != node), node]
+        self.identities.put(name.key, known)
 
     def find_node(self, name: _Name) -> str | None:
         known = self.identities.get(name.key)
-        return known.nodes[-1] if known else get_node_id(name.identity)
+        return known.nodes[-1] if known and known.nodes else get_node_id(name.identity)
 
 
 @asynccontextmanager
@@ -187,6 +189,26 @@ class _RunFold:
             await self._fold_claims()
         if self.run.successes:
             await self._fold_writes()
+        if self.run.deletes:
+            await self._fold_deletes()
+
+    async def _fold_deletes(self) -> None:
+        """Point each object of an attempted delete to that operation, for its history, and remove those that went."""
+        removed: set[str] = set()
+        for operation in self.run.deletes:
+            key = _build_name(operation.kind, operation.identity).key
+            names = {item.id: _build_name(item.kind, item.identity) for item in operation.cascade}
+            async with _edit(self.store, names, names.values()) as batch:
+                for node, name in names.items():
+                    if node not in batch.nodes or not get_node_id(name.identity):
+                        batch.add_identity(name, node)
+                    known = batch.nodes[node]
+                    known.deletes = sorted({*known.deletes, key})
+                    batch.nodes.put(node, known)
+            if operation.operation_id in self.run.successes:
+                removed.update(names)
+        await _remove_nodes(self.store, removed)
+        await _remove_links(self.store, removed, self.precedence)
 
     async def _fold_coverage(self) -> None:
         prefixes: tuple[bytes, ...] = (b'{"action":"update"',)
@@ -252,6 +274,7 @@ class _RunFold:
         return [
             _Write(operation, *success)
             for operation in operations
+            if not operation.cascade
             if (success := self.run.successes.get(operation.operation_id)) and success.position > self.run.folded_to
         ]
 
@@ -320,6 +343,39 @@ class _RunFold:
         # A create is an upsert, so one that hits a known node did not create it.
         creator = self.run.source if node in self.run.created else None
         return batch.objects.get(node) or ObjectOwnership(kind=kind, created_by=creator)
+
+
+async def _remove_nodes(store: DocumentStore, removed: set[str]) -> None:
+    """Drop the claims and writes of deleted nodes, and free their identities for new objects."""
+    for subject in (OBJECTS, CONFLICTS, WRITES):
+        await store.save(subject.name, dict.fromkeys(await store.fetch(subject.name, removed)))
+    nodes = (await load_documents(store, NODES, removed)).values()
+    keys = [_build_name(node.kind, identity).key for node in nodes for identity in node.identities]
+    identities = await load_documents(store, IDENTITIES, keys)
+    for key, known in list(identities.items()):
+        known.deleted += [node for node in known.nodes if node in removed]
+        known.nodes = [node for node in known.nodes if node not in removed]
+        identities.put(key, known)
+    await save_documents(store, identities)
+
+
+async def _remove_links(store: DocumentStore, removed: set[str], precedence: Precedence) -> None:
+    """Drop the links to deleted nodes. This needs a scan, because a claim that lost a conflict is in no cascade."""
+    mentioning = {
+        node
+        for subject in (OBJECTS, WRITES)
+        async for node, text in store.scan(subject.name)
+        if not removed.isdisjoint(text.split('"'))
+    }
+    async with _edit(store, mentioning, ()) as batch:
+        for node, owned in list(batch.objects.items()):
+            owned.unlink(removed, precedence)
+            batch.put(node, owned)
+    written = await load_documents(store, WRITES, mentioning)
+    for node, writes in list(written.items()):
+        writes.unlink(removed)
+        written.put(node, writes)
+    await save_documents(store, written)
 
 
 def _transfer(batch: _Batch, body: OwnershipTransferred, precedence: Precedence) -> None:

@@ -13,6 +13,7 @@ from pydantic import BaseModel, Field, ValidationError
 from ledger.events.catalog import TERMINAL_KINDS, OperationApplied, RunStarted, StoredEvent
 from ledger.plan.format.asserted import asserted_fields
 from ledger.plan.format.claims import Claim, ClaimChange
+from ledger.plan.format.model import RemovedObject
 from ledger.projections.fold import is_recognised, parse_body
 
 BATCH_SIZE = 1000
@@ -65,6 +66,7 @@ class Operation(BaseModel):
     relationships: list[dict[str, Any]] = Field(default_factory=list)
     destination_id: str | None = None
     created_by: str | None = None
+    cascade: list[RemovedObject] = Field(default_factory=list)
 
     @property
     def references(self) -> dict[str, Any]:
@@ -91,6 +93,8 @@ class RunProgress:
         pending: The fields that the remaining operations change, by target.
         linking: The targets on which an update sets a relationship, which may change the other end too.
         has_updates: Whether an update succeeded after ``folded_to``.
+        unsuccessful: The ids of the operations with a failed or unknown attempt.
+        deletes: The executed deletes that were attempted.
     """
 
     run_id: str
@@ -105,6 +109,15 @@ class RunProgress:
     pending: dict[str, set[str]] = field(default_factory=dict)
     linking: set[str] = field(default_factory=set)
     has_updates: bool = False
+    unsuccessful: set[str] = field(default_factory=set)
+    deletes: list[Operation] = field(default_factory=list)
+
+    def add_delete(self, operation: Operation) -> None:
+        """Record an executed delete. Its objects keep their claims until it succeeds."""
+        if operation.operation_id in self.successes or operation.operation_id in self.unsuccessful:
+            self.deletes.append(operation)
+        for item in operation.cascade:
+            self.pending.setdefault(item.id, set())
 
     def add_operation(self, operation: Operation) -> None:
         """Record whether the plan's next create or update has succeeded."""
@@ -179,6 +192,8 @@ async def read_progress(log: Log, binding_id: int, end: StoredEvent) -> RunProgr
                 run = RunProgress(str(end.run_id), body.source, body.plan_checksum, event.position)
             elif run and isinstance(body, OperationApplied):
                 run.successes[str(event.operation_id)] = Success(body.node_id, event.position)
+            elif run and event.kind in ("operation.failed", "operation.unknown"):
+                run.unsuccessful.add(str(event.operation_id))
             elif run and event.kind in RUN_END_KINDS:
                 run.folded_to = event.position
     if run is None or (plan := await log.get_plan(run.checksum)) is None:
@@ -187,7 +202,9 @@ async def read_progress(log: Log, binding_id: int, end: StoredEvent) -> RunProgr
         run.manifest = Manifest.model_validate_json(plan.body)
     async for operations in iter_records(log.iter_plan_lines(run.checksum), Operation):
         for operation in operations:
-            if operation.action != "delete":
+            if operation.cascade:
+                run.add_delete(operation)
+            elif operation.action != "delete":
                 run.add_operation(operation)
     return run
 

@@ -56,7 +56,7 @@ def required_peer(t: Session) -> None:
 
 @case("delete")
 def required_peer_of_two(t: Session) -> None:
-    """One error for each dependant."""
+    """One error for each relationship that needs the object."""
     site = create_site(t)
     t.write("ProbeDeviceUpsert", {**values(name=t.name("1")), "site": peer(site)})
     t.write("ProbeVlanUpsert", {**values(vid=1), "site": peer(site)})

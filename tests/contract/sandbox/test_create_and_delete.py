@@ -87,12 +87,12 @@ def test_delete_of_a_mandatory_peer_names_the_dependant(lab: GraphQLClient, sand
     assert sandbox.store.get(site) is not None
 
 
-def test_delete_reports_each_dependant(lab: GraphQLClient) -> None:
+def test_delete_reports_one_dependant_per_relationship(lab: GraphQLClient) -> None:
     site = lab.write("LabSiteCreate", values(name="s"))
     for name in ("d1", "d2"):
         lab.write("LabDeviceCreate", {**values(name=name), "site": {"id": site}})
     errors = lab.mutate("LabSiteDelete", {"id": site}, "ok")["errors"]
-    assert [error["path"] for error in errors] == [["LabSiteDelete", "data", "LabDevice.site"]] * 2
+    assert [error["extensions"]["data"]["field_name"] for error in errors] == ["LabDevice.site"]
 
 
 def test_delete_cascades_to_components(lab: GraphQLClient, sandbox: RunningSandbox) -> None:

@@ -271,7 +271,7 @@ class MemoryLedger:
 
     async def find_nodes_by_key(self, binding_id: int, object_keys: Collection[bytes]) -> dict[bytes, list[str]]:
         found = await load_documents(await self.fold_ownership(), IDENTITIES, [key.hex() for key in object_keys])
-        return {bytes.fromhex(item): known.nodes for item, known in found.items()}
+        return {bytes.fromhex(item): known.nodes for item, known in found.items() if known.nodes}
 
     # --- with the lease
 

@@ -219,7 +219,7 @@ _IDS = [operation_id(number).encode() for number in range(5)]
 
 def _digest_plan(limit: int, actions: list[bytes]) -> PlanDigest:
     planned = PlanDigest(limit)
-    records = [encode_success(name, action) for name, action in zip(_IDS, actions, strict=False)]
+    records = [encode_success(name, skipped=action == b"delete") for name, action in zip(_IDS, actions, strict=False)]
     planned.extend(records[:2])
     planned.extend(records[2:])
     return planned

@@ -89,7 +89,10 @@ def blame(
     if output is OutputFormat.JSON:
         write_document([entry.blame() for entry in entries])
     elif output is OutputFormat.NDJSON:
-        records = (entry.describe_object() | item for entry in entries for item in entry.blame()["attributes"])
+        blames = [(entry.describe_object(), entry.blame()) for entry in entries]
+        records = (
+            name | item | {"deleted": found["deleted"]} for name, found in blames for item in found["attributes"]
+        )
         write_records(records, stream="blame")
     else:
         for entry in entries:
@@ -98,10 +101,10 @@ def blame(
             in_doubt = any(row["in_doubt"] for row in rows)
             rows += _build_unwritten_rows(entry, written={row["name"] for row in rows})
             _print_object(entry, rows, (*BLAME_COLUMNS, "in_doubt") if in_doubt else BLAME_COLUMNS)
-            for delete in document["deletes_recorded"]:
+            for delete in () if document["deleted"] else document["deletes_recorded"]:
                 print_line(
                     f"Run {delete['run_id']} of source {delete['source']} planned to delete this object"
-                    f" (event {delete['position']:,}). Deletes are recorded but not executed.",
+                    f" (event {delete['position']:,}). That delete was recorded but not executed.",
                     "yellow",
                 )
     return ExitCode.DONE
@@ -161,12 +164,23 @@ def _print_object(entry: ObjectHistory, rows: Sequence[Mapping[str, Any]], colum
     write_rows(rows, form=OutputFormat.TABLE, stream="history", columns=columns, spare=SPARE, folded=FOLDED)
     if not entry.assertions:
         print_line("No run has had to write this object.")
+    if delete := entry.find_delete():
+        print_line(_format_delete(delete.provenance), "red")
     for change in entry.node.successions:
         print_line(
             f"This object took an identity of node {change['before']} in run {change['run_id']}"
             f" (event {change['position']:,}). That node was renamed or deleted.",
             "yellow",
         )
+
+
+def _format_delete(delete: Mapping[str, Any]) -> str:
+    verb = "was" if delete["outcome"] == "applied" else "may have been"
+    cause = f" with {format_object(root['kind'], root['identity'])}" if (root := delete["cascade_of"]) else ""
+    return (
+        f"This object {verb} deleted{cause} by {delete['actor']} at {format_timestamp(delete['recorded_at'])},"
+        f" in run {delete['run_id']} of source {delete['source']} (event {delete['position']:,})."
+    )
 
 
 def _build_history_row(write: Mapping[str, Any]) -> dict[str, Any]:
