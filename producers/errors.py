@@ -41,6 +41,10 @@ class UnwritableChangeError(PlanningError):
     """A row needs a unique value or a link that no order of writes can give it."""
 
 
+class DeleteBlockedError(PlanningError):
+    """A delete would remove or unlink an object that must stay as it is."""
+
+
 class FieldConflictError(PlanningError):
     """Another source owns a field and has a different value."""
 

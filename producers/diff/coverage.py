@@ -57,6 +57,8 @@ class CoverageBuilder:
             reason=_explain_remainder(draft.desired),
             conflicts=list(draft.record.conflicts),
             shared_with=shared_with,
+            origin=draft.record.origin or None,
+            client_id=draft.record.client_id,
             **self._describe_entry(draft.record.entry),
         )
 
@@ -64,7 +66,7 @@ class CoverageBuilder:
         """Return the line of an object without a write: unchanged (H6, H11), or skipped if a difference remains."""
         record, reason = item.record, _explain_remainder(item)
         if reason is None and not record.conflicts:
-            names = {"identity": record.identity, "destination_id": item.handle}
+            names = {"identity": record.identity, "destination_id": item.handle, "client_id": record.client_id}
             return self._get_template(record.entry).model_copy(update=names)
         return _build_line(
             kind=record.kind,
@@ -74,6 +76,7 @@ class CoverageBuilder:
             destination_id=item.handle,
             reason=reason,
             conflicts=list(record.conflicts),
+            client_id=record.client_id,
             **self._describe_entry(record.entry),
         )
 
@@ -213,8 +216,8 @@ def _get_observed_values(record: ObservedRecord, names: tuple[str, ...], side: D
 
 def _encode_pointer(kind: str, node_id: str, side: DestinationSide) -> dict[str, Any]:
     """Encode a peer by kind and identity. A peer without an identity uses its id and matches no source row."""
-    peer = side.by_id[kind][node_id]
-    if peer.identity is None:
+    peer = side.by_id[kind].get(node_id)
+    if peer is None or peer.identity is None:
         return {"destination_id": node_id, "peer_kind": kind}
     return Peer(kind, peer.identity, peer.identity_text).to_pair()
 

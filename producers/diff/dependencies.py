@@ -165,7 +165,7 @@ class Dependencies:
         after = {self._matches.get_handle(peer.kind, peer.text): peer.kind for peer in draft.desired.peers[name]}
         for peer in sorted(before.keys() ^ after.keys()):
             reverse = self._get_reverse(draft.record.kind, name, after.get(peer) or before[peer])
-            if reverse is not None:
+            if reverse is not None and (peer in after or peer in self._nodes):
                 yield _LinkChange(draft, name, peer, reverse, is_added=peer in after)
 
     def _add_link_releases(self) -> None:
@@ -197,7 +197,7 @@ class Dependencies:
         holders: dict[_End, set[Handle]] = {end: set() for end in ends}
         for node in self._nodes.values():
             for name, pointer in node.iter_links():
-                if (node.id, name) in holders:
+                if (node.id, name) in holders and pointer.id in self._nodes:
                     holders[node.id, name].add(pointer.id)
                 reverse = self._get_reverse(node.kind, name, pointer.kind)
                 if reverse is not None and (pointer.id, reverse.name) in holders:
@@ -254,7 +254,7 @@ class Dependencies:
 
     def _describe(self, handle: Handle) -> str:
         if handle in self._objects:
-            return self._objects[handle].record.label
+            return self._objects[handle].record.peer_label
         node = self._nodes.get(handle)
         return handle if node is None else node.label
 

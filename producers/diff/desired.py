@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema, Kind
@@ -35,6 +35,16 @@ class DesiredObject:
         """Leave a field as it is at the destination."""
         self.values = {key: value for key, value in self.values.items() if key != name}
         self.peers = {key: peers for key, peers in self.peers.items() if key != name}
+
+    def with_key(self) -> DesiredObject:
+        """Return the object with the key fields that it does not state. They are written, but not claimed."""
+        identity = self.record.identity or {}
+        missing = [name for name in identity if name not in self.values and name not in self.peers]
+        if not missing or not self.record.origin:
+            return self
+        values = {name: identity[name] for name in missing if name in self.kind.attributes}
+        peers = {name: (Peer.from_pair(identity[name]),) for name in missing if name in self.kind.relationships}
+        return replace(self, values={**self.values, **values}, peers={**self.peers, **peers})
 
     def encode_fields(self, matches: Matches) -> dict[str, str]:
         """Return the comparable text of each field."""

@@ -7,7 +7,7 @@ the observed state, check the drafts, prune, and order them.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -134,6 +134,16 @@ class Planner:
         self._deletes: list[Delete] = []
         self._result = ComputedPlan(delete_operations_computed=not flags & DiffSyncFlags.SKIP_UNMATCHED_DST)
 
+    @property
+    def drafts(self) -> Sequence[Draft]:
+        """The writes of the computed plan, including those of skipped rows."""
+        return self._drafts
+
+    @property
+    def owners(self) -> OwnershipIndex:
+        """The recorded claims."""
+        return self._owners
+
     def compute(self) -> ComputedPlan:
         """Return the plan.
 
@@ -149,21 +159,22 @@ class Planner:
         for record in self._records:
             if not record.is_skipped:
                 record.tokens.clear()  # Only the report of an invalid row still needs them.
-        return self._plan(self._match())
+        return self.compute_matched(self._match())
 
-    def compute_matched(self, pairs: Iterable[tuple[SourceRecord, ObservedRecord | None]]) -> ComputedPlan:
-        """Return the plan of records that already have their identities and peers, given the node of each.
+    def set_matches(self, pairs: Iterable[tuple[SourceRecord, ObservedRecord | None]]) -> Matches:
+        """Return the matches of records that already have their identities and peers, given the node of each.
 
-        A record that is in ``pairs`` but not in ``records`` only names a peer. Raises like :meth:`compute`.
+        A record that is in ``pairs`` but not in ``records`` only names a peer.
         """
         matches = Matches(self._destination, self._index)
         for record, node in pairs:
             self._index.add_identified(record)
             if node is not None:
                 matches.add(record, node)
-        return self._plan(matches)
+        return matches
 
-    def _plan(self, matches: Matches) -> ComputedPlan:
+    def compute_matched(self, matches: Matches) -> ComputedPlan:
+        """Run the stages that follow matching. Raises like :meth:`compute`."""
         resolver = ConflictResolver(self._owners, matches, force=self._force_conflicts)
         keep_owned_keys(self._records, matches, resolver)
         stated = build_desired_objects(self._records, matches, self._mapping.schema)
@@ -227,7 +238,7 @@ class Planner:
         """Return the objects without the values that other sources own, and with the peers that they claim."""
         resolved = [resolver.resolve(item) for item in stated.values()]
         peer_sets = PeerSets(self._owners, resolver, matches, self._mapping, self._destination)
-        return {item.handle: peer_sets.complete(resolver.unlink_moved_peers(item)) for item in resolved}
+        return {item.handle: peer_sets.complete(resolver.unlink_moved_peers(item)).with_key() for item in resolved}
 
     def _compare(self, objects: Mapping[Handle, DesiredObject], matches: Matches) -> None:
         """Sort the objects into drafts, unchanged objects and deletes."""

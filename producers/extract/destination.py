@@ -43,9 +43,15 @@ class DestinationSide:
         return next(flagged, None) or next(named, None)
 
     def get_peer(self, pointer: PeerPointer) -> Peer | None:
-        """Return the peer behind a pointer, or None if its identity is incomplete."""
-        record = self.by_id[pointer.kind][pointer.id]
-        return None if record.identity is None else to_peer(record)
+        """Return the peer behind a pointer, or None if its identity is incomplete or it was removed."""
+        record = self.by_id[pointer.kind].get(pointer.id)
+        return None if record is None or record.identity is None else to_peer(record)
+
+    def remove(self, record: ObservedRecord) -> None:
+        """Forget an object that is deleted before the writes. Pointers to it stay, so replacing one is a change."""
+        del self.by_id[record.kind][record.id]
+        if record.identity is not None:
+            self.by_identity[record.kind][record.identity_text].remove(record)
 
 
 async def load_destination(

@@ -45,7 +45,7 @@ async def load_sides(
         PlanRefusedError: Neither side could be read. Lists both errors (G11).
     """
     source_read = reporter.run_in_thread(load_source, source, mapping, snapshots, reporter.bind_phase("reading source"))
-    destination_read = _observe(reader, mapping, snapshots, reporter.bind_phase("reading destination"), explain)
+    destination_read = observe(reader, mapping, snapshots, reporter.bind_phase("reading destination"), explain)
     if not concurrent:
         try:
             source_side = await source_read
@@ -59,13 +59,14 @@ async def load_sides(
     return desired, observed
 
 
-async def _observe(
+async def observe(
     reader: DestinationReader,
     mapping: CompiledMapping,
     snapshots: SnapshotSet,
     progress: Callable[[int, int | None], None],
     explain: Explainer | None,
 ) -> DestinationSide:
+    """Read the destination, and let ``explain`` improve the error for an incomplete read."""
     try:
         return await load_destination(reader, mapping, snapshots, progress)
     except IncompleteExtractionError as exc:

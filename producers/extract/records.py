@@ -159,6 +159,7 @@ class SourceRecord:
         invalid_fields: Fields that already have an error, and are not also reported as missing.
         conflicts: The values that differ from those of their owners.
         skip_reason: Why a record without errors is skipped.
+        origin: Where the object is stated, if not in a row. ``client_id`` is its name there.
     """
 
     entry: EntryMapping
@@ -180,6 +181,8 @@ class SourceRecord:
     invalid_fields: frozenset[str] = frozenset()
     conflicts: tuple[FieldConflict, ...] = ()
     skip_reason: str = ""
+    origin: str = ""
+    client_id: str | None = None
     kind: str = field(init=False)
     peer: Peer | None = field(default=None, repr=False, compare=False)
 
@@ -204,11 +207,16 @@ class SourceRecord:
     @property
     def label(self) -> str:
         """The record's name in errors: its kind, identity and row."""
-        location = f"{self.entry.endpoint} row {self.row}"
+        location = self.origin or f"{self.entry.endpoint} row {self.row}"
         if self.local_id is not None:
             location += f", id {escape_text(self.local_id)}"
         name_text = self.kind if self.identity is None else format_object(self.kind, self.identity)
-        return f"{name_text} ({location})"
+        return f"{name_text}{f' #{self.client_id}' if self.client_id else ''} ({location})"
+
+    @property
+    def peer_label(self) -> str:
+        """The record's name in the errors of other objects (S80)."""
+        return f"{self.label} (plan reference #{self.client_id})" if self.client_id else self.label
 
 
 @dataclass(slots=True)

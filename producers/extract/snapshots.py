@@ -29,7 +29,9 @@ _PYTHON_TYPES = {ColumnType.INTEGER: int, ColumnType.BOOLEAN: bool, ColumnType.T
 class SnapshotSet:
     """All snapshots of one run. A source kind without rows still gets a file with its columns (FF04)."""
 
-    def __init__(self, run_dir: Path, mapping: CompiledMapping, *, extracted_at: datetime) -> None:
+    def __init__(
+        self, run_dir: Path, mapping: CompiledMapping, *, extracted_at: datetime, has_source: bool = True
+    ) -> None:
         self._run_dir = run_dir
         self._mapping = mapping
         self._extracted_at = extracted_at
@@ -37,7 +39,7 @@ class SnapshotSet:
         self._source: dict[str, SnapshotWriter] = {}
         self._types: dict[str, dict[str, type | None]] = {}
         self._destination: dict[str, SnapshotWriter] = {}
-        for kind in sorted(mapping.kinds):
+        for kind in sorted(mapping.kinds) if has_source else ():
             self._source[kind] = self._open(SOURCE_SIDE, kind, mapping.kinds[kind].fields)
             attributes = mapping.schema.kinds[kind].attributes
             self._types[kind] = {name: _PYTHON_TYPES.get(get_column_type(attributes[name])) for name in attributes}

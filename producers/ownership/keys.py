@@ -47,7 +47,8 @@ def _find_lost_fields(record: SourceRecord, matches: Matches, resolver: Conflict
     node = matches.get_node(record)
     if node is None or node.identity_text == record.identity_text:
         return []
-    return [name for name in record.identity or () if name not in node.many and resolver.loses(record, node.id, name)]
+    stated = (name for name in record.identity or () if name in record.values or name in record.peers)
+    return [name for name in stated if name not in node.many and resolver.loses(record, node.id, name)]
 
 
 class _FinalKeys:
@@ -66,7 +67,7 @@ class _FinalKeys:
             self._final[id(record)] = Peer(record.kind, dict(identity), record.identity_text)
             if node := self._matches.get_node(record):
                 identity |= {name: self._get_current(node, name) for name in self._lost.get(id(record), ())}
-            identity |= {name: self._translate(identity[name]) for name in record.peers if name in identity}
+            identity |= {name: self._translate(identity[name]) for name in identity if name not in record.values}
             self._final[id(record)] = Peer(record.kind, identity, canonical_json_text(identity))
         return self._final[id(record)]
 

@@ -41,7 +41,7 @@ class PeerSets:
         for name, pointers in node.many.items():
             if name not in item.peers or name in (item.record.identity or ()):
                 continue
-            linked = {pointer.id for pointer in pointers}
+            linked = {pointer.id for pointer in pointers if pointer.id in self._index.nodes}
             claimed = set(self._index.get_other_peers(node.id, name))
             others = (linked | claimed).difference(self._matches.get_handles(item.peers[name]))
             kept = [

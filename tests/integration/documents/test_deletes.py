@@ -1,0 +1,109 @@
+"""Destroy and reconcile."""
+
+from __future__ import annotations
+
+import pytest
+
+from ledger.core.errors import ConfigurationError
+from tests.support.harness.documents import DocumentLab, create, destroy, reconcile, update, upsert
+from tests.support.harness.pipeline import operations
+
+
+@pytest.mark.rules("S30", "S32", "S33")
+async def test_destroy_removes_what_its_filter_selects(lab: DocumentLab) -> None:
+    await lab.run(upsert("Site", "s"), upsert("Host", "a", "b", "c", d={"site": "#s"}), upsert("Tag", "t", "u"))
+    hosts = destroy("Host", name="a"), destroy("Host", id=lab.find("b").id), destroy("Host", site="s")
+    await lab.converge(destroy("Site"), *hosts, destroy("Label"))
+    assert [lab.list_names(kind) for kind in ("Site", "Host", "Tag")] == [[], ["c"], []]
+
+
+@pytest.mark.rules("S7", "S31")
+async def test_destroy_runs_first_so_that_an_upsert_recreates(lab: DocumentLab) -> None:
+    document = upsert("Host", "a", b={"uplink": "#p"}), upsert("Port", p={"host": "#a"})
+    await lab.run(*document)
+    before = {name: lab.find(name).id for name in "abp"}
+    await lab.run(*document, destroy("Host", name="a"))
+    assert [name for name in before if lab.find(name).id == before[name]] == ["b"]
+    assert lab.get_peers("b", "uplink") == {"p"}
+    await lab.converge(destroy("Port"), upsert("Host", a={"ports": []}, b={"uplink": None}))
+
+
+@pytest.mark.rules("S6", "S42")
+async def test_references_and_other_sources_block_deletes(lab: DocumentLab) -> None:
+    await lab.run(upsert("Role", "theirs"), source="other")
+    racks = upsert("Rack", r={"site": "#s"})
+    await lab.run(upsert("Site", "s"), racks, upsert("Tag", "t"), upsert("Host", a={"labels": ["#t"]}))
+    site, tag, role = sorted(
+        await lab.refuse(destroy("Site"), create("Site", "s"), racks, reconcile("Tag"), reconcile("Role"))
+    )
+    assert site.startswith('lab.ndjson:1, operation 1: LabSite(name="s") cannot be deleted')
+    assert "(plan reference #r) refers to" in site
+    assert 'LabHost(name="a") refers to' in tag
+    assert "claimed by other" in role
+
+
+async def test_entry_cannot_refer_to_a_deleted_object(lab: DocumentLab) -> None:
+    lab.pipeline.add("LabSite", name="s")
+    host = upsert("Host", a={"site": "s"})
+    assert "is destroyed" in (await lab.refuse(host, destroy("Site")))[0]
+    assert "(plan reference #a) refers to" in (await lab.refuse(host, reconcile("Site")))[0]
+
+
+@pytest.mark.rules("S35", "S41", "S51", "S66")
+async def test_reconcile_deletes_last_and_dependants_first(lab: DocumentLab) -> None:
+    await lab.run(upsert("Site", "old"), upsert("Rack", kept={"site": "#old"}, dropped={"site": "#old"}))
+    node_id = lab.find("kept").id
+    run = await lab.converge(reconcile("Site", "new"), reconcile("Rack", kept={"site": "#new"}))
+    steps = [f"{item.action} {item.identity['name']}" for item in operations(run)]
+    assert steps == ["create new", "update kept", "delete dropped", "delete old"]
+    assert lab.find("kept").id == node_id
+
+
+@pytest.mark.rules("S18", "S38")
+async def test_changed_entry_collides_when_reconciled_by_value(lab: DocumentLab) -> None:
+    await lab.converge(reconcile("Host", on="*", a={"note": "x"}))
+    (message,) = await lab.refuse(reconcile("Host", on="*", a={"note": "y"}))
+    assert "cannot tell 2 LabHost objects apart" in message
+
+
+@pytest.mark.rules("S24", "S40", "S47", "S48", "S49")
+async def test_reconcile_covers_all_variants_unless_scoped(lab: DocumentLab) -> None:
+    await lab.run(upsert("Tag", "t"), upsert("Role", "r"))
+    await lab.run(reconcile("Label", scope={"@type": "LabTag"}))
+    assert (lab.list_names("Tag"), lab.list_names("Role")) == ([], ["r"])
+    await lab.run(reconcile("Label", r={"@type": "LabTag"}))
+    assert (lab.list_names("Tag"), lab.list_names("Role")) == (["r"], [])
+
+
+@pytest.mark.rules("S43", "S44", "S50")
+async def test_scope_needs_all_of_its_fields(lab: DocumentLab) -> None:
+    for name, note, serial in [("a", "x", "1"), ("b", "x", None), ("c", "y", "1")]:
+        lab.pipeline.add("LabCable", name=name, note=note, serial=serial)
+    await lab.converge(reconcile("Cable", on=["name"], scope={"note": "x", "serial": "1"}))
+    assert lab.list_names("Cable") == ["b", "c"]
+
+
+@pytest.mark.rules("S67", "S68")
+async def test_reconcile_spares_what_other_operations_match(lab: DocumentLab) -> None:
+    await lab.run(upsert("Host", *"abcd"))
+    run = await lab.converge(
+        upsert("Host", "a", "e"), reconcile("Host"), reconcile("Host", "b"), update("Host", "c", note="x")
+    )
+    assert (run.counts["remove"], lab.list_names("Host")) == (1, list("abce"))
+
+
+@pytest.mark.rules("S67")
+async def test_reconcile_does_not_cascade_to_a_matched_object(lab: DocumentLab) -> None:
+    await lab.run(upsert("Host", "a"), upsert("Port", p={"host": "#a"}, q={"host": "#a"}))
+    (message,) = await lab.refuse(reconcile("Host"), upsert("Port", p={"host": "a"}))
+    assert "(plan reference #p), which is matched by this plan" in message
+    await lab.converge(reconcile("Host", "b"), upsert("Port", on=["name"], p={"host": "#b"}))
+    assert (lab.list_names("Host"), lab.list_names("Port")) == (["b"], ["p"])
+
+
+@pytest.mark.rules("S44")
+async def test_cascade_stays_inside_the_scope(lab: DocumentLab) -> None:
+    ports = upsert("Port", p={"host": "#a", "tenant": "#blue"})
+    await lab.run(upsert("Tenant", "red", "blue"), upsert("Host", a={"tenant": "#red"}), ports)
+    (message,) = await lab.refuse(reconcile("Host", scope={"tenant": "red"}))
+    assert "is outside the scope, because it has another tenant" in message

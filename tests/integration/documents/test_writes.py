@@ -1,0 +1,136 @@
+"""Matching, references and ownership of the entries of a document."""
+
+from __future__ import annotations
+
+import pytest
+
+from ledger.core.errors import ConfigurationError
+from tests.support.harness.documents import DocumentLab, create, destroy, reconcile, update, upsert
+from tests.support.harness.pipeline import operations
+
+
+@pytest.mark.rules("S1", "S2", "S3", "S7", "S8", "S9", "S34")
+async def test_upsert_updates_in_place_and_leaves_the_rest(lab: DocumentLab) -> None:
+    await lab.run(upsert("Host", "a", "b", "old"), upsert("Port", p={"host": "#a"}))
+    node_id, sent = lab.find("a").id, len(lab.pipeline.mutations())
+    run = await lab.converge(upsert("Host", "b", "new", a={"note": "x"}))
+    assert (run.counts["none"], len(lab.pipeline.mutations()) - sent) == (1, 2)
+    assert (lab.find("a").id, lab.find("a").read("note"), lab.get_peers("a", "ports")) == (node_id, "x", {"p"})
+    assert lab.list_names("Host") == ["a", "b", "new", "old"]
+
+
+@pytest.mark.rules("S5")
+async def test_second_create_fails_or_duplicates(lab: DocumentLab) -> None:
+    await lab.run(create("Host", "a"), create("Cable", "c"))
+    (message,) = await lab.refuse(create("Host", "a"))
+    assert "#a (lab.ndjson:1, operation 1)" in message
+    await lab.run(create("Cable", "c"))
+    assert lab.list_names("Cable") == ["c", "c"]
+
+
+@pytest.mark.rules("S10", "S11", "S41")
+async def test_match_on_other_fields_renames(lab: DocumentLab) -> None:
+    node_id = lab.pipeline.add("LabHost", name="old", serial="1", note="x")
+    lab.pipeline.add("LabHost", name="other", serial="1", note="y")
+    lab.pipeline.add("LabPort", name="p", host=node_id)
+    await lab.converge(
+        upsert("Host", on=["serial", "note"], new={"serial": "1", "note": "x"}),
+        upsert("Port", q={"host": "new"}),
+        upsert("Host", old={"uplink": ["new", "p"]}),
+    )
+    assert (lab.find("new").id, lab.get_peers("new", "ports")) == (node_id, {"p", "q"})
+    assert lab.get_peers("old", "uplink") == {"p"}
+
+
+@pytest.mark.rules("S10", "S14", "S15", "S19", "S20", "S39")
+async def test_match_by_value_finds_only_unchanged_objects(lab: DocumentLab) -> None:
+    await lab.converge(upsert("Cable", "c", d={"name": "c", "note": "x", "serial": None}))
+    await lab.run(upsert("Cable", c={"note": "y"}))
+    assert lab.list_names("Cable") == ["c"] * 3
+
+
+async def test_references_tell_equal_cables_apart(lab: DocumentLab) -> None:
+    cables = [upsert("Cable", on="*", scope=None, **{f"to-{end}": {"name": "c", "ends": [end]}}) for end in "ab"]
+    await lab.converge(upsert("Host", "a", "b"), *cables)
+    await lab.converge(upsert("Cable", on=["ends"], d={"ends": ["b"]}))
+    assert lab.list_names("Cable") == ["c", "d"]
+
+
+@pytest.mark.rules("S22", "S23", "S80")
+async def test_all_errors_are_reported_with_their_entries(lab: DocumentLab) -> None:
+    for name in "ab":
+        lab.pipeline.add("LabHost", name=name, serial="1")
+        lab.pipeline.add("LabCable", name="c")
+    by_key, by_value, missing, mandatory = await lab.refuse(
+        upsert("Host", on=["serial"], h={"serial": "1"}),
+        upsert("Cable", "c"),
+        upsert("Port", p={"host": "#h"}),
+        upsert("Rack", "s", r={"site": "nowhere"}),
+    )
+    assert by_key.startswith("LabHost #h (lab.ndjson:1, operation 1): the match on serial is ambiguous")
+    assert by_value.startswith("LabCable #c (lab.ndjson:2, operation 2): the match by value is ambiguous")
+    assert missing.startswith("LabRack #r (lab.ndjson:4, operation 4): site refers to 'nowhere'")
+    assert "#s (lab.ndjson:4, operation 4)" in mandatory
+
+
+@pytest.mark.rules("S61", "S64")
+async def test_references_are_compared_once_resolved(lab: DocumentLab) -> None:
+    duplicate, outside = await lab.refuse(
+        upsert("Host", "a", "b"),
+        upsert("Port", p={"host": "#a"}, q={"name": "p", "host": "a"}),
+        upsert("Port", scope={"host": "#a"}, r={"host": "a"}, s={"host": "b"}),
+    )
+    assert "duplicate of LabPort #p" in duplicate
+    assert outside.endswith("#s (lab.ndjson:3, operation 3): its host contradicts the scope.")
+
+
+@pytest.mark.rules("S25", "S26", "S70", "S71", "S73", "S75")
+async def test_key_can_refer_to_matched_and_new_objects(lab: DocumentLab) -> None:
+    lab.pipeline.add("LabPort", name="p", host=lab.pipeline.add("LabHost", name="a"))
+    ports = upsert("Port", on=["host", "name"], p={"host": "#a"}, q={"name": "p", "host": "#b"})
+    run = await lab.converge(reconcile("Host", "a", "b"), ports)
+    assert (run.counts["create"], run.counts["none"], lab.get_peers("b", "ports")) == (2, 2, {"p"})
+
+
+@pytest.mark.rules("S27", "S29", "S72", "S74", "S77")
+async def test_update_closes_a_cycle(lab: DocumentLab) -> None:
+    await lab.converge(
+        upsert("Host", a={"note": "first", "labels": {"#t": True, "#r": True}}),
+        upsert("Label", t={"@type": "LabTag"}, r={"@type": "LabRole"}),
+        upsert("Port", p={"host": "#a"}),
+        update("Host", "#a", uplink="#p", note="#p", uptime="long"),
+    )
+    assert (lab.get_peers("a", "uplink"), lab.get_peers("a", "labels")) == ({"p"}, {"t", "r"})
+    assert (lab.find("a").read("note"), lab.find("a").read("uptime")) == ("#p", None)
+
+
+async def test_later_operation_sees_and_overrides_earlier_ones(lab: DocumentLab) -> None:
+    await lab.converge(
+        upsert("Site", s={"hosts": []}),
+        upsert("Host", a={"serial": "1"}),
+        upsert("Host", on=["serial"], again={"name": "a", "serial": "1", "site": "#s"}),
+    )
+    assert lab.get_peers("s", "hosts") == {"a"}
+
+
+@pytest.mark.rules("S44", "S45", "S62")
+async def test_scope_limits_an_upsert(lab: DocumentLab) -> None:
+    lab.pipeline.add("LabCable", name="c", note="theirs")
+    await lab.converge(upsert("Cable", on=["name"], scope={"note": "ours"}, c={"serial": "1"}))
+    assert lab.pipeline.values("LabCable", serial="1")["note"] == "ours"
+    assert lab.pipeline.values("LabCable", note="theirs").get("serial") is None
+
+
+async def test_update_claims_only_its_fields(lab: DocumentLab) -> None:
+    node_id = lab.pipeline.add("LabPort", name="p", host=lab.pipeline.add("LabHost", name="a"))
+    await lab.converge(update("Port", node_id, note="x"))
+    assert (await lab.get_state("p")).owners == {"note": "git"}
+
+
+async def test_document_yields_to_the_owner_of_a_field(lab: DocumentLab) -> None:
+    await lab.run(upsert("Host", a={"serial": "1"}), upsert("Port", p={"host": "#a"}), source="other")
+    document = upsert("Host", on=["serial"], b={"serial": "1", "note": "x"}), update("Port", ["b", "p"], note="y")
+    assert (await lab.converge(*document)).conflicts == {"open": 1}
+    assert (lab.find("a").read("note"), lab.find("p").read("note")) == ("x", "y")
+    await lab.run(*document, force_conflicts=True)
+    assert lab.list_names("Host") == ["b"]
