@@ -117,7 +117,7 @@ def _apply_drafts(graph: DeleteGraph, drafts: Iterable[Draft], matches: Matches)
                         writers[link.peer.id].add(draft.id)
             for peer_id in graph.objects.keys() & kinds:
                 graph.add_link(Link(holder, name, PeerPointer(kinds[peer_id], peer_id)))
-                graph.labels.setdefault(holder.id, draft.record.label)
+                graph.labels.setdefault(holder.id, draft.record.peer_label)
     graph.remove_links(dropped)
     return writers
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from consumers.sandbox import RunningSandbox
 from tests.support.harness.documents import SCHEMA, DocumentLab
 from tests.support.harness.pipeline import Pipeline
+from tests.support.servers.sandbox import RunningSandbox
 
 
 @pytest.fixture(scope="package")

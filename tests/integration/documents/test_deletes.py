@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.core.errors import ConfigurationError
 from tests.support.harness.documents import DocumentLab, create, destroy, reconcile, update, upsert
 from tests.support.harness.pipeline import operations
 

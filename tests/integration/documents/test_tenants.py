@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from ledger.core.errors import ConfigurationError
-from tests.support.harness.documents import DocumentLab, create, destroy, reconcile, update, upsert
-from tests.support.harness.pipeline import operations
+from tests.support.harness.documents import DocumentLab, reconcile, update, upsert
 
 TENANTS = upsert("Tenant", "red", "blue")
 
@@ -30,7 +29,11 @@ async def test_reference_cannot_leave_its_tenant(lab: DocumentLab, tenant: str |
 async def test_change_at_either_end_is_checked(lab: DocumentLab) -> None:
     hosts = upsert("Host", a={"tenant": "#red", "site": "#s"}, b={"tenant": "#blue"}, shared={"site": "#s"})
     await lab.run(TENANTS, upsert("Site", s={"tenant": "#red"}), hosts)
-    for change in (update("Site", "s", tenant="blue"), update("Host", "a", tenant="blue"), update("Site", "s", hosts=["b"])):
+    for change in (
+        update("Site", "s", tenant="blue"),
+        update("Host", "a", tenant="blue"),
+        update("Site", "s", hosts=["b"]),
+    ):
         (message,) = await lab.refuse(change)
         assert "outside its tenant" in message
 

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.core.errors import ConfigurationError
-from tests.support.harness.documents import DocumentLab, create, destroy, reconcile, update, upsert
-from tests.support.harness.pipeline import operations
+from tests.support.harness.documents import DocumentLab, create, reconcile, update, upsert
 
 
 @pytest.mark.rules("S1", "S2", "S3", "S7", "S8", "S9", "S34")
