@@ -10,6 +10,7 @@ from benchmarks.cases import (
     dispatch,
     million,
     pages,
+    plan_document,
     plan_ownership,
     plan_rows,
     storage,
@@ -26,5 +27,6 @@ CASES: tuple[Case, ...] = (
     million.CASE,
     plan_rows.CASE,
     plan_ownership.CASE,
+    plan_document.CASE,
     storage.CASE,
 )

@@ -136,7 +136,7 @@ def _derive_node_id(kind: str, identity: Mapping[str, Any]) -> str:
     return str(uuid.uuid5(uuid.NAMESPACE_URL, json.dumps([kind, identity], sort_keys=True)))
 
 
-class _FileDestination:
+class FileDestination:
     """A destination that streams from files, so that it does not add to the measured memory."""
 
     def __init__(self, folder: Path) -> None:
@@ -209,7 +209,7 @@ async def run_planner(
     silence_logs()
     return await make_plan(
         _write_configuration(scratch),
-        _FileDestination(scratch / destination),
+        FileDestination(scratch / destination),
         root=scratch / _WORK,
         options=PlanOptions(allow_rowcount_drop=True, ownership=ownership),
         clock=lambda: datetime.now(UTC),
@@ -228,7 +228,7 @@ def _write_configuration(scratch: Path) -> LoadedConfiguration:
 def time_diff(scratch: Path) -> tuple[float, int]:
     """Return the duration of the baseline diff in seconds, and the number of objects."""
     silence_logs()
-    destination = _FileDestination(scratch / _DESTINATION)
+    destination = FileDestination(scratch / _DESTINATION)
     started = time.perf_counter()
     mapping = compile_mapping(_write_configuration(scratch).config, real_schema())
     models = {kind: _build_model(mapping, kind) for kind in mapping.kinds}

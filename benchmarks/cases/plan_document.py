@@ -1,0 +1,92 @@
+"""Planning of a document compared with a mapping of the same objects, with the inputs of ``plan-rows``."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from benchmarks.cases.plan_rows import FileDestination, run_planner, silence_logs, write_inputs
+from benchmarks.memory import run_in_subprocess
+from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio, run_interleaved
+from ledger.plan.artifact.reader import load_plan_artifact
+from ledger.plan.format.canonical import canonical_operation_id
+from producers.documents.parser import parse_document
+from producers.documents.reader import read_files
+from producers.planning.document import make_document_plan
+from producers.planning.run import PlannedRun, PlanOptions
+from tests.support.fakes.reader import real_schema
+
+_DOCUMENT = "library.ndjson"
+
+
+def measure(options: RunOptions) -> Sequence[Figure]:
+    """Measure the time and peak memory of both ways to plan."""
+    copies, max_device_types = options.choose_size(6, 1), options.choose_size(1_000_000, 5)
+    entries, _ = run_in_subprocess(write_inputs, options.scratch, copies, max_device_types)
+    run_in_subprocess(write_document, options.scratch)
+    peaks: dict[str, list[float]] = {"document": [], "mapping": []}
+    counts: dict[str, Mapping[str, int]] = {}
+
+    def time_variant(name: str) -> float:
+        (seconds, counts[name]), peak = run_in_subprocess(time_plan, options.scratch, name)
+        peaks[name].append(peak)
+        return seconds
+
+    seconds = run_interleaved(options.rounds, {name: partial(time_variant, name) for name in peaks})
+    if counts["document"] != counts["mapping"]:
+        raise RuntimeError(f"the plans differ: {counts}")
+    return [
+        compute_ratio(
+            f"{label} to plan a document of {entries:,} entries ÷ the same objects from a mapping",
+            Series("document", unit, tuple(values["document"])),
+            Series("mapping", unit, tuple(values["mapping"])),
+            Target("at most", 1.5),
+        )
+        for label, unit, values in (("time", "s", seconds), ("peak memory", "MiB", peaks))
+    ]
+
+
+def write_document(scratch: Path) -> None:
+    """Write the mapped objects as one upsert per kind."""
+    run = asyncio.run(run_planner(scratch, destination="empty"))
+    values: dict[str, dict[str, Any]] = defaultdict(dict)
+    for operation in load_plan_artifact(run.run_dir).operations:
+        # A create leaves out nulls, and the destination differs in its labels.
+        body = {"label": None} if "label" in real_schema().kinds[operation.kind].attributes else {}
+        peers = {
+            item.field: "#" + canonical_operation_id("create", item.peer_kind, item.peers[0])
+            for item in operation.relationships or ()
+        }
+        values[operation.kind][operation.operation_id] = {**body, **(operation.payload or {}), **peers}
+    lines = (json.dumps({"@type": "upsert", "object": kind, "value": value}) + "\n" for kind, value in values.items())
+    (scratch / _DOCUMENT).write_text("".join(lines), encoding="utf-8")
+
+
+def time_plan(scratch: Path, variant: str) -> tuple[float, Mapping[str, int]]:
+    """Return the duration of reading and planning in seconds, and the count of each action."""
+    real_schema()
+    started = time.perf_counter()
+    run = asyncio.run(run_planner(scratch) if variant == "mapping" else _plan_document(scratch))
+    return time.perf_counter() - started, run.counts
+
+
+async def _plan_document(scratch: Path) -> PlannedRun:
+    silence_logs()
+    return await make_document_plan(
+        parse_document(read_files(scratch / _DOCUMENT), real_schema()),
+        FileDestination(scratch / "destination"),
+        name="document",
+        root=scratch / "work",
+        options=PlanOptions(),
+        clock=lambda: datetime.now(UTC),
+    )
+
+
+CASE = Case("plan-document", "planning a document of 105,000 entries compared with a mapping", measure)
