@@ -58,13 +58,11 @@ def write_document(scratch: Path) -> None:
     run = asyncio.run(run_planner(scratch, destination="empty"))
     values: dict[str, dict[str, Any]] = defaultdict(dict)
     for operation in load_plan_artifact(run.run_dir).operations:
-        # A create leaves out nulls, and the destination differs in its labels.
-        body = {"label": None} if "label" in real_schema().kinds[operation.kind].attributes else {}
         peers = {
             item.field: "#" + canonical_operation_id("create", item.peer_kind, item.peers[0])
             for item in operation.relationships or ()
         }
-        values[operation.kind][operation.operation_id] = {**body, **(operation.payload or {}), **peers}
+        values[operation.kind][operation.operation_id] = {**(operation.payload or {}), **peers}
     lines = (json.dumps({"@type": "upsert", "object": kind, "value": value}) + "\n" for kind, value in values.items())
     (scratch / _DOCUMENT).write_text("".join(lines), encoding="utf-8")
 

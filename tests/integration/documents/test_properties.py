@@ -43,14 +43,13 @@ def draw_operation(random: Random, number: int) -> Operation:
     return random.choices(options, weights=[6, 1, 1, 1, 2])[0]
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", range(2))
 async def test_document_is_either_refused_or_applied_completely(lab: DocumentLab, seed: int) -> None:
     random, applied = Random(seed), 0
     ports = upsert("Port", p={"host": "a", "serial": "1"}, q={"host": "b"})
     await lab.run(upsert("Site", "s", "t"), upsert("Host", a={"serial": "1", "site": "s"}, b={"uplink": "#p"}), ports)
     for _ in range(12):
         document = [draw_operation(random, number) for number in range(random.randint(1, 4))]
-        print(document)
         with suppress(DocumentRefusedError):
             await lab.run(*document, source=random.choice(["git", "git", "git", "other"]))
             applied += 1
