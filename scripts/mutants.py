@@ -54,6 +54,13 @@ MUTANTS = (
         "tests/unit/producers/documents/test_parser.py::test_invalid_filter_is_rejected",
     ),
     Mutant(
+        "an unconfirmed delete keeps its claims",
+        "ledger/projections/ownership/fold.py",
+        "if operation.operation_id in self.run.successes:",
+        "if True:",
+        "tests/integration/audit/history/test_deletes.py::test_lost_delete_is_in_doubt_until_it_is_confirmed",
+    ),
+    Mutant(
         "a release precedes the write that needs it",
         "producers/diff/dependencies.py",
         "list(self.get_releasers(draft)), []",

@@ -7,7 +7,7 @@ from importlib.metadata import version
 
 from consumers.writer.state.progress import AppendObserver, WriterObserver, WriterProgress
 from ledger.core.binding import DestinationBinding
-from ledger.events.catalog import NewEvent
+from ledger.events.catalog import NewEvent, OperationApplied
 from ledger.metrics import catalog as table
 from ledger.metrics.catalog import get_metrics
 from ledger.metrics.declarations import Meters, Process
@@ -33,6 +33,7 @@ class ServiceMetrics:
         self.run_operations = meters.gauge(table.RUN_OPERATIONS)
         self.settling = meters.gauge(table.SETTLING)
         self.operations = meters.counter(table.OPERATIONS)
+        self.deleted_objects = meters.counter(table.DELETED_OBJECTS)
         self.runs = meters.counter(table.RUNS)
         self.part_up = meters.gauge(table.PART_UP)
         self.part_restarts = meters.counter(table.PART_RESTARTS)
@@ -59,12 +60,15 @@ class ServiceMetrics:
         outcomes = {kind: self.operations.labels(*label_values, outcome) for kind, outcome in _OUTCOMES.items()}
         endings = {kind: self.runs.labels(*label_values, ending) for kind, ending in _ENDINGS.items()}
         counters = outcomes | endings
+        deleted = self.deleted_objects.labels(*label_values)
 
         def count(events: Sequence[NewEvent]) -> None:
             for event in events:
                 counter = counters.get(event.kind)
                 if counter is not None:
                     counter.inc()
+                if event.kind == "operation.applied" and b'"removed":' in event.body:
+                    deleted.inc(OperationApplied.model_validate_json(event.body).removed)
 
         return count
 

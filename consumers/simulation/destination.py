@@ -16,10 +16,12 @@ import httpx
 from pydantic import SecretStr
 
 from consumers.infrahub.adapter.connection import InfrahubOpener
+from consumers.infrahub.adapter.operation_checks import OperationRefusedError
 from consumers.infrahub.client.settings import InfrahubSettings
 from consumers.sandbox.app import create_app
 from consumers.sandbox.model.branch import BranchStore
 from consumers.sandbox.model.records import Node
+from consumers.sandbox.store.removal import collect_cascade
 from consumers.sandbox.store.seeding import Seeded, seed
 from consumers.sandbox.store.store import DEFAULT_BRANCH, SandboxStore
 from consumers.simulation.dry_run import Effect, EffectSink, FieldEffect
@@ -133,9 +135,11 @@ class DryRunDestination(PlannedWriteDestination):
 
         branch.watch = watch
         try:
+            _check_cascade(branch, operation)
             node_id = await self._surface.apply_planned_operation(operation=operation, peers=peers)
         except ProvenUnwrittenError as refusal:
-            self._on_effect(self._record_refusal(operation, refusal, "operation.failed"))
+            recorded_as = "plan.refused" if operation.is_executed_delete else "operation.failed"
+            self._on_effect(self._record_refusal(operation, refusal, recorded_as))
             raise
         except OutcomeUnknownError as refusal:
             self._on_effect(self._record_refusal(operation, refusal, "operation.unknown"))
@@ -146,7 +150,7 @@ class DryRunDestination(PlannedWriteDestination):
         return node_id
 
     def report_skip(self, operation: PlannedOperation) -> None:
-        """Report a delete, which is recorded but never sent."""
+        """Report a recorded delete, which is never sent."""
         self._on_effect(Effect(operation, "skipped", recorded_as="operation.skipped", after_stop=self._stopped))
 
     def _record_refusal(
@@ -170,6 +174,8 @@ class DryRunDestination(PlannedWriteDestination):
     def _record_write(
         self, operation: PlannedOperation, branch: BranchStore, node_id: str, before: Node | None, last_sequence: int
     ) -> Effect:
+        if operation.is_executed_delete:
+            return Effect(operation, "deleted", node_id, after_stop=self._stopped)
         node = branch.nodes[node_id]
         if node.sequence > last_sequence:
             self._created.add(node_id)
@@ -212,6 +218,21 @@ class DryRunDestination(PlannedWriteDestination):
         node = branch.nodes[node_id]
         peer = {"kind": node.kind.name, "hfid": branch.get_hfid(node)}
         return peer if node_id in self._created and peer["hfid"] else {**peer, "id": node_id}
+
+
+def _check_cascade(branch: BranchStore, operation: PlannedOperation) -> None:
+    """Refuse a delete that, after the preceding operations, would not remove what was reviewed."""
+    if operation.cascade is None or operation.target not in branch.nodes:
+        return
+    members = collect_cascade(branch, branch.nodes[operation.target])
+    if differing := sorted(members.keys() ^ {item.id for item in operation.cascade}):
+        raise OperationRefusedError(
+            "The delete would not remove the objects that the plan lists.",
+            checked=f"delete {operation.operation_id} of {operation.kind}",
+            expected="the reviewed cascade",
+            found=f"a cascade that differs in {', '.join(differing)}",
+            next_action="create a new plan",
+        )
 
 
 def _get_peer_keys(operation: PlannedOperation) -> list[bytes]:

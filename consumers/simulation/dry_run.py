@@ -27,7 +27,7 @@ from ledger.plan.artifact.reader import ObservedValues
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.queries.records import AppendResult, CommandState, InFlight, Lease, RunCommand
 
-Outcome = Literal["created", "updated", "unchanged", "refused", "skipped"]
+Outcome = Literal["created", "updated", "unchanged", "refused", "skipped", "deleted"]
 OUTCOMES: tuple[Outcome, ...] = ("created", "updated", "unchanged", "refused", "skipped")
 
 _LEASE_SECONDS = 3600.0
@@ -81,7 +81,7 @@ class DryRunSummary:
     """The totals of a dry run.
 
     Attributes:
-        counts: The number of operations for each of the five outcomes.
+        counts: The number of operations for each outcome. ``deleted`` is present only if it occurs.
         reached: The number of operations up to and including the first refused one.
         stopped_at: The id of the operation at which a real run would stop.
     """
@@ -94,7 +94,7 @@ class DryRunSummary:
     def add(self, effect: Effect) -> None:
         """Count one operation."""
         self.operations += 1
-        self.counts[effect.outcome] += 1
+        self.counts[effect.outcome] = self.counts.get(effect.outcome, 0) + 1
         if self.stopped_at is None:
             self.reached += 1
             if effect.outcome == "refused":

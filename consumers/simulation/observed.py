@@ -7,6 +7,7 @@ no such snapshot, so the kinds that it uses are read from the destination instea
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +16,7 @@ from ledger.core.schema import NODE_SECTIONS, DestinationSchema, Kind
 from ledger.destination import FieldSelection, ObservedObject, PeerPointer
 from ledger.plan.format.describe import is_reference
 from ledger.plan.format.layout import DESTINATION_SIDE
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.format.model import PlannedOperation, RemovedObject
 from ledger.plan.storage.snapshot_rows import read_rows
 
 FieldsByKind = dict[str, set[str]]
@@ -55,6 +56,24 @@ def _build_object(kind: Kind, node_id: str, fields: Mapping[str, Any]) -> Observ
         else:
             many[name] = tuple(PeerPointer(relationship.peer, str(item)) for item in value or ())
     return ObservedObject(kind.kind, node_id, attributes, one, many)
+
+
+def add_cascades(
+    objects: Iterable[ObservedObject], removed: Mapping[str, RemovedObject], schema: DestinationSchema
+) -> list[ObservedObject]:
+    """Complete a snapshot with the objects that a plan deletes, whose kinds and links need not be mapped."""
+    by_id = {item.id or item.kind: item for item in objects}
+    for item in removed.values():
+        if schema.node(item.kind) is not None:
+            known = by_id.get(item.id) or ObservedObject(item.kind, item.id, {}, {}, {})
+            links = {  # Seeding accepts a list for either cardinality.
+                name: tuple(PeerPointer(kind, peer) for peer, kind in peers.items() if peer in by_id or peer in removed)
+                for name, peers in item.links.items()
+            }
+            by_id[item.id] = replace(
+                known, attributes={**item.values, **known.attributes}, many={**known.many, **links}
+            )
+    return list(by_id.values())
 
 
 async def fetch_objects(

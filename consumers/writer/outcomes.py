@@ -60,7 +60,13 @@ def classify_response(
         return _build_unknown("OtherNodeAnsweredError", "The response contains a different node id than the plan.")
     return AttemptOutcome(
         "operation.applied",
-        OperationApplied(node_id=sanitize_event_text(node_id), sent_ms=sent_ms, duration_ms=duration_ms, note=note),
+        OperationApplied(
+            node_id=sanitize_event_text(node_id),
+            sent_ms=sent_ms,
+            duration_ms=duration_ms,
+            note=note,
+            removed=len(operation.cascade or ()),
+        ),
     )
 
 

@@ -14,6 +14,7 @@ from consumers.sandbox.server import load_schema_document
 from consumers.simulation.destination import open_dry_run
 from consumers.simulation.dry_run import DryRun, DryRunSummary, Effect
 from consumers.simulation.observed import (
+    add_cascades,
     collect_kinds,
     fetch_objects,
     has_snapshot,
@@ -35,7 +36,7 @@ from ledger.core.schema import DestinationSchema, parse_schema
 from ledger.destination import ObservedObject
 from ledger.events.commit import FreshnessMode, PlanCommit, Policy
 from ledger.plan.artifact.reader import PlanArtifact, parse_artifact, read_raw_artifact
-from ledger.plan.artifact.stored_operations import collect_removed
+from ledger.plan.artifact.stored_operations import collect_removed, list_deletes
 from ledger.settings.installation import DestinationSettings, Settings
 from producers.runs.commit import build_commit
 
@@ -63,7 +64,7 @@ class DryRunResult:
         baseline: The starting point.
         summary: The totals over all operations.
         effects: The effect of each operation of the requested kind, in plan order.
-        notes: Gaps in the baseline that may make the prediction inaccurate.
+        notes: The size of cascades, and gaps in the baseline that may make the prediction inaccurate.
     """
 
     run: str
@@ -130,7 +131,9 @@ class Simulation:
             configuration=config_file,
             select_binding=lambda planned: Submitter(self._context).select_destination(planned, url, branch, policy),
         )
-        require_kind(kind, {operation.kind for operation in artifact.operations})
+        require_kind(
+            kind, {name for operation in artifact.operations for name in operation.affected_kinds}
+        )
         baseline = await self._load_baseline(run_dir, artifact, commit.binding, schema_file, config_file)
         checks = PlanChecks(commit.binding, commit, policy, max_deletes=self._settings.get_max_deletes(commit.binding))
         findings, _ = checks.run(artifact.raw, baseline.schema)
@@ -225,17 +228,18 @@ class Simulation:
 
     async def _simulate(self, artifact: PlanArtifact, result: DryRunResult, kind: str | None) -> None:
         baseline, commit, operations = result.baseline, result.commit, artifact.operations
-        kinds = collect_kinds(baseline.schema, operations) | {item.kind for item in baseline.objects}
+        objects = add_cascades(baseline.objects, collect_removed(operations), baseline.schema)
+        kinds = collect_kinds(baseline.schema, operations) | {item.kind for item in objects}
         document = restrict_schema(baseline.schema_document, kinds)
         with self._context.reporter.progress("operations") as report:
 
             def collect(effect: Effect) -> None:
                 result.summary.add(effect)
-                if kind in (None, effect.operation.kind):
+                if kind in (None, *effect.operation.affected_kinds):
                     result.effects.append(effect)
                 report("dry run", result.summary.operations, len(operations))
 
-            async with open_dry_run(document, baseline.objects, run_id=commit.run_id, on_effect=collect) as sandbox:
+            async with open_dry_run(document, objects, run_id=commit.run_id, on_effect=collect) as sandbox:
                 target = sandbox.destination
                 await DryRun(
                     operations,
@@ -245,6 +249,8 @@ class Simulation:
                     on_skip=target.report_skip,
                     observed=artifact.read_observed(),
                 ).run()
+        if cascaded := sum(len(operation.cascade or ()) - 1 for operation in list_deletes(operations)):
+            result.notes.append(f"Objects that the deletes also remove by cascade: {cascaded:,}.")
         if sandbox.seeded.unknown:
             result.notes.append(f"No longer in the schema: {', '.join(sorted(sandbox.seeded.unknown))}.")
         for relationship, count in sorted(sandbox.seeded.dangling.items()):

@@ -118,12 +118,16 @@ class RunResumed(Body):
 
 
 class OperationApplied(Body):
-    """The destination confirmed the write. ``sent_ms`` is relative to the run's latest start or resumption."""
+    """The destination confirmed the write. ``sent_ms`` is relative to the run's latest start or resumption.
+
+    ``removed`` is the number of objects that a delete removed, its cascade included.
+    """
 
     node_id: str
     sent_ms: int
     duration_ms: int
     note: str | None = None
+    removed: int = Field(default=0, exclude_if=lambda value: not value)
 
 
 class OperationSkipped(Body):

@@ -107,6 +107,9 @@ OPERATIONS = Metric(
     WORK,
     (*BINDING, OPERATION_OUTCOME),
 )
+DELETED_OBJECTS = Metric(
+    "apply_ledger_deleted_objects", Kind.COUNTER, "Objects that this process deleted, cascades included.", WORK, BINDING
+)
 RUNS = Metric(
     "apply_ledger_runs",
     Kind.COUNTER,
@@ -190,6 +193,7 @@ METRICS: tuple[Metric, ...] = (
     RUN_OPERATIONS,
     SETTLING,
     OPERATIONS,
+    DELETED_OBJECTS,
     RUNS,
     INTAKE_MESSAGES,
     RELAY_EVENTS,

@@ -14,7 +14,7 @@ def delete_node(branch: BranchStore, node: Node, timestamp: str) -> list[Node]:
     Raises:
         InvalidFieldsError: Another object has a mandatory relationship to one of them.
     """
-    targets = _collect_cascade(branch, node)
+    targets = collect_cascade(branch, node)
     reasons = [reason for target in targets.values() for reason in _find_blockers(branch, target, targets)]
     if reasons:
         raise InvalidFieldsError(node.kind.name, list(dict(reasons).items()))  # One for each relationship.
@@ -25,7 +25,8 @@ def delete_node(branch: BranchStore, node: Node, timestamp: str) -> list[Node]:
     return list(targets.values())
 
 
-def _collect_cascade(branch: BranchStore, node: Node) -> dict[str, Node]:
+def collect_cascade(branch: BranchStore, node: Node) -> dict[str, Node]:
+    """Return an object and everything that is deleted with it, by id."""
     targets, pending = {node.id: node}, [node]
     while pending:
         parent = pending.pop()

@@ -25,6 +25,7 @@ from ledger.core.errors import format_sentence
 from ledger.core.text import shorten_text
 from ledger.plan.format.describe import SecretFields, format_object, format_value
 from ledger.review.changes import mask_identity
+from ledger.review.deletes import build_cascade_records
 from ledger.review.page import Page
 
 if TYPE_CHECKING:
@@ -33,8 +34,15 @@ if TYPE_CHECKING:
 MAX_REFUSALS = 20
 """Number of refused operations that are listed without ``--detail``."""
 
-SIGNS = {"created": "+", "updated": "~", "unchanged": "=", "refused": "x", "skipped": "-"}
-STYLES = {"created": "green", "updated": "yellow", "unchanged": "bright_black", "refused": "red", "skipped": "magenta"}
+SIGNS = {"created": "+", "updated": "~", "unchanged": "=", "refused": "x", "skipped": "-", "deleted": "-"}
+STYLES = {
+    "created": "green",
+    "updated": "yellow",
+    "unchanged": "bright_black",
+    "refused": "red",
+    "skipped": "magenta",
+    "deleted": "red",
+}
 
 
 def write_dry_run(result: DryRunResult, output: OutputFormat, *, detail: bool) -> None:
@@ -81,6 +89,8 @@ def _serialize_effect(effect: Effect, secrets: SecretFields) -> dict[str, Any]:
         "recorded_as": effect.recorded_as,
         "after_stop": effect.after_stop,
     }
+    if operation.cascade:
+        record["cascade"] = build_cascade_records(operation.cascade, secrets)
     if effect.refusal is not None:
         record |= {"refusal": effect.refusal.model_dump(), "follows": effect.follows}
     return record
@@ -134,6 +144,8 @@ def _print_effect(page: Page, effect: Effect, secrets: SecretFields) -> None:
     if effect.after_stop:
         line.append("  (would not be reached)", style="dim")
     page.add_line(line)
+    for item in (operation.cascade or [])[1:]:
+        page.add_line(Text(f"with {format_object(item.kind, item.identity, secrets=secrets)}"), 4)
     for field in effect.fields:
         if effect.outcome != "created" or field.after not in (None, []):
             before = f"{_format_field(field.before)} → " if field.has_before else ""
@@ -146,12 +158,15 @@ def _print_effect(page: Page, effect: Effect, secrets: SecretFields) -> None:
 
 def _build_table(effects: Sequence[Effect]) -> Table:
     counts = Counter[tuple[str, str]]((effect.operation.kind, effect.outcome) for effect in effects)
+    cascades = [effect.operation.cascade or [] for effect in effects if effect.outcome == "deleted"]
+    counts.update((item.kind, "deleted") for cascade in cascades for item in cascade[1:])
+    styles = {outcome: style for outcome, style in STYLES.items() if cascades or outcome != "deleted"}
     table = Table(box=None, pad_edge=False, header_style="bold")
     table.add_column("kind", overflow="fold")
-    for outcome, style in STYLES.items():
+    for outcome, style in styles.items():
         table.add_column(outcome, justify="right", style=style)
     for kind in sorted({kind for kind, _ in counts}):
-        cells = (f"{counts[kind, outcome]:,}" if counts[kind, outcome] else Text("·", "dim") for outcome in STYLES)
+        cells = (f"{counts[kind, outcome]:,}" if counts[kind, outcome] else Text("·", "dim") for outcome in styles)
         table.add_row(Text(shorten_text(kind)), *cells)
     return table
 

@@ -228,6 +228,11 @@ class PlannedOperation(BaseModel):
         return self.action == "delete" and self.cascade is None
 
     @property
+    def affected_kinds(self) -> set[str]:
+        """The operation's kind and those in its cascade."""
+        return {self.kind, *(item.kind for item in self.cascade or ())}
+
+    @property
     def needs_extended_format(self) -> bool:
         """Whether the operation is a step or an executed delete, or has a clear, mixed peers or a keyless object."""
         if self.is_executed_delete or NODE_ID in self.identity:
