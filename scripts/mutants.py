@@ -98,7 +98,7 @@ MUTANTS = (
     Mutant(
         "History keeps nodes with the same identity apart",
         "ledger/audit/history/nodes.py",
-        " for entry in group if entry.node_id == node_id]",
+        " for entry in group if entry.node_id == node_id or entry.removes(node_id)]",
         " for entry in group]",
         "tests/integration/writer/test_later_days.py::test_every_identity_finds_the_node",
     ),

@@ -131,9 +131,7 @@ class Simulation:
             configuration=config_file,
             select_binding=lambda planned: Submitter(self._context).select_destination(planned, url, branch, policy),
         )
-        require_kind(
-            kind, {name for operation in artifact.operations for name in operation.affected_kinds}
-        )
+        require_kind(kind, {name for operation in artifact.operations for name in operation.affected_kinds})
         baseline = await self._load_baseline(run_dir, artifact, commit.binding, schema_file, config_file)
         checks = PlanChecks(commit.binding, commit, policy, max_deletes=self._settings.get_max_deletes(commit.binding))
         findings, _ = checks.run(artifact.raw, baseline.schema)

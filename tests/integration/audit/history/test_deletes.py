@@ -212,7 +212,8 @@ async def test_api_dashboard_tables_and_metrics_show_the_cascade(
     await scene.apply("second", scene.delete)
     binding = f"/bindings/{await scene.real.binding_id()}"
     operation, manual = f"{binding}/runs/second/operations/0", f"{binding}/objects/{scene.ids['manual']}"
-    async with served(postgres18_ledger_dsns) as server, server.client() as client:
+    async with served(postgres18_ledger_dsns, local=True) as server, server.client() as client:
+        client.base_url = "http://127.0.0.1"
         document = (await client.get(BASE + operation)).json()
         assert (document["removes"], document["cascade"]) == (3, scene.delete.record()["cascade"])
         assert (await client.get(f"{BASE}{manual}/blame")).json()["deleted"]["cascade_of"]["kind"] == "LabHost"
