@@ -40,6 +40,7 @@ nav:
   - Home: index.md
   - Tutorials:
       - tutorials/first-ten-minutes.md
+      - tutorials/documents.md
       - tutorials/python-api.md
       - tutorials/source-plugin.md
   - How-to guides:
@@ -69,6 +70,7 @@ nav:
       - reference/plan-format.md
       - reference/exit-codes.md
       - reference/errors.md
+      - reference/snapshots.md
       - reference/settings.md
       - reference/sources.md
       - reference/documents.md

@@ -40,6 +40,13 @@ MUTANTS = (
         "tests/integration/writer/test_freshness.py::test_stale_batch_ends_run_and_resume_checks_again",
     ),
     Mutant(
+        "An object without a key is never upserted",
+        "consumers/infrahub/adapter/write_surface.py",
+        " or is_placeholder(operation.identity)",
+        "",
+        "tests/integration/producers/test_snapshots.py::test_keyless_object_is_created_once_and_can_be_created_again",
+    ),
+    Mutant(
         "A computed key is never upserted",
         "ledger/core/schema.py",
         " and not self.has_generated_key",

@@ -79,6 +79,7 @@ class ApplyLoop:
         freshness: FreshnessMonitor | None = None,
         command_inbox_id: int | None = None,
         build_note: Callable[[PlannedOperation], str | None] = lambda _: None,
+        describe_origin: Callable[[PlannedOperation], str] | None = None,
         failpoints: FailpointHook | None = None,
         observe: WriterObserver = ignore_progress,
         clock: Clock = suspend_clock,
@@ -108,6 +109,7 @@ class ApplyLoop:
             recorder.keeper,
             control,
             build_note=build_note,
+            describe_origin=describe_origin,
             failpoints=self._failpoints,
             clock=clock,
         )

@@ -35,16 +35,18 @@ class Dispatcher:
         control: RunControl,
         *,
         build_note: Callable[[PlannedOperation], str | None],
+        describe_origin: Callable[[PlannedOperation], str] | None = None,
         failpoints: FailpointHook,
         clock: Clock,
     ) -> None:
-        """Set up the dispatcher. ``build_note`` returns the note for a successful outcome."""
+        """Set up the dispatcher. ``build_note`` annotates a successful outcome, and ``describe_origin`` a failure."""
         self._destination = destination
         self._peers = destination.new_peer_resolver()
         self._guard = guard
         self._keeper = keeper
         self._control = control
         self._build_note = build_note
+        self._describe_origin = describe_origin
         self._failpoints = failpoints
         self._clock = clock
         self._run_started_at = clock()
@@ -105,7 +107,8 @@ class Dispatcher:
                 self._guard.begin()
                 node_id = await self._write(operation)
         except OPERATIONAL_FAILURES as failure:
-            return classify_failure(failure)
+            origin = await asyncio.to_thread(self._describe_origin, operation) if self._describe_origin else ""
+            return classify_failure(failure, origin)
         return classify_response(
             operation,
             node_id,

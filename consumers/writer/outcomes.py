@@ -70,11 +70,13 @@ def classify_response(
     )
 
 
-def classify_failure(failure: ApplyLedgerError) -> AttemptOutcome:
-    """Return the outcome for one of the :data:`OPERATIONAL_FAILURES`."""
+def classify_failure(failure: ApplyLedgerError, origin: str = "") -> AttemptOutcome:
+    """Return the outcome for one of the :data:`OPERATIONAL_FAILURES`. ``origin`` is added to its message."""
     message = failure.message
     if failure.found.rstrip(".") not in message:
         message += f" Details: {failure.found.rstrip('.')}."
+    if origin:
+        message += f" {origin}"
     if isinstance(failure, OutcomeUnknownError):
         body = OperationUnknown(
             error=failure.code,

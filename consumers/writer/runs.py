@@ -401,6 +401,7 @@ class _Execution:
     def _build_loop(self, admitted: AdmittedPlan, policy: Policy) -> ApplyLoop:
         return ApplyLoop(
             operations=admitted.artifact.operations,
+            describe_origin=admitted.artifact.describe_origin,
             observed=admitted.observed,
             destination=admitted.destination,
             prepare_early=admitted.waits_for_guard,

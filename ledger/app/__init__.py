@@ -15,15 +15,26 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from ledger.app.application import Application
     from ledger.app.context import Reporter
+    from ledger.app.planning.documents import DocumentSource
     from ledger.core.errors import ApplyLedgerError
     from ledger.events.commit import Policy, PolicyChanges
     from ledger.settings.installation import Settings, load_settings
 
-__all__ = ["Application", "ApplyLedgerError", "Policy", "PolicyChanges", "Reporter", "Settings", "load_settings"]
+__all__ = [
+    "Application",
+    "ApplyLedgerError",
+    "DocumentSource",
+    "Policy",
+    "PolicyChanges",
+    "Reporter",
+    "Settings",
+    "load_settings",
+]
 
 _MODULES = {
     "Application": "ledger.app.application",
     "ApplyLedgerError": "ledger.core.errors",
+    "DocumentSource": "ledger.app.planning.documents",
     "Policy": "ledger.events.commit",
     "PolicyChanges": "ledger.events.commit",
     "Reporter": "ledger.app.context",

@@ -97,6 +97,37 @@ class Context:
             )
         return self.get_destination(binding)
 
+    def select_destination(self, url: str | None, branch: str | None) -> DestinationSettings:
+        """Return the destination of a document or snapshot: from the arguments, the environment, then the settings.
+
+        Unless the settings restrict destinations, this also declares it.
+
+        Raises:
+            ConfigurationError: There is no such destination, or several.
+        """
+        from producers.config.binding import ADDRESS_VARIABLES, BRANCH_VARIABLE, DEFAULT_BRANCH
+
+        url = url or next(filter(None, map(os.environ.get, ADDRESS_VARIABLES)), None)
+        branch = branch or os.environ.get(BRANCH_VARIABLE)
+        if url and not self.settings.restricts_destinations:
+            implicit = ImplicitDestination(url=url, branch=branch or DEFAULT_BRANCH)
+            return self._sync_destinations.setdefault(implicit.binding, implicit)
+        declared = self.settings.require_destinations()
+        matches = [
+            item
+            for item in declared
+            if item.matches(DestinationBinding(url=url or item.url, branch=branch or item.branch))
+        ]
+        if len(matches) == 1:
+            return matches[0]
+        raise ConfigurationError(
+            "Several destinations are declared." if matches else "The requested destination is not declared.",
+            checked="the declared destinations",
+            expected=f"one match for {normalise_url(url) if url else 'any url'} [{branch or 'any branch'}]",
+            found=", ".join(str(item.binding) for item in declared),
+            next_action="choose one with --url and --branch, or add a [[destination]] to the settings",
+        )
+
     def get_destination(self, binding: DestinationBinding, config_file: Path | None = None) -> DestinationSettings:
         """Return a destination that the settings, an earlier sync or ``config_file`` declares.
 

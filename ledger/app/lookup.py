@@ -92,6 +92,8 @@ def read_plan_origin(run_dir: Path) -> PlanOrigin:
         return PlanOrigin()
     return PlanOrigin(
         configuration=record.configuration,
+        document=record.document,
+        source=run_dir.parent.name,
         location=record.source_location,
         overrides=record.source_settings,
         warnings=tuple(record.warnings),
@@ -101,6 +103,8 @@ def read_plan_origin(run_dir: Path) -> PlanOrigin:
 
 def format_plan_command(origin: PlanOrigin) -> str:
     """Return the shell command that plans from the same origin again, with secret settings masked."""
+    if origin.document:
+        return escape_text(shlex.join(["apply-ledger", "plan", "--document", origin.document, "--name", origin.source]))
     arguments = ["apply-ledger", "plan", "--config-file", escape_text(origin.configuration or "FILE")]
     for name, value in origin.record()["source_settings"].items():
         arguments += ["--source-setting", f"{name}={value}"]

@@ -232,6 +232,8 @@ class Simulation:
         with self._context.reporter.progress("operations") as report:
 
             def collect(effect: Effect) -> None:
+                if effect.refusal and not effect.after_stop and (origin := artifact.describe_origin(effect.operation)):
+                    result.notes.append(f"First refusal: {origin}")
                 result.summary.add(effect)
                 if kind in (None, *effect.operation.affected_kinds):
                     result.effects.append(effect)

@@ -10,6 +10,7 @@ import asyncio
 import getpass
 import os
 from collections.abc import Mapping
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from uuid import UUID
@@ -180,11 +181,14 @@ class Submitter:
     def get_destination(
         self, binding: DestinationBinding, run: str, config_file: Path | None = None
     ) -> DestinationSettings:
-        """Return the declared destination of a run. For a local caller, the sync's file can declare it."""
+        """Return the declared destination of a run. For a local caller, its file or document can declare it."""
         if self._remote:
             return self._settings.get_destination(binding)
         if config_file is not None:
             self._moved_configs[parse_run_id(run)] = config_file
+        with suppress(ApplyLedgerError):  # This host may not have the run's files.
+            if read_plan_origin(self._find_plan(run)).document:
+                return self._context.select_destination(binding.url, binding.branch)
         return self._context.get_destination(binding, config_file or self._find_config(run))
 
     def _find_plan(self, run: str) -> Path:

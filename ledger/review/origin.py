@@ -28,6 +28,8 @@ class PlanOrigin:
 
     Attributes:
         configuration: The path of the configuration file.
+        document: The path of the document instead, or ``-`` for standard input.
+        source: The name of the source.
         location: The directory or URL that the source read from.
         overrides: Source settings given on the command line.
         rows: Row counts by endpoint, in reading order.
@@ -39,9 +41,13 @@ class PlanOrigin:
     overrides: Mapping[str, str] = field(default_factory=dict)
     rows: Mapping[str, EndpointCount] = field(default_factory=dict)
     warnings: Sequence[str] = ()
+    document: str | None = None
+    source: str = ""
 
     def format_header(self) -> dict[str, str]:
         """Return the rows of the review header, by label."""
+        if self.document is not None:
+            return {"document": "standard input" if self.document == "-" else format_name(self.document)}
         if self.configuration is None:
             return {"file": "not recorded (no run.json)"}
         header = {"file": format_name(self.configuration)}
@@ -54,7 +60,7 @@ class PlanOrigin:
     def record(self) -> dict[str, Any]:
         """Return the origin as plain JSON values."""
         return {
-            "configuration": self.configuration,
+            "configuration": self.configuration or self.document,
             "location": None if self.location is None else sanitize_message(self.location),
             "source_settings": self._mask_overrides(),
             "source_rows": {

@@ -21,6 +21,7 @@ from ledger.plan.format.manifest import decode_manifest, parse_manifest, require
 from ledger.plan.format.model import PlanManifest
 from ledger.plan.storage.files import resolve_inside
 from producers.config.loader import load_configuration
+from producers.documents.reader import compute_digest, read_files
 from producers.errors import AlteredPlanError, ConfigurationChangedError, UnexpectedChecksumError
 from producers.runs.run_directory import RUN_FILE, RunRecord, read_run_record
 
@@ -74,7 +75,7 @@ def build_commit(
     if not policy.allow_deletes and (removed := collect_removed(artifact.operations)):
         raise DeletesNotAllowedError(manifest.run_id, len(removed))
     record = _load_run_record(run_dir, configuration)
-    config_version = _verify_config_version(record, manifest, configuration)
+    config_version = _verify_config_version(record, manifest, configuration or record.find_input(run_dir))
     with _report_invalid_fields(manifest):
         binding = select_binding(manifest.destination_binding) if select_binding else None
         return PlanCommit(
@@ -162,8 +163,7 @@ def _get_planned_binding(manifest: PlanManifest) -> DestinationBinding:
     return manifest.destination_binding
 
 
-def _verify_config_version(record: RunRecord, manifest: PlanManifest, configuration: Path | None) -> str:
-    path = configuration if configuration is not None else record.configuration
+def _verify_config_version(record: RunRecord, manifest: PlanManifest, path: Path | None) -> str:
     if path is None:
         raise ConfigurationChangedError(
             f"Run {manifest.run_id} does not record the path of its configuration file.",
@@ -172,14 +172,17 @@ def _verify_config_version(record: RunRecord, manifest: PlanManifest, configurat
             found="neither",
             next_action="name the configuration file when committing",
         )
-    current = load_configuration(Path(path), source_settings=record.source_settings).config_version
+    if record.document:
+        noun, current = "document", compute_digest(read_files(path))
+    else:
+        noun, current = "configuration", load_configuration(path, source_settings=record.source_settings).config_version
     if current != manifest.config_version:
         raise ConfigurationChangedError(
-            f"The configuration {path} has changed since run {manifest.run_id} was planned.",
-            checked=f"the configuration {path}",
+            f"The {noun} {path} has changed since run {manifest.run_id} was planned.",
+            checked=f"the {noun} {path}",
             expected=f"version {manifest.config_version}, from which run {manifest.run_id} was planned",
             found=f"version {current}",
-            next_action="make a new plan with the current configuration",
+            next_action=f"make a new plan with the current {noun}",
         )
     return current
 

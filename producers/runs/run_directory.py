@@ -33,6 +33,7 @@ DEFAULT_ROOT = Path(".infrahub-sync-cache")
 LOCK_FILE = ".lock"
 ROWCOUNTS_FILE = "last-successful-rowcounts.json"
 RUN_FILE = "run.json"
+STDIN_COPY = "stdin"
 _MAX_RECORD_BYTES = 16 * 1024 * 1024
 
 
@@ -71,6 +72,11 @@ class RunRecord(BaseModel):
     filtered_rows: dict[str, int] = {}
     source_rows: dict[str, EndpointRows] = {}
     warnings: list[str] = []
+
+    def find_input(self, run_dir: Path) -> Path | None:
+        """Return the configuration or document that the run was planned from. Standard input is kept with the run."""
+        path = self.document or self.configuration
+        return run_dir / STDIN_COPY if path == "-" else Path(path) if path else None
 
 
 def get_cache_root(environ: Mapping[str, str]) -> Path:

@@ -70,8 +70,11 @@ class OwnershipReports:
         events = ledger.iter_events(row.id, after=max(row.head_position - _RECENT_EVENTS, 0))
         for run_id in reversed({event.run_id: None async for event in events if event.run_id}):
             with suppress(ApplyLedgerError):  # This host may not have the run's files.
-                if path := read_plan_origin(find_run_directory(self._context.settings.cache_dir, run_id)).configuration:
-                    return Path(path)
+                origin = read_plan_origin(find_run_directory(self._context.settings.cache_dir, run_id))
+                if origin.configuration:
+                    return Path(origin.configuration)
+                if origin.document:  # A document has no settings, so its plan declares the destination.
+                    self._context.select_destination(row.url, row.branch)
         return None
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, TypedDict, Unpack
 
 from pydantic import BaseModel, ConfigDict
 
+from consumers.infrahub.client.settings import InfrahubSettings
 from consumers.writer.admission.staleness import check_staleness
 from ledger.app.context import (
     Context,
@@ -28,6 +29,7 @@ from ledger.app.context import (
 from ledger.app.lookup import find_run_directory, format_plan_command, get_run_name, read_plan_origin, require_kind
 from ledger.app.ownership.convergence import check_convergence
 from ledger.app.ownership.service import OwnershipService
+from ledger.app.planning.documents import DocumentSource, plan_document, validate_document_source
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding
 from ledger.destination import IncompleteExtractionError
@@ -48,6 +50,7 @@ from producers.runs.guards import count_snapshot_rows
 from producers.runs.run_directory import RUN_FILE, EndpointRows, read_run_record
 
 if TYPE_CHECKING:
+    from producers.documents.snapshot import Snapshot
     from producers.planning.sync import PlannedRun
 
 _RECENT_EVENTS = 1_000
@@ -167,7 +170,7 @@ class Plans:
 
     async def create(
         self,
-        config_file: Path | str,
+        source: Path | str | DocumentSource,
         *,
         branch: str | None = None,
         source_settings: Mapping[str, str] | None = None,
@@ -177,7 +180,7 @@ class Plans:
         """Compare a source with its destination and save the differences as a plan.
 
         Args:
-            config_file: The sync's configuration file.
+            source: The sync's configuration file, or a document.
             branch: The destination's branch, unless the file sets one.
             source_settings: Overrides for the source's settings.
             apply_here: This process will apply the plan, so a precedence that only the ledger has no longer counts.
@@ -188,11 +191,19 @@ class Plans:
             ApplyLedgerError: A side cannot be read completely, or rows are invalid.
         """
         # A review needs neither the Infrahub SDK nor the planner, which take a second to import.
-        from consumers.infrahub.adapter.connection import open_reader
-        from producers.planning.sync import PlanOptions, make_plan
+        from producers.documents.reader import read_files
+
+        from producers.planning.sync import make_plan
         from producers.sources import require_source
 
-        loaded = load_configuration(Path(config_file), source_settings=source_settings or {})
+        if isinstance(source, DocumentSource):
+            validate_document_source(source, {**arguments, "source_setting": source_settings})
+            path, destination = Path(source.path), self._context.select_destination(source.url, branch)
+            tenant = destination.tenant_relationship
+            make = partial(plan_document, path, read_files(path), name=source.name, tenant_relationship=tenant)
+            infrahub = build_infrahub_settings(self._settings, destination)
+            return await self._plan(source.name, make, infrahub, arguments, apply_here=apply_here)
+        loaded = load_configuration(Path(source), source_settings=source_settings or {})
         require_source(loaded.config.source.name)
         for warning in loaded.warnings:
             self._reporter.warning(warning)
@@ -202,13 +213,30 @@ class Plans:
         destination = self._context.resolve_destination(loaded.config, branch)
         token = resolve_file_token(loaded.config, environ=os.environ)
         infrahub = build_infrahub_settings(self._settings, destination, fallback=token)
-        async with (
-            open_reader(infrahub, schema_cache=get_schema_cache()) as reader,
-            open_infrahub_connector(infrahub) as connector,
-        ):
+        async with open_infrahub_connector(infrahub) as connector:
+            make = partial(make_plan, loaded, infrahub=connector)
+            return await self._plan(
+                loaded.config.name, make, infrahub, arguments, apply_here=apply_here, reported=len(loaded.warnings)
+            )
+
+    async def _plan(
+        self,
+        name: str,
+        make: Callable[..., Awaitable[PlannedRun]],
+        infrahub: InfrahubSettings,
+        arguments: PlanArguments,
+        *,
+        apply_here: bool,
+        reported: int = 0,
+    ) -> Plan:
+        """Read the ledger and call ``make``. The caller has already shown the first ``reported`` warnings."""
+        from consumers.infrahub.adapter.connection import open_reader
+        from producers.planning.sync import PlanOptions
+
+        async with open_reader(infrahub, schema_cache=get_schema_cache()) as reader:
             # Take the position first, so that writes during the read count as newer than the plan.
-            position, baseline = await self._read_baseline(reader.binding, loaded.config.name)
-            ownership = await self._read_ownership(reader.binding, loaded.config.name, apply_here=apply_here)
+            position, baseline = await self._read_baseline(reader.binding, name)
+            ownership = await self._read_ownership(reader.binding, name, apply_here=apply_here)
             options = PlanOptions(
                 baseline=baseline,
                 ledger_position=ownership.position if position is None and ownership else position,
@@ -220,21 +248,37 @@ class Plans:
                 if row := await ledger.get_binding(reader.binding):
                     options = replace(options, history=await ledger.list_manifests(row.id, loaded.config.name))
             with self._reporter.progress("objects") as report:
-                planned = await make_plan(
-                    loaded,
+                planned = await make(
                     reader,
                     root=self._settings.cache_dir,
                     options=options,
                     clock=lambda: datetime.now(UTC),
                     progress=lambda state: report(state.phase, state.done, state.total),
                     explain=partial(self._explain_incomplete_read, reader.binding, position),
-                    infrahub=connector,
                 )
-        for warning in planned.warnings[len(loaded.warnings) :]:
+        for warning in planned.warnings[reported:]:
             self._reporter.warning(warning)
         if planned.counts.get("update") and position:
             await self._warn_about_rewrites(reader.binding, planned.run_dir)
         return _build_plan(planned)
+
+    async def snapshot(
+        self, kinds: Collection[str] = (), *, url: str | None = None, branch: str | None = None
+    ) -> Snapshot:
+        """Return a destination's objects as a document of upserts, optionally only those of some kinds or generics.
+
+        Raises:
+            UsageError: A kind is unknown.
+            ApplyLedgerError: The destination is not declared, or cannot be read completely.
+        """
+        from consumers.infrahub.adapter.connection import open_reader
+        from producers.documents.snapshot import take_snapshot
+
+        infrahub = build_infrahub_settings(self._settings, self._context.select_destination(url, branch))
+        async with open_reader(infrahub, schema_cache=get_schema_cache()) as reader:
+            for kind in kinds:
+                require_kind(kind, (await reader.schema()).kinds, scope="the destination")
+            return await take_snapshot(reader, kinds)
 
     async def review(self, run: str) -> Review:
         """Read a saved plan and compare it with the ledger, if there is one.

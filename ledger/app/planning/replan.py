@@ -13,13 +13,17 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
+
+from producers.documents.reader import DocumentFile, compute_digest, read_files
 
 from consumers.freshness.errors import FreshnessUnavailableError
 from consumers.infrahub.adapter.connection import open_reader
 from ledger.app.context import Context, build_infrahub_settings, get_schema_cache, open_infrahub_connector
 from ledger.app.ownership.service import OwnershipService
+from ledger.app.planning.documents import plan_document
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.destination import DestinationUnavailableError
@@ -31,6 +35,8 @@ from ledger.plan.storage.private_copy import get_temp_folder
 from ledger.store.db.errors import StoreError
 from producers.config.loader import LoadedConfiguration, load_configuration
 from producers.runs.run_directory import read_run_record
+
+_Input = LoadedConfiguration | tuple[Path, Sequence[DocumentFile]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,17 +60,20 @@ class SourceReplanner:
             FreshnessUnavailableError: No trusted file has the plan's configuration, or planning failed.
             DestinationUnavailableError, StoreError: A later attempt may succeed.
         """
-        loaded = await asyncio.to_thread(self._load_configuration, commit)
+        loaded = await asyncio.to_thread(self._load_input, commit)
         try:
-            return await self._plan(loaded, reviewed)
+            return await self._plan(commit.source, loaded, reviewed)
         except (DestinationUnavailableError, StoreError):
             raise
         except ApplyLedgerError as exc:
             raise _build_error(commit, str(exc.findings[0]), "fix that and resume the run") from exc
 
-    def _load_configuration(self, commit: PlanCommit) -> LoadedConfiguration:
+    def _load_input(self, commit: PlanCommit) -> _Input:
         problems = [f"this writer has no configuration with version {commit.config_version}"]
         for path, overrides in self._iter_trusted_files(commit):
+            with suppress(ApplyLedgerError):
+                if compute_digest(files := read_files(path)) == commit.config_version:
+                    return path, files
             try:
                 loaded = load_configuration(path, source_settings=overrides)
             except ApplyLedgerError as exc:
@@ -82,13 +91,13 @@ class SourceReplanner:
             with suppress(ApplyLedgerError, OSError):  # The run may have been planned on another host.
                 run_dir = resolve_inside(settings.cache_dir, commit.artifact)
                 record = read_run_record(run_dir)
-                if record.configuration and run_dir.stat().st_uid == os.getuid():
-                    yield self.config_file or Path(record.configuration), record.source_settings
+                if (path := record.find_input(run_dir)) and run_dir.stat().st_uid == os.getuid():
+                    yield self.config_file or path, record.source_settings
             if self.config_file:
                 yield self.config_file, {}
         yield from ((path, {}) for path in settings.replan_configs)
 
-    async def _plan(self, loaded: LoadedConfiguration, reviewed: PlanArtifact) -> Sequence[PlannedOperation]:
+    async def _plan(self, name: str, loaded: _Input, reviewed: PlanArtifact) -> Sequence[PlannedOperation]:
         from producers.planning.sync import PlanOptions, make_plan  # Takes a second to import.
 
         # These guards protect a plan that will be applied. Here, whatever they let through shows as a difference.
@@ -103,20 +112,18 @@ class SourceReplanner:
             force_conflicts=await asyncio.to_thread(_has_forced_conflict, reviewed),
             ownership=None if reviewed.claims is None else await OwnershipService(self.context).read(self.binding),
         )
-        infrahub = build_infrahub_settings(self.context.settings, self.context.get_destination(self.binding))
+        destination = self.context.get_destination(self.binding)
+        infrahub = build_infrahub_settings(self.context.settings, destination)
         async with (
             open_reader(infrahub, schema_cache=get_schema_cache()) as reader,
             open_infrahub_connector(infrahub) as connector,
         ):
+            if isinstance(loaded, LoadedConfiguration):
+                make = partial(make_plan, loaded, infrahub=connector)
+            else:
+                make = partial(plan_document, *loaded, name=name, tenant_relationship=destination.tenant_relationship)
             with TemporaryDirectory(prefix="replan-", dir=get_temp_folder()) as root:
-                planned = await make_plan(
-                    loaded,
-                    reader,
-                    root=Path(root),
-                    options=options,
-                    clock=lambda: datetime.now(UTC),
-                    infrahub=connector,
-                )
+                planned = await make(reader, root=Path(root), options=options, clock=lambda: datetime.now(UTC))
                 return await asyncio.to_thread(_read_operations, planned.run_dir)
 
 

@@ -12,6 +12,7 @@ from pydantic import BaseModel, ConfigDict
 from ledger.app.commands import validate_command
 from ledger.app.context import Context
 from ledger.app.ownership.service import OwnershipService
+from ledger.app.planning.documents import DocumentSource
 from ledger.app.planning.plans import Plan, PlanArguments, Plans, Review
 from ledger.app.queries.run_models import Run
 from ledger.app.runs import Runs
@@ -61,7 +62,7 @@ class Syncs:
 
     async def run(
         self,
-        config_file: Path | str,
+        source: Path | str | DocumentSource,
         *,
         confirm: Callable[[Review], bool] | None = None,
         branch: str | None = None,
@@ -82,7 +83,7 @@ class Syncs:
         # Planning can take minutes, so report a missing reason first.
         await asyncio.to_thread(validate_command, self._context.settings, reason=reason, actor=actor)
         plan = await self._plans.create(
-            config_file, branch=branch, source_settings=source_settings, apply_here=True, **arguments
+            source, branch=branch, source_settings=source_settings, apply_here=True, **arguments
         )
         review = await self._plans.review(plan.run)
         if not plan.needs_apply and await self._is_recorded(review.plan):

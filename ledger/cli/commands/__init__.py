@@ -21,6 +21,7 @@ SECTIONS = {
         ("show", "plan", "Review a saved plan."),
         ("apply", "commit", "Apply a reviewed plan and wait for the result."),
         ("commit", "commit", "Queue a reviewed plan without waiting."),
+        ("snapshot", "plan", "Print the objects of a destination as a document."),
     ),
     "Manage runs": (
         ("runs", "runs", "List runs, or show one."),

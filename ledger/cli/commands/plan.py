@@ -1,7 +1,8 @@
-"""The ``plan`` and ``show`` commands."""
+"""The ``plan``, ``show`` and ``snapshot`` commands."""
 
 from __future__ import annotations
 
+import sys
 from dataclasses import replace
 from typing import TYPE_CHECKING, Annotated
 
@@ -12,12 +13,15 @@ from ledger.cli.terminal.invocation import call_app
 from ledger.cli.terminal.options import (
     AllowDropOfOption,
     AllowDropOption,
+    BranchOption,
     ConcurrentLoadOption,
     ConfigFileOption,
     ConfirmPruneOption,
     ConfirmRenamesOption,
     ContinueOnErrorOption,
     DirectoryOption,
+    DocumentOption,
+    DocumentUrlOption,
     ForceConflictsOption,
     NameOption,
     OnConflictOption,
@@ -28,13 +32,16 @@ from ledger.cli.terminal.options import (
     RunArgument,
     SourceSettingOption,
     SyncBranchOption,
+    UrlOption,
     parse_source_settings,
     select_config,
+    select_document,
 )
 from ledger.cli.terminal.output import (
     OutputFormat,
     get_stdout_console,
     print_next,
+    print_warning,
     write_document,
     write_records,
     write_result,
@@ -55,6 +62,7 @@ def register(app: typer.Typer) -> None:
     """Add the commands of this module."""
     app.command("plan")(plan)
     app.command("show")(show)
+    app.command("snapshot")(snapshot)
 
 
 def plan(
@@ -62,6 +70,8 @@ def plan(
     name: NameOption = None,
     config_file: ConfigFileOption = None,
     directory: DirectoryOption = None,
+    document: DocumentOption = None,
+    url: DocumentUrlOption = None,
     branch: SyncBranchOption = None,
     source_setting: SourceSettingOption = None,
     continue_on_error: ContinueOnErrorOption = False,
@@ -84,7 +94,7 @@ def plan(
 
     async def create(app: Application) -> Plan:
         saved = await app.plans.create(
-            select_config(app, name, config_file, directory),
+            select_document(context, document, name, url) or select_config(app, name, config_file, directory),
             branch=branch,
             source_settings=parse_source_settings(source_setting or []),
             continue_on_error=continue_on_error,
@@ -138,6 +148,19 @@ def show(
         else:
             write_records(document["resources"], stream="plan-review")
     return ExitCode.REFUSED if saved.problems else ExitCode.DONE
+
+
+def snapshot(
+    context: typer.Context,
+    kind: Annotated[list[str] | None, typer.Option("--kind", help="Only this kind or generic. Repeatable.")] = None,
+    url: UrlOption = None,
+    branch: BranchOption = None,
+) -> None:
+    """Print the objects of a destination as a document of upserts. Restore it with `sync --document`."""
+    result = call_app(context, lambda app: app.plans.snapshot(kind or (), url=url, branch=branch))
+    sys.stdout.buffer.write(result.text.encode())  # A document is UTF-8 in any locale.
+    for description in result.not_restorable:
+        print_warning(f"Not restorable: {description}.")
 
 
 def print_summary(review: Review, console: Console, *, detail: bool = False, listed: bool = False) -> None:

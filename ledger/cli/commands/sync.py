@@ -41,6 +41,8 @@ def sync(
     name: options.NameOption = None,
     config_file: options.ConfigFileOption = None,
     directory: options.DirectoryOption = None,
+    document: options.DocumentOption = None,
+    url: options.DocumentUrlOption = None,
     branch: options.SyncBranchOption = None,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Apply without asking. Required in scripts.")] = False,
     detail: Annotated[bool, typer.Option("--detail", help="Show every resource with its fields.")] = False,
@@ -86,7 +88,8 @@ def sync(
 
     async def run(app: Application) -> int:
         result = await app.syncs.run(
-            options.select_config(app, name, config_file, directory),
+            options.select_document(context, document, name, url)
+            or options.select_config(app, name, config_file, directory),
             confirm=confirm,
             branch=branch,
             source_settings=options.parse_source_settings(source_setting or []),

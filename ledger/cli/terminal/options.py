@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from ledger.cli.terminal.output import OutputFormat, print_warning
+from ledger.cli.terminal.usage import require_with
 from ledger.core.errors import UsageError
 
 if TYPE_CHECKING:
-    from ledger.app import Application
+    from ledger.app import Application, DocumentSource
 
 _AS_COMMITTED = "See `apply`. Default: as committed."
 
@@ -34,12 +35,20 @@ UrlOption = Annotated[str | None, typer.Option("--url", help="Only the destinati
 BranchOption = Annotated[str | None, typer.Option("--branch", help="Only the destination with this branch.")]
 
 # Selecting a sync
-NameOption = Annotated[str | None, typer.Option("--name", help="Name of a sync below --directory.")]
+NameOption = Annotated[
+    str | None, typer.Option("--name", help="Name of a sync below --directory, or of a document's source.")
+]
 ConfigFileOption = Annotated[Path | None, typer.Option("--config-file", help="The sync's configuration file.")]
 DirectoryOption = Annotated[
     Path | None, typer.Option("--directory", help="Where to search for --name. Default: the current directory.")
 ]
 SyncBranchOption = Annotated[str | None, typer.Option("--branch", help="Branch of the sync's destination.")]
+DocumentOption = Annotated[
+    Path | None, typer.Option("--document", help="A document to plan: a file, a folder, or - for stdin. Needs --name.")
+]
+DocumentUrlOption = Annotated[
+    str | None, typer.Option("--url", help="The document's destination. Default: INFRAHUB_ADDRESS, then the settings.")
+]
 
 # Planning
 SourceSettingOption = Annotated[
@@ -95,7 +104,7 @@ TargetUrlOption = Annotated[
 ]
 TargetBranchOption = Annotated[str | None, typer.Option("--branch", help="Branch to write to. Default: the plan's.")]
 MovedConfigOption = Annotated[
-    Path | None, typer.Option("--config-file", help="The sync's configuration file, if it has moved since planning.")
+    Path | None, typer.Option("--config-file", help="The configuration or document, if it has moved since planning.")
 ]
 WaitTimeoutOption = Annotated[
     float | None,
@@ -147,6 +156,20 @@ AllowDeletesOverride = Annotated[bool | None, typer.Option("--allow-deletes/--no
 AllowChangeOverride = Annotated[
     bool | None, typer.Option("--allow-destination-change/--no-allow-destination-change", help=_AS_COMMITTED)
 ]
+
+
+def select_document(
+    context: typer.Context, path: Path | None, name: str | None, url: str | None
+) -> DocumentSource | None:
+    """Return the document that ``--document`` selects, if any, or raise ``UsageError``."""
+    from ledger.app import DocumentSource
+
+    require_with(context, "--url", "--document")
+    require_with(context, "--document", "--name")
+    for option, parameter in (("--config-file", "config_file"), ("--directory", "directory")):
+        if path is not None and context.params[parameter] is not None:
+            raise build_unused_option_error(option, "with --document")
+    return None if path is None else DocumentSource(path, name or "", url)
 
 
 def select_config(app: Application, name: str | None, config_file: Path | None, directory: Path | None) -> Path:

@@ -16,7 +16,7 @@ from typing import Any
 from ledger.core.errors import Finding
 from ledger.plan.artifact.steps import get_step_values, group_steps, merge_steps
 from ledger.plan.format.asserted import observed_values
-from ledger.plan.format.canonical import canonical_json_bytes, same_bytes
+from ledger.plan.format.canonical import canonical_json_bytes, object_key, same_bytes
 from ledger.plan.format.coverage import (
     COVERAGE_ACTIONS,
     CoverageLine,
@@ -31,6 +31,8 @@ from ledger.plan.format.errors import CoverageInvalidError, PlanArtifactError
 from ledger.plan.format.layout import COVERAGE_FILE, MANIFEST_FILE, REPLAN, short_repr
 from ledger.plan.format.model import PlannedOperation
 from ledger.plan.storage.private_copy import PrivateCopy
+
+_MAX_REFERENCES = 20
 
 
 def read_coverage(coverage: bytes | PrivateCopy) -> tuple[CoverageLine, ...]:
@@ -64,6 +66,19 @@ def read_observed_values(lines: Iterable[bytes]) -> dict[str, dict[str, Any]]:
     for record in iter_update_records(lines):
         observed.setdefault(record["destination_id"], {}).update(observed_values(record))
     return observed
+
+
+def describe_origin(lines: Iterable[bytes], operation: PlannedOperation) -> str:
+    """Return an operation's place in its document and the entries that it refers to, or "" if it has none (S80)."""
+    peers = {object_key(*peer): item.field for item in operation.relationships or () for peer in item.typed_peers}
+    origin, references = "", []
+    for record in (json.loads(line) for line in lines if b'"origin":' in line):
+        client_id, node_id = record.get("client_id"), record.get("destination_id")
+        if "origin" in record and (operation.created_by or operation.target) in (record.get("operation_id"), node_id):
+            origin = record["origin"] + (f", client id {client_id}" if client_id else "")
+        if client_id and (field := peers.get(object_key(record["kind"], record["identity"]))):
+            references.append(f"{field} is {record['kind']} {node_id or 'from this run'} (plan reference #{client_id})")
+    return origin and f"At {'; '.join([origin, *references[:_MAX_REFERENCES]])}."
 
 
 def verify_coverage(coverage: PrivateCopy, operations: Sequence[PlannedOperation]) -> list[Finding]:

@@ -15,7 +15,7 @@ from typing import Any
 
 from ledger.plan.artifact.checksum import artifact_digest
 from ledger.plan.artifact.claims import StoredClaims
-from ledger.plan.artifact.coverage import read_observed_values
+from ledger.plan.artifact.coverage import describe_origin, read_observed_values
 from ledger.plan.artifact.operations import parse_operations
 from ledger.plan.format.claims import ClaimChange
 from ledger.plan.format.errors import (
@@ -80,6 +80,10 @@ class PlanArtifact:
         """The changed claims of a verified plan, or None if it was made without knowledge of ownership."""
         lines = None if self.manifest.claims is None else self.raw.claims_lines
         return None if lines is None else StoredClaims(lines)
+
+    def describe_origin(self, operation: PlannedOperation) -> str:
+        """Return the place of an operation in the document that the plan was made from, or "" without one."""
+        return describe_origin(self.raw.coverage_lines or (), operation)
 
     def read_observed(self) -> ObservedValues | None:
         """Return the values that the updates of a verified plan replace, or None without ``partial_updates``."""

@@ -56,7 +56,7 @@ ConfigVersion = Annotated[str, Field(pattern=r"^[\x20-\x7e]+$")]
 NonEmptyText = Annotated[str, Field(min_length=1)]
 
 NODE_ID: Final = "id"
-"""The only key in the identity of an object that is named by node id or placeholder. Infrahub allows no field of this name."""
+"""The only key in an identity that is a node id or a placeholder. Infrahub allows no field of this name."""
 
 MAX_KEYS: Final = 64
 """The maximum number of keys in a record. It bounds the memory needed to report unknown keys."""

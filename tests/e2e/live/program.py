@@ -61,6 +61,14 @@ class LiveProgram:
         synced: dict[str, Any] = json.loads(self._run("sync", "--config-file", str(configuration), "--yes"))
         return synced
 
+    def sync_document(self, document: Path, name: str, *options: str) -> dict[str, Any]:
+        """Plan and apply a document, and return the command's JSON output."""
+        return dict(json.loads(self._run("sync", "--document", str(document), "--name", name, "--yes", *options)))
+
+    def snapshot(self, *options: str) -> str:
+        """Return a snapshot of the branch."""
+        return self._run("snapshot", *options, as_json=False)
+
     def operations(self, planned: dict[str, Any]) -> tuple[PlannedOperation, ...]:
         """Return the operations of a stored plan."""
         return tuple(self.artifact(planned).operations)
@@ -95,10 +103,19 @@ class LiveProgram:
         """Return whether the ledger passes verification."""
         return all(report["holds"] for report in json.loads(self._run("verify")))
 
-    def _run(self, *arguments: str, code: int = 0) -> str:
-        command = (*arguments, "--output", "json")
+    def _run(self, *arguments: str, code: int = 0, as_json: bool = True) -> str:
+        command = (*arguments, "--output", "json") if as_json else arguments
         result = get_fork_server().run(command, cwd=self.folder, env=self.environment, timeout=_COMMAND_TIMEOUT)
         if result.returncode != code:
             output = result.stderr + result.stdout[:6000]
             raise AssertionError(f"apply-ledger {' '.join(arguments)} ended with {result.returncode}\n{output}")
         return result.stdout
+
+
+def assert_snapshot_restores(original: LiveProgram, empty: LiveProgram) -> None:
+    """Assert that a snapshot gives an equal one on an empty branch, and that applying it again does nothing."""
+    path = original.folder / "snapshot.ndjson"
+    path.write_text(snapshot := original.snapshot(), encoding="utf-8")
+    assert empty.sync_document(path, "restore")["plan"]["counts"]["create"] > 0
+    assert empty.snapshot() == snapshot
+    assert empty.sync_document(path, "restore")["outcome"] == "unchanged"

@@ -13,7 +13,7 @@ from ledger.plan.format.model import PlannedOperation
 from tests.e2e.live import inventories
 from tests.e2e.live.dry_run_comparison import compare_with_dry_run
 from tests.e2e.live.infrahub import LiveInfrahub
-from tests.e2e.live.program import LiveProgram
+from tests.e2e.live.program import LiveProgram, assert_snapshot_restores
 from tests.e2e.live.reading import BranchContent, ObjectKey, count_by_kind, make_object_key
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(3600)]
@@ -101,7 +101,6 @@ async def test_netbox_demo_matches_dry_run_and_source_on_both_days(
     all_creates = live_program.operations(untouched.plan(day1))
     assert {operation.action for operation in all_creates} == {"create"}
     assert_peers_come_first(all_creates)
-    untouched.branch.discard()
     ids: dict[ObjectKey, str] = {}
 
     first = live_program.plan(day0)
@@ -128,3 +127,6 @@ async def test_netbox_demo_matches_dry_run_and_source_on_both_days(
     assert count_unexpected(live_program, initial_counts, ids) == {}
     assert compare_with_dry_run(predicted["effects"], live_program.events(second), content, after_day0) == []
     assert count_changes(live_program.plan(day1)) == NO_CHANGES
+
+    assert_snapshot_restores(live_program, untouched)
+    untouched.branch.discard()

@@ -1,0 +1,5 @@
+- "@type": reconcile
+  object: IpamVRF
+  scope: {tenant: Trading}
+  value:
+    feeds: {name: feeds}

@@ -1,0 +1,210 @@
+"""Snapshots: the objects of a destination as a document of upserts (S4, S69).
+
+A snapshot depends only on content. Client ids are derived from match keys, and node ids never appear.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema, Kind, Relationship
+from ledger.destination import DestinationReader, FieldSelection, IncompleteExtractionError, ObservedObject, PeerPointer
+from producers.documents.model import find_default_key
+
+_SERVER_KIND = re.compile(r"(?!CoreStandardGroup$)(Core|Internal)[A-Z]")
+_MAX_SLUG_LENGTH = 48
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    """A document in NDJSON with one object per line, and a description of everything that it cannot restore."""
+
+    text: str
+    not_restorable: tuple[str, ...]
+
+
+class _Name(NamedTuple):
+    """The name of an entry. Names sort so that the peers in a match key come before it."""
+
+    depth: int
+    client_id: str
+    slug: str
+
+
+async def take_snapshot(reader: DestinationReader, kinds: Collection[str] = ()) -> Snapshot:
+    """Read some kinds or generics, by default all but those that belong to Infrahub itself.
+
+    Raises:
+        IncompleteExtractionError: Objects were created or deleted during the read.
+    """
+    schema = await reader.schema()
+    names = kinds or [name for name in schema.kinds if schema.node(name) and not _SERVER_KIND.match(name)]
+    counts = await reader.counts(sorted({kind for name in names for kind in schema.concrete_kinds(name)}))
+    builder = _Builder(schema, {kind for kind, count in counts.items() if count})
+    await builder.read(reader)
+    return builder.build()
+
+
+def _list_fields(schema: DestinationSchema, kind: Kind) -> list[str]:
+    """Return the writable fields, without the relationships that are better written from their other end."""
+    names = [name for name, item in kind.attributes.items() if not item.read_only and not item.is_secret]
+    for name, link in kind.relationships.items():
+        # A template would create its components again. Groups list their members, and objects their profiles.
+        is_derived = link.kind in ("Template", "Group", "Profile") and name != PROFILES_FIELD
+        if link.read_only or is_derived or name in kind.closed_ends:
+            continue
+        ends = ((schema.kinds[peer], schema.find_reverse(link, peer)) for peer in schema.concrete_kinds(link.peer))
+        if name == PROFILES_FIELD or any(end is None or _rank(kind, link) >= _rank(peer, end) for peer, end in ends):
+            names.append(name)
+    return sorted(names)
+
+
+def _rank(kind: Kind, end: Relationship) -> tuple[bool, ...]:
+    """Return how much an object needs its end of a link. One without a key is recognised by its peers."""
+    key, is_writable = find_default_key(kind), not end.read_only and end.kind != "Group"
+    return is_writable, end.name in key or not end.optional, not key, end.cardinality == "one", end.kind == "Attribute"
+
+
+def _iter_peers(nodes: Iterable[ObservedObject], fields: Collection[str]) -> Iterator[PeerPointer]:
+    for node in nodes:
+        for name in fields:
+            yield from filter(None, node.many.get(name) or [node.one.get(name)])
+
+
+def _encode_key(node: ObservedObject, key: Sequence[str]) -> str:
+    values = [node.attributes.get(name, sorted(peer.id for peer in _iter_peers([node], [name]))) for name in key]
+    return json.dumps(values, sort_keys=True)
+
+
+class _Builder:
+    """The objects of the chosen kinds, and as much of their peers as is needed to refer to them."""
+
+    def __init__(self, schema: DestinationSchema, chosen: set[str]) -> None:
+        self._schema = schema
+        self._chosen = chosen
+        paths = (path for kind in schema.kinds.values() for path in kind.human_friendly_id)
+        self._peer_attributes = {path.attribute for path in paths if path.relationship}
+        self._fields: dict[str, list[str]] = {}
+        self._nodes: dict[str, dict[str, ObservedObject]] = {}
+        self._keys: dict[str, Sequence[str]] = {}
+        self._key_peers: dict[str, set[str]] = {}
+        self._names: dict[str, _Name] = {}
+        self._entries: list[ObservedObject] = []
+
+    async def read(self, reader: DestinationReader) -> None:
+        pending = set(self._chosen)
+        while pending:
+            kind = self._schema.kinds[pending.pop()]
+            key = () if kind.kind in self._chosen else find_default_key(kind)
+            self._fields[kind.kind] = list(key) or _list_fields(self._schema, kind)
+            names = {*self._fields[kind.kind], *(path.field for path in kind.human_friendly_id)}
+            links = [link for name, link in kind.relationships.items() if name in names or name == TEMPLATE_FIELD]
+            wanted = names | self._peer_attributes
+            attributes = [name for name, item in kind.attributes.items() if name in wanted and not item.is_secret]
+            one, many = ([link.name for link in links if link.cardinality == count] for count in ("one", "many"))
+            selection = FieldSelection(attributes, one, many, origins=attributes)
+            nodes = self._nodes[kind.kind] = {node.id: node async for node in reader.read(kind.kind, selection)}
+            self._key_peers[kind.kind] = {peer.kind for peer in _iter_peers(nodes.values(), find_default_key(kind))}
+            pending |= {peer.kind for peer in _iter_peers(nodes.values(), names)} - self._nodes.keys()
+
+    def build(self) -> Snapshot:
+        for kind in sorted(self._nodes):
+            self._choose_keys(self._schema.kinds[kind])
+        for kind in self._chosen:
+            for node in self._nodes[kind].values():
+                self._add_entry(node)
+        # Rendering can append peers to the entries.
+        lines = sorted((self._names[node.id], self._render(node)) for node in self._entries)
+        losses = [loss for kind in sorted(self._chosen) for loss in self._find_losses(self._schema.kinds[kind])]
+        for name, count in Counter(name for name, _ in lines).items():
+            if count > 1:
+                losses.append(f"{count - 1:,} of the {count:,} indistinguishable objects #{name.client_id}")
+        return Snapshot("".join(dict(lines).values()), tuple(losses))
+
+    def _choose_keys(self, kind: Kind) -> None:
+        """Match each object on the kind's key. If that does not identify it, add its peers and then its values."""
+        nodes, default = self._nodes[kind.kind].values(), find_default_key(kind)
+        others = [name for name in self._fields[kind.kind] if name not in (*default, PROFILES_FIELD)]
+        pending = self._assign_key(nodes, nodes, default)
+        links = []
+        for name in (name for name in others if pending and name in kind.relationships):
+            peers = {peer.kind for peer in _iter_peers(nodes, [name])}
+            if peers and kind.kind not in self._follow_keys(peers):
+                self._key_peers[kind.kind] |= peers
+                links.append(name)
+        for node in self._assign_key(pending, nodes, [*default, *links]):
+            self._keys[node.id] = [*default, *links, *(name for name in others if name in kind.attributes)]
+
+    def _assign_key(
+        self, pending: Collection[ObservedObject], nodes: Iterable[ObservedObject], key: Sequence[str]
+    ) -> list[ObservedObject]:
+        """Give a key to the pending objects that it tells apart from all other nodes, and return the rest."""
+        if key and pending:
+            counts = Counter(_encode_key(node, key) for node in nodes)
+            self._keys |= {node.id: key for node in pending if counts[_encode_key(node, key)] == 1}
+        return [node for node in pending if node.id not in self._keys]
+
+    def _follow_keys(self, kinds: set[str]) -> set[str]:
+        """Return some kinds and all that their keys depend on. Keys must not form a cycle."""
+        reached = kinds.union(*(self._key_peers[kind] for kind in kinds))
+        return kinds if reached == kinds else self._follow_keys(reached)
+
+    def _add_entry(self, node: ObservedObject) -> _Name:
+        if node.id not in self._names:
+            key = self._keys[node.id]
+            values = [self._get_value(node, name) for name in key]
+            peers = sorted(self._names[peer.id] for peer in _iter_peers([node], key) if peer.id in self._names)
+            words = [*(peer.slug for peer in peers), *(str(node.attributes.get(name) or "") for name in key)]
+            slug = "-".join(re.findall(r"[a-z0-9]+", " ".join(words).lower()))[-_MAX_SLUG_LENGTH:].strip("-")
+            digest = hashlib.sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()[:10]
+            self._names[node.id] = _Name(peers[-1].depth + 1 if peers else 0, f"{node.kind}-{slug}-{digest}", slug)
+            self._entries.append(node)
+        return self._names[node.id]
+
+    def _render(self, node: ObservedObject) -> str:
+        key = self._keys[node.id]
+        fields = self._fields[node.kind] if node.kind in self._chosen else ()
+        value = {self._names[node.id].client_id: {name: self._get_value(node, name) for name in (*key, *fields)}}
+        operation = {"@type": "upsert", "object": node.kind, "matchOn": key or "*", "value": value}
+        return json.dumps(operation, sort_keys=True, separators=(",", ":"), ensure_ascii=False) + "\n"
+
+    def _get_value(self, node: ObservedObject, name: str) -> Any:
+        """Return a field as the document has it. Null lets a default or a profile apply again."""
+        if name in node.attributes:
+            return None if name in node.inherited and name not in self._keys[node.id] else node.attributes[name]
+        references = sorted(map(self._build_reference, _iter_peers([node], [name])), key=str)
+        return references if name in node.many else next(iter(references), None)
+
+    def _build_reference(self, pointer: PeerPointer) -> Any:
+        """Refer to a peer. One of another kind that has no human-friendly id gets an entry with only its key."""
+        node, parts = self._get_node(pointer), []
+        for path in () if node.kind in self._chosen else self._schema.kinds[node.kind].human_friendly_id:
+            holder = node.one.get(path.field) if path.relationship else pointer
+            parts.append(holder and self._get_node(holder).attributes.get(path.attribute or ""))
+        if parts and None not in parts:
+            return {"hfid": [str(part) for part in parts], "kind": node.kind}
+        return f"#{self._add_entry(node).client_id}"
+
+    def _get_node(self, pointer: PeerPointer) -> ObservedObject:
+        if node := self._nodes[pointer.kind].get(pointer.id):
+            return node
+        raise IncompleteExtractionError(
+            f"The {pointer.kind} objects changed while the snapshot was being taken.",
+            checked="the peers in the snapshot",
+            expected=f"node {pointer.id}",
+            found="no such node",
+            next_action="try again when the destination is idle",
+        )
+
+    def _find_losses(self, kind: Kind) -> Iterator[str]:
+        for name, item in sorted(kind.attributes.items()):
+            if item.is_secret or item.kind == "NumberPool":
+                yield f"{kind.kind}.{name} ({'a password' if item.is_secret else 'allocated from a pool'})"
+        if any(_iter_peers(self._nodes[kind.kind].values(), [TEMPLATE_FIELD])):
+            yield f"{kind.kind}.{TEMPLATE_FIELD} (the link only; values and components are included)"

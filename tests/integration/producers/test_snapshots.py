@@ -1,0 +1,163 @@
+"""Snapshots and objects without a key, with the real compiler and writer."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from producers.documents.parser import parse_document
+from producers.documents.reader import DocumentFile
+from producers.planning.document import make_document_plan
+
+from consumers.infrahub.adapter.connection import open_reader
+from consumers.sandbox import RunningSandbox
+from consumers.sandbox.faults import FaultAnswer, FaultRule
+from ledger.core.exit_codes import ExitCode
+from ledger.events.commit import Policy
+from producers.documents.snapshot import Snapshot, take_snapshot
+from producers.planning.sync import PlannedRun, PlanOptions
+from scripts.paths import ROOT
+from tests.support.harness.lab import Lab, is_settled
+from tests.support.harness.pipeline import Pipeline
+from tests.support.plans.planning import CLOCK
+from tests.support.plans.sandbox_schema import attribute, kind, relationship
+
+
+def upsert(kind: str, **entries: dict[str, Any]) -> str:
+    return json.dumps({"@type": "upsert", "object": kind, "value": entries}) + "\n"
+
+
+NETWORK = "".join(
+    [
+        upsert("LocationRegion", eu={"slug": "eu", "name": "Europe"}),
+        upsert("LocationSite", ams={"name": "ams", "parent": "#eu", "description": "#not a reference"}),
+        upsert("OrganizationManufacturer", acme={"name": "Äcme"}),
+        upsert("DcimDeviceType", type={"name": "x1", "manufacturer": "#acme"}),
+        upsert("DcimDevice", sw={"name": "sw", "device_type": "#type", "location": "#ams", "primary_address": "#ip"}),
+        upsert("InterfacePhysical", **{f"e{n}": {"device": "#sw", "name": f"e{n}"} for n in range(4)}),
+        upsert("IpamVLANGroup", group={"name": "campus"}),
+        upsert("IpamVLAN", vlan={"name": "users", "vlan_id": 10, "vlan_group": "#group"}),
+        upsert("IpamPrefix", net={"prefix": "10.0.0.0/24", "vlan": "#vlan", "site": "#ams"}),
+        upsert("IpamIPAddress", ip={"address": "10.0.0.1/24", "interface": "#e0"}),
+        upsert("DcimCable", a={"terminations": ["#e0", "#e1"]}, b={"terminations": ["#e2", "#e3"]}).replace(
+            "upsert", "create"
+        ),
+    ]
+)
+
+
+@pytest.fixture(scope="module")
+def server() -> Iterator[RunningSandbox]:
+    schema = json.loads((ROOT / "examples/data/schema-api.json").read_bytes())
+    attributes = [attribute("user"), attribute("secret", "Password")]
+    schema["nodes"].append(kind("Login", attributes, [relationship("next", "LabLogin", "next", direction="outbound")]))
+    with RunningSandbox(schema, token="snapshot-token") as running:
+        yield running
+
+
+@pytest.fixture
+def pipeline(server: RunningSandbox, tmp_path: Path) -> Pipeline:
+    return on_new_branch(Pipeline(tmp_path, server, "main"))
+
+
+def on_new_branch(pipeline: Pipeline) -> Pipeline:
+    name = f"branch-{len(pipeline.sandbox.store.branches)}"
+    pipeline.sandbox.store.create_branch(name)
+    return replace(pipeline, branch=name)
+
+
+async def plan(pipeline: Pipeline, text: str) -> PlannedRun:
+    options = PlanOptions(ownership=await pipeline.ledger.read_ownership(1))
+    async with open_reader(pipeline.settings()) as reader:
+        document = parse_document([DocumentFile("doc.ndjson", text.encode())], await reader.schema())
+        return await make_document_plan(document, reader, name="doc", root=pipeline.root, options=options, clock=CLOCK)
+
+
+async def sync(pipeline: Pipeline, text: str) -> PlannedRun:
+    run, policy = await plan(pipeline, text), Policy(on_unknown="converge", allow_deletes=True)
+    outcome = await pipeline.apply(run, policy=policy, ledger_position=len(pipeline.ledger.log))
+    assert outcome.exit_code is ExitCode.DONE, pipeline.ledger.log[-2:]
+    return run
+
+
+async def snapshot(pipeline: Pipeline, *kinds: str) -> Snapshot:
+    async with open_reader(pipeline.settings()) as reader:
+        return await take_snapshot(reader, kinds)
+
+
+@pytest.mark.rules("S4", "S13", "S69", "S76")
+async def test_snapshot_restores_equal_content_and_deletes_nothing(pipeline: Pipeline) -> None:
+    await sync(pipeline, NETWORK)
+    text, copy = (await snapshot(pipeline)).text, on_new_branch(pipeline)
+    operations = {item["object"]: item for item in map(json.loads, text.splitlines())}
+    assert {item["@type"] for item in operations.values()} == {"upsert"}
+    assert operations["InterfacePhysical"]["matchOn"] == ["device", "name"]
+    assert operations["DcimCable"]["matchOn"] == ["terminations"]
+
+    await sync(copy, text)
+    assert copy.content() == pipeline.content()
+    assert (await snapshot(copy)).text == text
+    assert is_settled(await plan(copy, text))
+
+    edit = upsert("DcimDevice", sw={"name": "sw", "location": "#lon", "serial": "new"})
+    await sync(copy, upsert("LocationSite", lon={"name": "lon"}) + edit)
+    counts = (await sync(copy, text)).counts
+    assert (counts["create"], counts["update"], counts["remove"]) == (0, 1, 0)
+    assert set((await snapshot(copy)).text.splitlines()) > set(text.splitlines())
+
+
+async def test_partial_snapshot_refers_to_peers_of_other_kinds(pipeline: Pipeline) -> None:
+    await sync(pipeline, NETWORK)
+    text = (await snapshot(pipeline, "BuiltinIPPrefix", "DcimCable")).text
+    assert [json.loads(line)["object"] for line in text.splitlines()] == [
+        "DcimCable",
+        "DcimCable",
+        "IpamPrefix",
+        "IpamVLAN",
+    ]
+    assert '{"hfid":["sw","e0"],"kind":"InterfacePhysical"}' in text
+    assert (await plan(pipeline, text)).counts["none"] == 4
+
+
+async def test_snapshot_lists_what_it_cannot_restore(pipeline: Pipeline) -> None:
+    await sync(pipeline, upsert("LabLogin", a={"user": "a", "next": "#b"}, b={"user": "b", "next": "#a"}))
+    for _ in range(2):
+        pipeline.add("LabLogin", user="twin", secret="hunter2")
+    result, copy = await snapshot(pipeline, "LabLogin"), on_new_branch(pipeline)
+    assert "hunter2" not in repr(result)
+    assert result.not_restorable[0] == "LabLogin.secret (a password)"
+    assert result.not_restorable[1].startswith("1 of the 2 indistinguishable objects #LabLogin-twin-")
+    await sync(copy, result.text)
+    assert (await snapshot(copy, "LabLogin")).text == result.text
+
+
+@pytest.mark.rules("G3")
+async def test_keyless_object_is_created_once_and_can_be_created_again(lab: Lab) -> None:
+    pipeline, text = lab.pipeline, upsert("LabNote", note={"name": "memo"})
+    assert (await plan(pipeline, text)).manifest.plan_checksum == (await plan(pipeline, text)).manifest.plan_checksum
+    pipeline.sandbox.faults.add(FaultRule(answer=FaultAnswer.DROP, branch=pipeline.branch))
+    await sync(pipeline, text)
+    assert pipeline.operation_events() == ["operation.unknown", "operation.applied"]
+    first = lab.find("memo").id
+
+    await sync(pipeline, json.dumps({"@type": "update", "object": "LabNote", "id": first, "value": {"name": "old"}}))
+    assert lab.find("old").id == first
+    await sync(pipeline, '{"@type":"destroy","object":"LabNote"}\n' + text)
+    assert pipeline.count("LabNote") == 1
+    assert lab.find("memo").id != first
+
+
+async def test_resumed_run_finds_keyless_peer(lab: Lab) -> None:
+    pipeline = lab.pipeline
+    text = upsert("LabNote", note={"name": "memo"}) + upsert("LabHost", host={"name": "h", "tags": ["#note"]})
+    pipeline.sandbox.faults.add(FaultRule(answer=FaultAnswer.DROP, write=False, kind="LabHost", branch=pipeline.branch))
+    run = await plan(pipeline, text)
+    assert await lab.apply(run) is ExitCode.STOPPED_MAYBE_WRITTEN
+    pipeline.ledger.resume(run.run_id)
+    await pipeline.writer().drain(run.run_id, by="ada")
+    assert lab.get_peers("h", "tags") == {"memo"}
+    assert is_settled(await plan(pipeline, text))
