@@ -60,7 +60,7 @@ def _list_fields(schema: DestinationSchema, kind: Kind) -> list[str]:
         if link.read_only or is_derived or name in kind.closed_ends:
             continue
         ends = ((schema.kinds[peer], schema.find_reverse(link, peer)) for peer in schema.concrete_kinds(link.peer))
-        if name == PROFILES_FIELD or any(end is None or _rank(kind, link) >= _rank(peer, end) for peer, end in ends):
+        if any(name == PROFILES_FIELD or end is None or _rank(kind, link) >= _rank(peer, end) for peer, end in ends):
             names.append(name)
     return sorted(names)
 

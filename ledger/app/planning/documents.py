@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -18,8 +18,7 @@ from producers.runs.run_directory import STDIN_COPY, read_run_record, write_run_
 
 if TYPE_CHECKING:
     from producers.documents.reader import DocumentFile
-
-    from producers.planning.sync import PlannedRun
+    from producers.planning.run import PlannedRun
 
 _DOCUMENT_ARGUMENTS = ("on_conflict", "force_conflicts", "concurrent_load")
 
@@ -64,7 +63,7 @@ def validate_document_source(source: DocumentSource, arguments: Mapping[str, obj
 
 
 async def plan_document(
-    path: Path, files: Sequence[DocumentFile], reader: DestinationReader, **arguments: Any
+    path: Path, files: list[DocumentFile], reader: DestinationReader, **arguments: Any
 ) -> PlannedRun:
     """Plan the files of ``path`` and record where to find them again. The arguments go to ``make_document_plan``."""
     from producers.documents.parser import parse_document
@@ -76,7 +75,7 @@ async def plan_document(
     return planned
 
 
-def _record_location(run_dir: Path, path: Path, files: Sequence[DocumentFile]) -> None:
+def _record_location(run_dir: Path, path: Path, files: list[DocumentFile]) -> None:
     is_stream = path == Path("-") or not (path.is_file() or path.is_dir())
     if is_stream:
         write_durably(run_dir / STDIN_COPY, files[0].content)

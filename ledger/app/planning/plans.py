@@ -192,7 +192,6 @@ class Plans:
         """
         # A review needs neither the Infrahub SDK nor the planner, which take a second to import.
         from producers.documents.reader import read_files
-
         from producers.planning.sync import make_plan
         from producers.sources import require_source
 
@@ -246,7 +245,7 @@ class Plans:
             if options.prune_mode and position:
                 ledger = await self._context.get_ledger()
                 if row := await ledger.get_binding(reader.binding):
-                    options = replace(options, history=await ledger.list_manifests(row.id, loaded.config.name))
+                    options = replace(options, history=await ledger.list_manifests(row.id, name))
             with self._reporter.progress("objects") as report:
                 planned = await make(
                     reader,

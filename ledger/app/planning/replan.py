@@ -17,8 +17,6 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from producers.documents.reader import DocumentFile, compute_digest, read_files
-
 from consumers.freshness.errors import FreshnessUnavailableError
 from consumers.infrahub.adapter.connection import open_reader
 from ledger.app.context import Context, build_infrahub_settings, get_schema_cache, open_infrahub_connector
@@ -34,9 +32,10 @@ from ledger.plan.storage.files import resolve_inside
 from ledger.plan.storage.private_copy import get_temp_folder
 from ledger.store.db.errors import StoreError
 from producers.config.loader import LoadedConfiguration, load_configuration
+from producers.documents.reader import DocumentFile, compute_digest, read_files
 from producers.runs.run_directory import read_run_record
 
-_Input = LoadedConfiguration | tuple[Path, Sequence[DocumentFile]]
+_Input = LoadedConfiguration | tuple[Path, list[DocumentFile]]
 
 
 @dataclass(frozen=True, slots=True)

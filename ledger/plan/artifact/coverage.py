@@ -72,7 +72,7 @@ def describe_origin(lines: Iterable[bytes], operation: PlannedOperation) -> str:
     """Return an operation's place in its document and the entries that it refers to, or "" if it has none (S80)."""
     peers = {object_key(*peer): item.field for item in operation.relationships or () for peer in item.typed_peers}
     origin, references = "", []
-    for record in (json.loads(line) for line in lines if b'"origin":' in line):
+    for record in (json.loads(line) for line in lines if b'"origin":' in line or b'"client_id":' in line):
         client_id, node_id = record.get("client_id"), record.get("destination_id")
         if "origin" in record and (operation.created_by or operation.target) in (record.get("operation_id"), node_id):
             origin = record["origin"] + (f", client id {client_id}" if client_id else "")

@@ -9,22 +9,22 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from producers.documents.parser import parse_document
-from producers.documents.reader import DocumentFile
-from producers.planning.document import make_document_plan
 
 from consumers.infrahub.adapter.connection import open_reader
-from consumers.sandbox import RunningSandbox
 from consumers.sandbox.faults import FaultAnswer, FaultRule
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
+from producers.documents.parser import parse_document
+from producers.documents.reader import DocumentFile
 from producers.documents.snapshot import Snapshot, take_snapshot
-from producers.planning.sync import PlannedRun, PlanOptions
+from producers.planning.document import make_document_plan
+from producers.planning.run import PlannedRun, PlanOptions
 from scripts.paths import ROOT
 from tests.support.harness.lab import Lab, is_settled
 from tests.support.harness.pipeline import Pipeline
 from tests.support.plans.planning import CLOCK
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
+from tests.support.servers.sandbox import RunningSandbox
 
 
 def upsert(kind: str, **entries: dict[str, Any]) -> str:
