@@ -168,7 +168,7 @@ async def read_graph(reader: NodeReader, schema: DestinationSchema, roots: Itera
         graph.objects |= objects
         for item in objects.values():
             graph.labels[item.id] = format_object(item.kind, item.identity)
-            for link in _iter_links(item):
+            for link in iter_links(item):
                 graph.add_link(link)
         await _read_one_way_links(reader, graph, _group_by_kind(objects.values()))
         pending = {
@@ -211,7 +211,8 @@ def _list_fields(kind: Kind) -> list[str]:
     return [*attributes, *(name for name in ends if name not in kind.closed_ends)]
 
 
-def _iter_links(item: RemovedObject) -> Iterator[Link]:
+def iter_links(item: RemovedObject) -> Iterator[Link]:
+    """Yield the ends that an object holds."""
     for name, peers in item.links.items():
         for peer_id, kind in peers.items():
             yield Link(PeerPointer(item.kind, item.id), name, PeerPointer(kind, peer_id))

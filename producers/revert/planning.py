@@ -1,0 +1,141 @@
+"""Planning of a revert, with the planner that documents use."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import cached_property
+
+from ledger.deletes.graph import DeleteGraph, read_graph
+from ledger.deletes.schedule import schedule_deletes
+from ledger.destination import PeerPointer
+from ledger.ownership.model import Ownership
+from ledger.plan.format.canonical import canonical_json_text
+from ledger.plan.format.claims import Claim, ClaimChange
+from ledger.plan.format.coverage import DELETE_BLOCKED, CoverageLine, FieldConflict, MappingEntry, Providers
+from ledger.plan.format.describe import format_object
+from producers.diff.planner import ComputedPlan
+from producers.ownership.index import OwnershipIndex
+from producers.planning.run import PlannedRun, Run
+from producers.planning.state import StatePlanner
+from producers.revert.changes import ChangeReader, RunChanges, StoredRun
+from producers.revert.inverse import Inverse
+from producers.revert.ownership import OwnershipHistory
+
+_PROVIDERS = Providers(source="revert", destination="infrahub")
+
+
+async def make_revert_plan(run: Run, stored: StoredRun, ownership: Ownership) -> PlannedRun:
+    """Save the plan that undoes ``stored``. The options of ``run`` must have ``continue_on_error`` and no ownership."""
+    schema, manifest, history = await run.reader.schema(), stored.manifest, OwnershipHistory(run.name, ownership)
+    await history.load(stored.ledger, stored.binding_id, manifest.run_id)
+    changes = await ChangeReader(stored, history, run.reader, schema).read()
+    inverse = Inverse(changes, history, schema)
+    planner = await StatePlanner.observe(run, inverse.list_fields(), provider=_PROVIDERS.source)
+    inverse.nodes = dict(planner.nodes)
+    graph = await read_graph(run.reader, schema, [node for node in changes.created if node.id in planner.nodes])
+    computed = await _Revert(planner, inverse, changes, history, graph).compute()
+    run.details["reverts"] = manifest.run_id
+    return await planner.save(computed, config_version=manifest.config_version, lineage=manifest.lineage, reverts=manifest.run_id)
+
+
+class _Revert:
+    """The computation of one revert. ``graph`` has the objects that the run created."""
+
+    def __init__(self, planner: StatePlanner, inverse: Inverse, changes: RunChanges, history: OwnershipHistory, graph: DeleteGraph) -> None:
+        self._planner = planner
+        self._inverse = inverse
+        self._changes = changes
+        self._history = history
+        self._graph = graph
+        self._owners = OwnershipIndex(history.source, history.now, graph.schema, planner.destination)
+        self._created = {node.id: node for node in changes.created if node.id in graph.objects}
+        self._edits = {node_id: inverse.find_edits(graph.objects[node_id]) for node_id in self._created}
+
+    async def compute(self) -> ComputedPlan:
+        inverse, unlinked = self._inverse, self._graph.copy()
+        unlinked.remove_links(link for link in inverse.added if link.holder.id not in self._created)
+        _, blocked = schedule_deletes(unlinked, self._created, self._explain_kept)
+        inverse.restore_values()
+        inverse.restore_links(self._created[node_id] for node_id in blocked)
+        roots = dict.fromkeys(sorted(self._created.keys() - blocked), "created by the run")
+        # What can go first does, because a restored object may need its key or its place at a peer.
+        restated = {(node.id, name) for node, item in inverse.objects.items() for name in item.peers if self._needs_keys}
+        graph = self._graph.copy()
+        optional = (link for link in graph.find_references(roots) if graph.get_relationship(link).optional)
+        graph.remove_links(link for link in optional if (link.holder.id, link.field) in restated)
+        _, late = schedule_deletes(graph, roots, self._explain_kept)
+        last = {node_id: roots.pop(node_id) for node_id in sorted(late)}
+        await self._planner.delete_first(roots, lambda _, item: self._explain_kept(item.id), restated=restated)
+        objects = [inverse.objects[node] for node in sorted(inverse.objects)]
+        computed = await self._planner.compute(objects, last, lambda _, item: self._explain_kept(item.id))
+        computed.claims = list(self._iter_claims())
+        self._report(computed, blocked)
+        return computed
+
+    @cached_property
+    def _needs_keys(self) -> bool:
+        """Whether the revert sets a part of any key or uniqueness constraint."""
+        return any(
+            path.field in item.values or path.field in item.peers
+            for item in self._inverse.objects.values()
+            for key in (self._graph.schema.kinds[item.kind].human_friendly_id, *self._graph.schema.kinds[item.kind].uniqueness_constraints)
+            for path in key
+        )
+
+    def _explain_kept(self, node_id: str) -> str | None:
+        if node_id not in self._created:
+            return "was not created by the run"
+        if others := self._owners.list_other_sources(node_id):
+            return f"is claimed by {' and '.join(others)}"
+        return f"has changed since the run ({', '.join(edits)})" if (edits := self._edits[node_id]) else None
+
+    def _iter_claims(self) -> Iterator[ClaimChange]:
+        """Yield the restored claims. An object that stays as the run left it keeps its claim."""
+        records = self._planner.records
+        skipped = {key for key, record in records.items() if record.is_skipped}
+        removed = {node.id for node in self._changes.removed} - self._inverse.nodes.keys()
+
+        def get_name(node_id: str) -> str | None:
+            is_gone = node_id in removed and (node_id in skipped or node_id not in records)
+            return None if is_gone else self._planner.get_name(node_id)
+
+        for node in sorted({*self._history.list_changed(), *self._inverse.objects} - self._changes.created):
+            exists = node.id in self._inverse.nodes or node in self._inverse.objects
+            if not exists or node.id in skipped or (change := self._history.build_change(node, get_name)) is None:
+                continue
+            claim = change.claim or Claim()
+            if node.id in removed and '{"id":' in canonical_json_text(claim.identity):  # It was named by an old id.
+                claim = claim.model_copy(update={"identity": records[node.id].identity})
+                change = change.model_copy(update={"claim": claim})
+            for name in change.forced:
+                held = change.contested[name]
+                value, theirs = (self._owners.describe_node(item) if name in claim.links else item for item in (claim.get(name), held.value))
+                self._inverse.conflicts[node].append(FieldConflict(field=name, value=value, owner=held.owner, owner_value=theirs, status="forced"))
+            yield change
+
+    def _report(self, computed: ComputedPlan, blocked: dict[str, str]) -> None:
+        """Add the conflicts, the blocked deletes and what cannot be restored to the coverage and the warnings."""
+        inverse, notes = self._inverse, self._changes.notes
+        lines = {line.destination_id or line.operation_id or number: line for number, line in enumerate(computed.coverage)}
+        deleted = {item.id for operation in computed.operations for item in operation.cascade or ()}
+        for node in sorted({*inverse.conflicts, *(node for node in notes if notes[node]), *map(self._created.__getitem__, blocked)}):
+            if node.id in deleted or (node in self._changes.created and node.id not in self._created):
+                continue
+            reasons = [f"{item.field} has changed since the run" for item in inverse.conflicts[node] if item.is_lost]
+            if node.id in blocked:
+                reasons = [DELETE_BLOCKED + blocked[node.id]]
+            elif note := "; ".join(dict.fromkeys(notes[node])):
+                reasons.append(f"not restorable: {note}")
+                computed.warnings.append(f"{format_object(node.kind, inverse.get_identity(node))} cannot be restored in full: {note}.")
+            key = self._planner.get_name(node.id)
+            line = lines.get(key) or self._cover(node, len(lines))
+            reason = "; ".join(filter(None, [line.reason, *reasons])) or None
+            action = "skip" if line.action == "none" and reason else line.action
+            lines[key] = line.model_copy(update={"action": action, "reason": reason, "conflicts": inverse.conflicts[node]})
+        computed.coverage = list(lines.values())
+
+    def _cover(self, node: PeerPointer, number: int) -> CoverageLine:
+        """Return the line of an object without a write. It has an entry of its own, as its key may be used twice."""
+        entry = MappingEntry(index=len(self._planner.mapping.kinds) + number, name=node.kind)
+        identity = self._inverse.get_identity(node)
+        return CoverageLine(kind=node.kind, identity=identity, action="none", destination_id=node.id, entry=entry, providers=_PROVIDERS)
