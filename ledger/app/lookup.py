@@ -97,14 +97,25 @@ def read_plan_origin(run_dir: Path) -> PlanOrigin:
         location=record.source_location,
         overrides=record.source_settings,
         warnings=tuple(record.warnings),
+        reverts=record.reverts,
         rows={name: EndpointCount(rows.read, rows.left_out) for name, rows in record.source_rows.items()},
     )
+
+
+def find_plan_origin(root: Path, run: str) -> PlanOrigin:
+    """Return the origin of a run, which is empty if this host does not have its files."""
+    try:
+        return read_plan_origin(find_run_directory(root, run))
+    except ApplyLedgerError:
+        return PlanOrigin()
 
 
 def format_plan_command(origin: PlanOrigin) -> str:
     """Return the shell command that plans from the same origin again, with secret settings masked."""
     if origin.document:
         return escape_text(shlex.join(["apply-ledger", "plan", "--document", origin.document, "--name", origin.source]))
+    if origin.reverts:
+        return shlex.join(["apply-ledger", "revert", escape_text(origin.reverts)])
     arguments = ["apply-ledger", "plan", "--config-file", escape_text(origin.configuration or "FILE")]
     for name, value in origin.record()["source_settings"].items():
         arguments += ["--source-setting", f"{name}={value}"]
@@ -113,11 +124,7 @@ def format_plan_command(origin: PlanOrigin) -> str:
 
 def get_replan_command(root: Path, run: str) -> str:
     """Return the shell command that plans a run again, with a placeholder if this host does not have its files."""
-    try:
-        origin = read_plan_origin(find_run_directory(root, run))
-    except ApplyLedgerError:
-        origin = PlanOrigin()
-    return format_plan_command(origin)
+    return format_plan_command(find_plan_origin(root, run))
 
 
 async def find_run_binding(ledger: ApiLedger, run_id: str) -> BindingRow:

@@ -10,7 +10,6 @@ import asyncio
 import getpass
 import os
 from collections.abc import Mapping
-from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from uuid import UUID
@@ -20,17 +19,17 @@ from ledger.app.commands import validate_command
 from ledger.app.context import Context, LogReporter, ledger_exists
 from ledger.app.lookup import (
     RunNotFoundError,
+    find_plan_origin,
     find_run_bindings,
     find_run_directory,
     parse_run_id,
     parse_url_option,
-    read_plan_origin,
 )
 from ledger.app.queries.errors import IdempotencyConflictError, build_not_found_error
 from ledger.app.queries.models import Receipt
 from ledger.app.queries.runs import build_open_command, is_served
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
+from ledger.core.errors import ConfigurationError, UsageError
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
 from ledger.runtime import spans
 from ledger.settings.installation import DestinationSettings
@@ -169,14 +168,12 @@ class Submitter:
         return await self._build_receipt(row, run_id, stored)
 
     def _validate(self, run: str, reason: str, actor: str | None, config_file: Path | None = None) -> None:
-        validate_command(self._settings, reason=reason, actor=actor, config_file=config_file or self._find_config(run))
-
-    def _find_config(self, run: str) -> Path | None:
-        try:
-            path = read_plan_origin(self._find_plan(run)).configuration
-        except ApplyLedgerError:  # A run can be resumed or stopped from a host that does not have its files.
-            return None
-        return Path(path) if path else None
+        validate_command(
+            self._settings,
+            reason=reason,
+            actor=actor,
+            config_file=config_file or find_plan_origin(self._settings.cache_dir, run).config_file,
+        )
 
     def get_destination(
         self, binding: DestinationBinding, run: str, config_file: Path | None = None
@@ -186,10 +183,10 @@ class Submitter:
             return self._settings.get_destination(binding)
         if config_file is not None:
             self._moved_configs[parse_run_id(run)] = config_file
-        with suppress(ApplyLedgerError):  # This host may not have the run's files.
-            if read_plan_origin(self._find_plan(run)).document:
-                return self._context.select_destination(binding.url, binding.branch)
-        return self._context.get_destination(binding, config_file or self._find_config(run))
+        origin = find_plan_origin(self._settings.cache_dir, run)
+        if origin.is_standalone and not self._settings.restricts_destinations:
+            return self._context.select_destination(binding.url, binding.branch)
+        return self._context.get_destination(binding, config_file or origin.config_file)
 
     def _find_plan(self, run: str) -> Path:
         try:

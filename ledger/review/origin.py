@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 from rich.text import Text
@@ -34,6 +35,7 @@ class PlanOrigin:
         overrides: Source settings given on the command line.
         rows: Row counts by endpoint, in reading order.
         warnings: Warnings raised during planning.
+        reverts: The id of the run that the plan undoes.
     """
 
     configuration: str | None = None
@@ -43,6 +45,17 @@ class PlanOrigin:
     warnings: Sequence[str] = ()
     document: str | None = None
     source: str = ""
+    reverts: str | None = None
+
+    @property
+    def config_file(self) -> Path | None:
+        """The configuration file, if one is recorded."""
+        return Path(self.configuration) if self.configuration else None
+
+    @property
+    def is_standalone(self) -> bool:
+        """Whether the plan was made without a configuration file, for a destination that its user chose."""
+        return bool(self.document or self.reverts) and not self.configuration
 
     def format_header(self) -> dict[str, str]:
         """Return the rows of the review header, by label."""

@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from ledger.deletes.graph import Link
-from ledger.destination import PeerPointer
-from ledger.plan.format.canonical import Identity
-from ledger.plan.format.model import PlanManifest, RemovedObject
+from ledger.core.schema import DestinationSchema
+from ledger.deletes.graph import Link, iter_links
+from ledger.destination import NodeReader, PeerPointer
+from ledger.nodes import NodeLookup, is_readable, list_peers
+from ledger.plan.format.canonical import Identity, object_key
+from ledger.plan.format.coverage import CoverageLine
+from ledger.plan.format.model import PlanManifest, PlannedOperation, RemovedObject, is_placeholder
 from ledger.store.ledger import Ledger
+from producers.revert.ownership import OwnershipHistory
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +59,9 @@ class RunChanges:
 class ChangeReader:
     """Reads the effects of one run. The destination decides whether an operation with an unknown outcome had any."""
 
-    def __init__(self, run: StoredRun, history: OwnershipHistory, reader: NodeReader, schema: DestinationSchema) -> None:
+    def __init__(
+        self, run: StoredRun, history: OwnershipHistory, reader: NodeReader, schema: DestinationSchema
+    ) -> None:
         self._run = run
         self._history = history
         self._schema = schema
@@ -74,7 +80,9 @@ class ChangeReader:
             if line.destination_id and line.action == "update":
                 self._updates[line.destination_id] = line
         planned = [PlannedOperation.model_validate_json(raw) async for raw in run.ledger.iter_plan_lines(checksum)]
-        done = [(item, node) for item in planned if item.operation_id in run.outcomes and (node := await self._locate(item))]
+        done = [
+            (item, node) for item in planned if item.operation_id in run.outcomes and (node := await self._locate(item))
+        ]
         references = [(item, reference) for item, _ in done for reference in item.relationships or ()]
         await self._lookup.resolve(reference.value for _, reference in references)
         for operation, node in done:
@@ -99,7 +107,11 @@ class ChangeReader:
         node_id = outcomes[operation.operation_id] or operation.destination_id or outcomes.get(operation.target)
         if node_id is None:
             is_keyless = is_placeholder(operation.identity)
-            found = [self._run.derive_id(operation.target)] if is_keyless else (await self._lookup.find([(kind, operation.identity)]))[0]
+            found = (
+                [self._run.derive_id(operation.target)]
+                if is_keyless
+                else (await self._lookup.find([(kind, operation.identity)]))[0]
+            )
             # A later run may have created the object instead.
             if len(found) != 1 or self._history.get(PeerPointer(kind, found[0])).created_by:
                 return None

@@ -26,10 +26,12 @@ class Inverse:
 
     Attributes:
         added, dropped: Both ends of the links that the run changed.
+        templates: The object templates that the run used, with their components.
     """
 
     def __init__(self, changes: RunChanges, history: OwnershipHistory, schema: DestinationSchema) -> None:
         self.nodes: Mapping[str, ObservedRecord] = {}
+        self.templates: list[RemovedObject] = []
         self.objects: dict[PeerPointer, StatedObject] = {}
         self.conflicts: dict[PeerPointer, list[FieldConflict]] = defaultdict(list)
         self._changes = changes
@@ -54,10 +56,11 @@ class Inverse:
         """Return the fields of an object that differ from how the run created it, and record them as conflicts."""
         node = PeerPointer(item.kind, item.id)
         written, links, moves = self._changes.written[node], set(iter_links(item)), self._moves[node]
-        supplied = self._schema.find_suppliable_fields(item.kind, moves.keys() & {TEMPLATE_FIELD})
         linked = self._schema.find_suppliable_fields(item.kind, moves.keys() & {TEMPLATE_FIELD, PROFILES_FIELD})
-        edits = {name: item.values[name] for name in item.values.keys() - written.keys() - supplied}
-        edits |= {name: self.nodes[item.id].values[name] for name in written if not self._has(node, name, written[name])}
+        edits = {name: item.values[name] for name in self.list_uncopied(item)}
+        edits |= {
+            name: self.nodes[item.id].values[name] for name in written if not self._has(node, name, written[name])
+        }
         edits |= dict.fromkeys(item.secrets, "set")
         gained = [link for link in links - self.added if link.field not in {*linked, NAMESPACE_FIELD}]
         # An end that is a reference of the peer too is cleared by a revert that stops before its deletes.
@@ -73,6 +76,12 @@ class Inverse:
             self._add_conflict(node, name, None, edits[name])
         return sorted(edits)
 
+    def list_uncopied(self, item: RemovedObject) -> list[str]:
+        """Return the attributes of a new object that have neither been written by the run nor come from a template."""
+        names = item.values.keys() - self._changes.written[PeerPointer(item.kind, item.id)].keys()
+        sources = [{}, *(template.values for template in self.templates if template.kind == f"Template{item.kind}")]
+        return min(([name for name in names if item.values[name] != values.get(name)] for values in sources), key=len)
+
     def restore_values(self) -> None:
         """State the deleted objects, and the previous values of updated ones."""
         changes = self._changes
@@ -84,7 +93,9 @@ class Inverse:
                 self._state(node).values = {name: item.values[name] for name in item.values if is_readable(kind, name)}
                 changes.notes[node] += [f"the password {name} was not stored" for name in item.secrets]
                 changes.notes[node] += [
-                    f"{name} is no longer in the schema" for name in (*item.values, *item.links) if not is_readable(kind, name)
+                    f"{name} is no longer in the schema"
+                    for name in (*item.values, *item.links)
+                    if not is_readable(kind, name)
                 ]
         for node in changes.names.keys() - changes.created - changes.removed.keys():
             if node.id not in self.nodes:
@@ -108,7 +119,9 @@ class Inverse:
             for _, links in sorted(fields.items())
         ]
         own = (link for node in kept for links in self._moves[node].values() for link in links & self._changes.added)
-        fixed = self._list_ends([*filter(self._is_reference, own), *(link for links in moves for link in self._check(links))])
+        fixed = self._list_ends(
+            [*filter(self._is_reference, own), *(link for links in moves for link in self._check(links))]
+        )
         while stuck := [links for links in moves if links & fixed and links - fixed and self._is_single(min(links))]:
             for links in stuck:
                 self._add_link_conflict(links)
@@ -133,7 +146,9 @@ class Inverse:
         """Return those changed links of one relationship that cannot be undone, and record why."""
         end, history = min(links), self._history
         current, previous = self._get_peers(end), {link.peer for link in links & self.dropped}
-        fixed = {link for link in links & self.dropped if link.peer.id not in self.nodes and link.peer not in self.objects}
+        fixed = {
+            link for link in links & self.dropped if link.peer.id not in self.nodes and link.peer not in self.objects
+        }
         if fixed:
             self._changes.notes[end.holder].append(f"a previous peer in {end.field} has been deleted since the run")
         holders = {
@@ -164,18 +179,24 @@ class Inverse:
         """Return whether an attribute has one of some values. A default or a profile's value satisfies None."""
         record, attribute = self.nodes[node.id], self._schema.kinds[node.kind].attributes[name]
         forms = (normal_form(attribute, value, kind=node.kind) for value in values)
-        return (None in values and name in record.inherited) or any(same_bytes(form, record.values[name]) for form in forms)
+        return (None in values and name in record.inherited) or any(
+            same_bytes(form, record.values[name]) for form in forms
+        )
 
     def _state(self, node: PeerPointer) -> StatedObject:
         return self.objects.setdefault(node, StatedObject(node.kind, node.id, f"revert of node {node.id}"))
 
     def _add_conflict(self, node: PeerPointer, name: str, value: Any, current: Any, holder: str | None = None) -> None:
-        self.conflicts[node].append(FieldConflict(field=name, value=value, owner=holder or "", owner_value=current, status="changed"))
+        self.conflicts[node].append(
+            FieldConflict(field=name, value=value, owner=holder or "", owner_value=current, status="changed")
+        )
 
     def _add_link_conflict(self, links: set[Link], holder: str | None = None) -> None:
         end = min(links)
         previous = {link.peer for link in links & self.dropped} if self._is_single(end) else self._undo(end, links)
-        self._add_conflict(end.holder, end.field, self.describe(end, previous), self.describe(end, self._get_peers(end)), holder)
+        self._add_conflict(
+            end.holder, end.field, self.describe(end, previous), self.describe(end, self._get_peers(end)), holder
+        )
 
     def _list_ends(self, links: Iterable[Link]) -> set[Link]:
         """Return both ends of the links that the schema still has."""

@@ -25,7 +25,9 @@ class OwnershipHistory:
 
     async def load(self, log: Log, binding_id: int, run_id: str) -> None:
         """Fold the log up to the end of a run, because the projection has only the present."""
-        ends = [event.position async for event in log.iter_events(binding_id, run_id=run_id) if event.kind in RUN_END_KINDS]
+        ends = [
+            event.position async for event in log.iter_events(binding_id, run_id=run_id) if event.kind in RUN_END_KINDS
+        ]
         store = MemoryStore()
         async for event in log.iter_events(binding_id, until=ends[-1]):
             if event.position == ends[0]:
@@ -71,7 +73,9 @@ class OwnershipHistory:
         if name != node.id:
             origin = {"created_by": before.created_by, "former_ids": [*before.former_ids, node.id]}
             merged, restore = old, restore.model_copy(update=origin)
-        if name is None or (name == node.id and same_bytes(merged, dict(now.claims.get(self.source, Claim()))) and not restore.owners):
+        if name is None or (
+            name == node.id and same_bytes(merged, dict(now.claims.get(self.source, Claim()))) and not restore.owners
+        ):
             return None
         claim = Claim(**merged) if any(merged.values()) else None
         contested = now.find_contested(self.source, claim)
@@ -91,13 +95,16 @@ class OwnershipHistory:
             for name, owner in before.owners.items()
             if (holder := after.owners.get(name)) and holder != owner and holder == now.owners.get(name)
             if same_bytes(after.claims[holder].get(name), now.claims[holder].get(name))
-            if holder == self.source or (owner == self.source and not self.now.precedence.outranks(holder, owner, node.kind, name))
+            if holder == self.source
+            or (owner == self.source and not self.now.precedence.outranks(holder, owner, node.kind, name))
         }
 
     def _dump_claim(self, state: ObjectOwnership, get_name: Callable[[str], str | None]) -> dict[str, Any]:
         claim = state.claims.get(self.source, Claim())
         links = {key: name for key, peer in claim.links.items() if (name := get_name(self.get_current_id(peer)))}
-        peers = {key: sorted(filter(None, map(get_name, map(self.get_current_id, ids)))) for key, ids in claim.peers.items()}
+        peers = {
+            key: sorted(filter(None, map(get_name, map(self.get_current_id, ids)))) for key, ids in claim.peers.items()
+        }
         return claim.model_dump() | {"links": links, "peers": peers}
 
 

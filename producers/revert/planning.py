@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import cached_property
 
+from ledger.core.schema import TEMPLATE_FIELD
 from ledger.deletes.graph import DeleteGraph, read_graph
 from ledger.deletes.schedule import schedule_deletes
 from ledger.destination import PeerPointer
@@ -13,6 +14,7 @@ from ledger.plan.format.canonical import canonical_json_text
 from ledger.plan.format.claims import Claim, ClaimChange
 from ledger.plan.format.coverage import DELETE_BLOCKED, CoverageLine, FieldConflict, MappingEntry, Providers
 from ledger.plan.format.describe import format_object
+from ledger.plan.format.errors import DestinationIdentityCollisionError
 from producers.diff.planner import ComputedPlan
 from producers.ownership.index import OwnershipIndex
 from producers.planning.run import PlannedRun, Run
@@ -33,15 +35,26 @@ async def make_revert_plan(run: Run, stored: StoredRun, ownership: Ownership) ->
     planner = await StatePlanner.observe(run, inverse.list_fields(), provider=_PROVIDERS.source)
     inverse.nodes = dict(planner.nodes)
     graph = await read_graph(run.reader, schema, [node for node in changes.created if node.id in planner.nodes])
+    templates = {link.peer for link in changes.added if link.field == TEMPLATE_FIELD}
+    inverse.templates = list((await read_graph(run.reader, schema, templates)).objects.values())
     computed = await _Revert(planner, inverse, changes, history, graph).compute()
     run.details["reverts"] = manifest.run_id
-    return await planner.save(computed, config_version=manifest.config_version, lineage=manifest.lineage, reverts=manifest.run_id)
+    return await planner.save(
+        computed, config_version=manifest.config_version, lineage=manifest.lineage, reverts=manifest.run_id
+    )
 
 
 class _Revert:
     """The computation of one revert. ``graph`` has the objects that the run created."""
 
-    def __init__(self, planner: StatePlanner, inverse: Inverse, changes: RunChanges, history: OwnershipHistory, graph: DeleteGraph) -> None:
+    def __init__(
+        self,
+        planner: StatePlanner,
+        inverse: Inverse,
+        changes: RunChanges,
+        history: OwnershipHistory,
+        graph: DeleteGraph,
+    ) -> None:
         self._planner = planner
         self._inverse = inverse
         self._changes = changes
@@ -59,7 +72,9 @@ class _Revert:
         inverse.restore_links(self._created[node_id] for node_id in blocked)
         roots = dict.fromkeys(sorted(self._created.keys() - blocked), "created by the run")
         # What can go first does, because a restored object may need its key or its place at a peer.
-        restated = {(node.id, name) for node, item in inverse.objects.items() for name in item.peers if self._needs_keys}
+        restated = {
+            (node.id, name) for node, item in inverse.objects.items() for name in item.peers if self._needs_keys
+        }
         graph = self._graph.copy()
         optional = (link for link in graph.find_references(roots) if graph.get_relationship(link).optional)
         graph.remove_links(link for link in optional if (link.holder.id, link.field) in restated)
@@ -78,16 +93,25 @@ class _Revert:
         return any(
             path.field in item.values or path.field in item.peers
             for item in self._inverse.objects.values()
-            for key in (self._graph.schema.kinds[item.kind].human_friendly_id, *self._graph.schema.kinds[item.kind].uniqueness_constraints)
+            for key in (
+                self._graph.schema.kinds[item.kind].human_friendly_id,
+                *self._graph.schema.kinds[item.kind].uniqueness_constraints,
+            )
             for path in key
         )
 
     def _explain_kept(self, node_id: str) -> str | None:
-        if node_id not in self._created:
+        if node_id not in self._created and not self._is_copy(node_id):
             return "was not created by the run"
         if others := self._owners.list_other_sources(node_id):
             return f"is claimed by {' and '.join(others)}"
-        return f"has changed since the run ({', '.join(edits)})" if (edits := self._edits[node_id]) else None
+        return f"has changed since the run ({', '.join(edits)})" if (edits := self._edits.get(node_id)) else None
+
+    def _is_copy(self, node_id: str) -> bool:
+        """Return whether the server made an object from a template that the run used, and it is unchanged."""
+        item = self._graph.objects[node_id]
+        has_template = any(template.kind == f"Template{item.kind}" for template in self._inverse.templates)
+        return has_template and node_id not in self._history.now.objects and not self._inverse.list_uncopied(item)
 
     def _iter_claims(self) -> Iterator[ClaimChange]:
         """Yield the restored claims. An object that stays as the run left it keeps its claim."""
@@ -109,16 +133,26 @@ class _Revert:
                 change = change.model_copy(update={"claim": claim})
             for name in change.forced:
                 held = change.contested[name]
-                value, theirs = (self._owners.describe_node(item) if name in claim.links else item for item in (claim.get(name), held.value))
-                self._inverse.conflicts[node].append(FieldConflict(field=name, value=value, owner=held.owner, owner_value=theirs, status="forced"))
+                value, theirs = (
+                    self._owners.describe_node(item) if name in claim.links else item
+                    for item in (claim.get(name), held.value)
+                )
+                self._inverse.conflicts[node].append(
+                    FieldConflict(field=name, value=value, owner=held.owner, owner_value=theirs, status="forced")
+                )
             yield change
 
     def _report(self, computed: ComputedPlan, blocked: dict[str, str]) -> None:
         """Add the conflicts, the blocked deletes and what cannot be restored to the coverage and the warnings."""
         inverse, notes = self._inverse, self._changes.notes
-        lines = {line.destination_id or line.operation_id or number: line for number, line in enumerate(computed.coverage)}
+        self._explain_skipped_creates(computed)
+        lines = {
+            line.destination_id or line.operation_id or number: line for number, line in enumerate(computed.coverage)
+        }
         deleted = {item.id for operation in computed.operations for item in operation.cascade or ()}
-        for node in sorted({*inverse.conflicts, *(node for node in notes if notes[node]), *map(self._created.__getitem__, blocked)}):
+        for node in sorted(
+            {*inverse.conflicts, *(node for node in notes if notes[node]), *map(self._created.__getitem__, blocked)}
+        ):
             if node.id in deleted or (node in self._changes.created and node.id not in self._created):
                 continue
             reasons = [f"{item.field} has changed since the run" for item in inverse.conflicts[node] if item.is_lost]
@@ -126,16 +160,34 @@ class _Revert:
                 reasons = [DELETE_BLOCKED + blocked[node.id]]
             elif note := "; ".join(dict.fromkeys(notes[node])):
                 reasons.append(f"not restorable: {note}")
-                computed.warnings.append(f"{format_object(node.kind, inverse.get_identity(node))} cannot be restored in full: {note}.")
+                computed.warnings.append(f"{format_object(node.kind, inverse.get_identity(node))}: {reasons[-1]}.")
             key = self._planner.get_name(node.id)
             line = lines.get(key) or self._cover(node, len(lines))
             reason = "; ".join(filter(None, [line.reason, *reasons])) or None
             action = "skip" if line.action == "none" and reason else line.action
-            lines[key] = line.model_copy(update={"action": action, "reason": reason, "conflicts": inverse.conflicts[node]})
+            lines[key] = line.model_copy(
+                update={"action": action, "reason": reason, "conflicts": inverse.conflicts[node]}
+            )
         computed.coverage = list(lines.values())
+
+    def _explain_skipped_creates(self, computed: ComputedPlan) -> None:
+        """Replace the planner's lines, which advise on a source's rows, with notes."""
+        computed.coverage = [line for line in computed.coverage if line.destination_id or line.operation_id]
+        for node in self._inverse.objects:
+            record = self._planner.records[node.id]
+            if record.is_skipped and node.id not in self._inverse.nodes:
+                reasons = [error.message.rstrip(".") for error in record.errors] or [
+                    "it needs an object that is left out"
+                ]
+                is_taken = any(isinstance(error, DestinationIdentityCollisionError) for error in record.errors)
+                self._changes.notes[node] += (
+                    ["it conflicts with an object that now has its key"] if is_taken else reasons
+                )
 
     def _cover(self, node: PeerPointer, number: int) -> CoverageLine:
         """Return the line of an object without a write. It has an entry of its own, as its key may be used twice."""
         entry = MappingEntry(index=len(self._planner.mapping.kinds) + number, name=node.kind)
         identity = self._inverse.get_identity(node)
-        return CoverageLine(kind=node.kind, identity=identity, action="none", destination_id=node.id, entry=entry, providers=_PROVIDERS)
+        return CoverageLine(
+            kind=node.kind, identity=identity, action="none", destination_id=node.id, entry=entry, providers=_PROVIDERS
+        )

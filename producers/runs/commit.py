@@ -164,6 +164,8 @@ def _get_planned_binding(manifest: PlanManifest) -> DestinationBinding:
 
 
 def _verify_config_version(record: RunRecord, manifest: PlanManifest, path: Path | None) -> str:
+    if manifest.reverts:  # It was planned from the ledger.
+        return manifest.config_version
     if path is None:
         raise ConfigurationChangedError(
             f"Run {manifest.run_id} does not record the path of its configuration file.",

@@ -52,6 +52,7 @@ class RunRecord(BaseModel):
     Attributes:
         summary: The plan's counts, replaced by the run summary after an apply.
         document: The path of the document that replaces a configuration, or ``-`` for standard input.
+        reverts: The id of the run that the plan undoes.
         source_settings: Overrides of source settings, never credentials.
         source_location: Where the source was read from.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
@@ -66,6 +67,7 @@ class RunRecord(BaseModel):
     finished_at: str | None = None
     configuration: str | None = None
     document: str | None = Field(default=None, exclude_if=lambda path: path is None)
+    reverts: str | None = Field(default=None, exclude_if=lambda run_id: run_id is None)
     source_settings: dict[str, str] = {}
     source_location: str | None = None
     ledger_position: LedgerPosition | None = None

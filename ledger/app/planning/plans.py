@@ -26,7 +26,16 @@ from ledger.app.context import (
     ledger_exists,
     open_infrahub_connector,
 )
-from ledger.app.lookup import find_run_directory, format_plan_command, get_run_name, read_plan_origin, require_kind
+from ledger.app.lookup import (
+    find_plan_origin,
+    find_run_directory,
+    format_plan_command,
+    get_run_name,
+    parse_run_id,
+    read_plan_origin,
+    require_kind,
+    select_binding,
+)
 from ledger.app.ownership.convergence import check_convergence
 from ledger.app.ownership.service import OwnershipService
 from ledger.app.planning.documents import DocumentSource, plan_document, validate_document_source
@@ -278,6 +287,39 @@ class Plans:
             for kind in kinds:
                 require_kind(kind, (await reader.schema()).kinds, scope="the destination")
             return await take_snapshot(reader, kinds)
+
+    async def revert(
+        self, run: str, *, url: str | None = None, branch: str | None = None, config_file: Path | None = None
+    ) -> Plan:
+        """Save the plan that undoes a run. Whatever has changed since is left out as a conflict.
+
+        ``url`` and ``branch`` choose among the destinations of a run that has several. ``url`` or ``config_file``
+        declares the destination if the settings, the environment and the run's own files do not.
+
+        Raises:
+            RunNotFoundError, UsageError: The run was never committed, or never started.
+            DestinationBusyError: The run is queued or in progress.
+        """
+        from consumers.infrahub.adapter.connection import open_reader
+        from ledger.app.planning.revert import plan_revert
+
+        ledger, run_id, root = await self._context.get_existing_ledger(), parse_run_id(run), self._settings.cache_dir
+        row = await select_binding(ledger, url, branch, run_id)
+        origin = find_plan_origin(root, run)
+        config_file = config_file or origin.config_file
+        if config_file is None or not config_file.exists():
+            config_file = None
+            with suppress(ConfigurationError):  # An address that only the ledger has must not receive the token.
+                self._context.select_destination(row.url if origin.is_standalone else url, row.branch)
+        infrahub = build_infrahub_settings(self._settings, self._context.get_destination(row.binding, config_file))
+        async with open_reader(infrahub, schema_cache=get_schema_cache()) as reader:
+            with self._reporter.progress("objects") as report:
+                planned = await plan_revert(
+                    ledger, row.id, run_id, reader, root=root, report=report, configuration=config_file
+                )
+        for warning in planned.warnings:
+            self._reporter.warning(warning)
+        return _build_plan(planned)
 
     async def review(self, run: str) -> Review:
         """Read a saved plan and compare it with the ledger, if there is one.

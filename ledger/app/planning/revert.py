@@ -19,7 +19,14 @@ from producers.revert.planning import make_revert_plan
 
 
 async def plan_revert(
-    ledger: Ledger, binding_id: int, run_id: str, reader: DestinationReader, *, root: Path, report: ProgressCallback, configuration: Path | None = None
+    ledger: Ledger,
+    binding_id: int,
+    run_id: str,
+    reader: DestinationReader,
+    *,
+    root: Path,
+    report: ProgressCallback,
+    configuration: Path | None = None,
 ) -> PlannedRun:
     """Save the inverse plan of a run below ``root``. ``configuration`` is only recorded, to declare the destination."""
     # Take the position first, so that resuming the run makes this plan stale.

@@ -27,6 +27,7 @@ SECTIONS = {
         ("runs", "runs", "List runs, or show one."),
         ("stop", "commit", "Stop a run after the current operation."),
         ("resume", "commit", "Continue a run that stopped, failed or was refused."),
+        ("revert", "plan", "Save the plan that undoes a run."),
         ("ownership", "transfer", "Release or transfer everything that a source claims."),
     ),
     "Audit": (

@@ -1,8 +1,9 @@
-"""The ``plan``, ``show`` and ``snapshot`` commands."""
+"""The ``plan``, ``revert``, ``show`` and ``snapshot`` commands."""
 
 from __future__ import annotations
 
 import sys
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Annotated
 
@@ -23,6 +24,7 @@ from ledger.cli.terminal.options import (
     DocumentOption,
     DocumentUrlOption,
     ForceConflictsOption,
+    MovedConfigOption,
     NameOption,
     OnConflictOption,
     OutputOption,
@@ -57,12 +59,17 @@ if TYPE_CHECKING:
     from ledger.app import Application
     from ledger.app.planning.plans import Plan, Review
 
+DetailedExitcodeOption = Annotated[
+    bool, typer.Option("--detailed-exitcode", help="Exit with 2 if the plan contains a create or an update.")
+]
+
 
 def register(app: typer.Typer) -> None:
     """Add the commands of this module."""
     app.command("plan")(plan)
     app.command("show")(show)
     app.command("snapshot")(snapshot)
+    app.command("revert")(revert)
 
 
 def plan(
@@ -85,15 +92,13 @@ def plan(
     prune: PruneOption = False,
     prune_adopted: PruneAdoptedOption = False,
     confirm_prune: ConfirmPruneOption = False,
-    detailed_exitcode: Annotated[
-        bool, typer.Option("--detailed-exitcode", help="Exit with 2 if the plan contains a create or an update.")
-    ] = False,
+    detailed_exitcode: DetailedExitcodeOption = False,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Compare a source with its destination and save the changes as a plan. The destination is only read."""
 
     async def create(app: Application) -> Plan:
-        saved = await app.plans.create(
+        return await app.plans.create(
             select_document(context, document, name, url) or select_config(app, name, config_file, directory),
             branch=branch,
             source_settings=parse_source_settings(source_setting or []),
@@ -109,6 +114,36 @@ def plan(
             prune_adopted=prune_adopted,
             confirm_prune=confirm_prune,
         )
+
+    return _run_planner(context, create, output, detailed_exitcode=detailed_exitcode)
+
+
+def revert(
+    context: typer.Context,
+    run: RunArgument,
+    url: UrlOption = None,
+    branch: BranchOption = None,
+    config_file: MovedConfigOption = None,
+    detailed_exitcode: DetailedExitcodeOption = False,
+    output: OutputOption = OutputFormat.TABLE,
+) -> int:
+    """Save the plan that undoes a run, except for what has changed since. The destination is only read."""
+
+    async def create(app: Application) -> Plan:
+        return await app.plans.revert(run, url=url, branch=branch, config_file=config_file)
+
+    return _run_planner(context, create, output, detailed_exitcode=detailed_exitcode)
+
+
+def _run_planner(
+    context: typer.Context,
+    make: Callable[[Application], Awaitable[Plan]],
+    output: OutputFormat,
+    *,
+    detailed_exitcode: bool,
+) -> int:
+    async def create(app: Application) -> Plan:
+        saved = await make(app)
         if output is OutputFormat.TABLE:
             print_summary(await app.plans.review(saved.run), get_stdout_console())
         return saved

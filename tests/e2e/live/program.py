@@ -65,6 +65,12 @@ class LiveProgram:
         """Plan and apply a document, and return the command's JSON output."""
         return dict(json.loads(self._run("sync", "--document", str(document), "--name", name, "--yes", *options)))
 
+    def revert(self, run: str) -> dict[str, Any]:
+        """Plan the revert of a run, apply it, and return the plan."""
+        planned: dict[str, Any] = json.loads(self._run("revert", run))
+        self._run("apply", planned["run"], "--expected-checksum", planned["plan_checksum"], "--allow-deletes")
+        return planned
+
     def snapshot(self, *options: str) -> str:
         """Return a snapshot of the branch."""
         return self._run("snapshot", *options, as_json=False)

@@ -40,6 +40,7 @@ from ledger.store.queries.records import (
     InFlight,
     Lease,
     RunCommand,
+    StoredArtifact,
     StoredPlan,
 )
 
@@ -247,6 +248,15 @@ class MemoryLedger:
         if checksum not in self.plans:
             raise AssertionError("an artifact is stored after its plan")
         self.artifacts[run_id] = manifest
+
+    async def get_artifact(self, binding_id: int, run_id: str) -> StoredArtifact | None:
+        commit = await self.get_run_commit(binding_id, run_id)
+        if commit is None or run_id not in self.artifacts:
+            return None
+        stored_at = self.list_run_events(run_id)[0].recorded_at
+        return StoredArtifact(
+            run_id, commit.plan_checksum, commit.source, self.artifacts[run_id], commit.artifact_digest, stored_at
+        )
 
     async def store_detail(self, data: bytes) -> str:
         digest = hashlib.sha256(data).hexdigest()

@@ -1,0 +1,76 @@
+"""Reverts with the real planner and writer."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any, cast
+
+from consumers.infrahub.adapter.connection import open_reader
+from consumers.sandbox.faults import FaultAnswer, FaultRule
+from ledger.app.planning.revert import plan_revert
+from ledger.core.exit_codes import ExitCode
+from ledger.events.commit import Policy
+from ledger.plan import read_saved_plan
+from ledger.store.ledger import Ledger
+from producers.planning.run import PlannedRun
+from tests.support.harness.documents import DocumentLab
+from tests.support.harness.lab import Inventory
+
+
+class RevertLab(DocumentLab):
+    """Applies, interrupts and reverts runs."""
+
+    async def load(self, source: str, inventory: Inventory, **options: Any) -> PlannedRun:
+        return await self.execute(await self.plan(source, inventory, **options))
+
+    async def execute(self, run: PlannedRun, *, fail_at: int = 0, write: bool = True) -> PlannedRun:
+        """Apply a plan. The outcome of operation number ``fail_at`` is unknown, and ends the run."""
+        pipeline, log = self.pipeline, self.pipeline.ledger.log
+        if fail_at:
+            pipeline.sandbox.faults.add(
+                FaultRule(answer=FaultAnswer.TEXT_500, branch=pipeline.branch, nth=fail_at, write=write)
+            )
+        outcome = await pipeline.apply(run, policy=Policy(allow_deletes=True), ledger_position=len(log))
+        expected = ExitCode.STOPPED_MAYBE_WRITTEN if fail_at else ExitCode.DONE
+        assert outcome.exit_code is expected, b"\n".join(event.body for event in log[-2:]).decode()
+        return run
+
+    async def plan_revert(self, run: PlannedRun | Path) -> PlannedRun:
+        ledger, run_id = cast(Ledger, self.pipeline.ledger), run.name if isinstance(run, Path) else run.run_id
+        async with open_reader(self.pipeline.settings()) as reader:
+            return await plan_revert(ledger, 1, run_id, reader, root=self.pipeline.root, report=lambda *_: None)
+
+    async def revert(self, run: PlannedRun | Path) -> PlannedRun:
+        return await self.execute(await self.plan_revert(run))
+
+    def edit(self, name: str, /, **fields: Any) -> None:
+        self.pipeline.sandbox.store.update(self.find(name).id, fields, branch=self.pipeline.branch)
+
+    def delete(self, name: str) -> None:
+        self.pipeline.sandbox.store.delete(self.find(name).id, branch=self.pipeline.branch)
+
+    async def dump(self) -> dict[str, Any]:
+        """Return the objects and their ownership, with names instead of node ids."""
+        nodes = self.pipeline.sandbox.store.branches[self.pipeline.branch].nodes
+        states = (await self.read_ownership()).objects
+        history = {"kind", "former_ids", "former_identities"}
+        text = json.dumps(
+            {key: states[key].model_dump(exclude=history, exclude_defaults=True) for key in nodes.keys() & states}
+        )
+        for node in nodes.values():
+            text = text.replace(node.id, node.values["name"])
+        owned = json.loads(
+            text,
+            object_hook=lambda item: {
+                key: sorted(part) if isinstance(part, list) else part for key, part in item.items()
+            },
+        )
+        return {"content": self.pipeline.content(), **{name: state for name, state in owned.items() if state}}
+
+
+def list_reasons(run: PlannedRun) -> list[str]:
+    """Return the reasons in a plan's coverage report."""
+    return sorted(
+        item.line.reason for item in read_saved_plan(run.run_dir).resources(None) if item.line and item.line.reason
+    )
