@@ -33,6 +33,13 @@ class Mutant:
 
 MUTANTS = (
     Mutant(
+        "a cascade is checked again just before its delete",
+        "consumers/writer/apply.py",
+        " or await self._check_delete(operation)",
+        "",
+        "tests/integration/writer/test_deletes.py::test_change_during_run_stops_before_delete",
+    ),
+    Mutant(
         "a stale batch is not written",
         "consumers/writer/apply.py",
         "raise BatchRefusedError(findings)",

@@ -45,5 +45,11 @@ class FreshnessUnavailableError(ApplyLedgerError):
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
 
 
+class DeleteRefusedError(ApplyLedgerError):
+    """The plan's deletes are not permitted at this destination."""
+
+    exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
+
+
 STALE_CODES = frozenset(error.code for error in FreshnessError.__subclasses__())
 """The codes of findings which show that a plan is out of date."""

@@ -7,6 +7,7 @@ import math
 import time
 from collections.abc import Callable, Container, Mapping, Sequence
 
+from consumers.freshness.deletes import DeleteCheck
 from consumers.freshness.errors import FreshnessUnavailableError
 from consumers.freshness.objects import ObjectCheck
 from consumers.freshness.replan import Replanner, compare_plans
@@ -16,6 +17,8 @@ from ledger.destination import NodeReader
 from ledger.events.catalog import Freshness
 from ledger.events.commit import FreshnessMode, PlanCommit
 from ledger.plan.artifact.reader import PlanArtifact
+from ledger.plan.artifact.stored_operations import list_deletes
+from ledger.plan.format.model import PlannedOperation
 
 MAX_AGE = 30.0
 """The number of seconds after which the rest of a batch is checked again."""
@@ -51,6 +54,7 @@ class FreshnessMonitor:
         self._batch_size = batch_size
         self._clock = clock
         self._check: ObjectCheck | None = None
+        self._deletes: DeleteCheck | None = None
         self._batch = range(0)
         self._checked_at = 0.0
         self.result: Freshness | None = None
@@ -66,7 +70,8 @@ class FreshnessMonitor:
     ) -> list[Finding]:
         """Return the findings for all operations of a valid plan from ordinal ``start``.
 
-        If ``mode`` is None, it is ``objects`` for a plan with observed values and ``none`` for any other.
+        If ``mode`` is None, it is ``objects`` for a plan with observed values and ``none`` for any other. Executed
+        deletes are checked in every mode.
 
         Raises:
             FreshnessUnavailableError: The requested check is impossible here.
@@ -75,16 +80,24 @@ class FreshnessMonitor:
         has_observed = artifact.manifest.coverage is not None
         self._mode = mode or ("objects" if has_observed and reader else "none")
         self._record(None)
-        if self._mode == "none":
+        has_deletes = bool(await asyncio.to_thread(list_deletes, artifact.operations))
+        if self._mode == "none" and not has_deletes:
             return []
         if reader is None:
             raise self._build_error("the destination cannot be read")
-        if not has_observed and any(operation.destination_id for operation in artifact.operations):
+        findings = []
+        if has_deletes:
+            self._deletes = await asyncio.to_thread(
+                DeleteCheck, artifact, schema, reader, node_ids=self._node_ids, in_doubt=self._in_doubt
+            )
+            findings += await self._deletes.check_plan()
+        if self._mode == "none":
+            return findings
+        if not has_observed and any(item.action == "update" and item.destination_id for item in artifact.operations):
             raise self._build_error("the plan has no observed values")
         self._check = await asyncio.to_thread(
             ObjectCheck, artifact, schema, reader, node_ids=self._node_ids, in_doubt=self._in_doubt
         )
-        findings = []
         if self._mode == "replan":
             if self._replan is None:
                 raise self._build_error("this writer cannot read the source")
@@ -106,6 +119,13 @@ class FreshnessMonitor:
         findings = await self._check.check(start, stop) if self._check else []
         self._batch, self._checked_at = range(start, stop), self._clock()
         self._record(findings)
+        return findings
+
+    async def check_delete(self, operation: PlannedOperation) -> list[Finding]:
+        """Return the findings for a delete that is about to be sent. Errors of the reader propagate."""
+        findings = await self._deletes.check_next(operation) if self._deletes else []
+        if findings and self._mode != "none":
+            self._record(findings)
         return findings
 
     def _choose_batch_size(self, start: int) -> int:

@@ -3,7 +3,7 @@
 The loop starts after ``run.started`` or ``run.resumed`` is recorded. For each operation that has not succeeded yet:
 
 1. A recorded delete is skipped and never sent. Consecutive ones share one append.
-2. A stale batch or a pending stop request ends the run. Runs stop only between operations.
+2. A stale batch, a changed cascade or a pending stop request ends the run. Runs stop only between operations.
 3. One append records the previous outcome and sets the in-flight marker to this operation.
 4. The destination is called, possibly during that append. The lease guard holds back the request until the marker
    is durable, and checks the lease immediately before sending.
@@ -15,7 +15,7 @@ the marker remains, and the next writer records the operation as unknown.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Literal
@@ -33,7 +33,7 @@ from consumers.writer.state.lease import Clock, LeaseGuard, run_to_completion, s
 from consumers.writer.state.progress import WriterObserver, WriterProgress, ignore_progress
 from consumers.writer.state.recorder import RunRecorder
 from consumers.writer.state.settings import WriterSettings
-from ledger.core.errors import ApplyLedgerError
+from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.destination import PlannedWriteDestination
 from ledger.events.catalog import BY_WRITER, MAX_EVENTS_PER_APPEND, NewEvent, RunStopped
 from ledger.events.commit import Policy
@@ -158,10 +158,20 @@ class ApplyLoop:
         """Check the batch that starts with this operation, if a check is due. Return the ending if the run ends."""
         if self._freshness is None or not self._freshness.is_due(ordinal):
             return None
+        return await self._run_check(operation_id, partial(self._freshness.check_batch, ordinal))
+
+    async def _check_delete(self, operation: PlannedOperation) -> Ending | None:
+        """Check that an executed delete still removes what was reviewed. Return the ending if the run ends."""
+        if self._freshness is None or not operation.is_executed_delete:
+            return None
+        ending = await self._run_check(operation.operation_id, partial(self._freshness.check_delete, operation))
+        return ending or await self._end_if_requested(operation.operation_id)
+
+    async def _run_check(self, operation_id: str, check: Callable[[], Awaitable[list[Finding]]]) -> Ending | None:
         # With the last outcome recorded, a crash or an outage during the read leaves nothing in doubt (G4).
         await self._flush()
         try:
-            findings = await self._freshness.check_batch(ordinal)
+            findings = await check()
         except StopRequested as requested:
             return await self._end_on_request(operation_id, requested.stop)
         except ShutdownRequested:
@@ -231,9 +241,11 @@ class ApplyLoop:
     async def _set_marker(self, attempt: Attempt) -> Ending | None:
         """Append the pending events and set the in-flight marker. Return the ending if the run ends first."""
         marker = self._build_marker(attempt)
-        prepare = partial(self._prepare, attempt) if self._prepare_early else None
+        operation = attempt.operation
+        # A prepared operation blocks all requests, which would include those of the delete's check.
+        prepare = partial(self._prepare, attempt) if self._prepare_early and not operation.is_executed_delete else None
         while True:
-            ending = await self._wait_until_settled(attempt.operation.operation_id)
+            ending = await self._wait_until_settled(operation.operation_id) or await self._check_delete(operation)
             if ending is not None:
                 return ending
             await self._keeper.renew_if_needed()
@@ -242,6 +254,7 @@ class ApplyLoop:
             try:
                 await self._recorder.commit(in_flight=marker, on_wait=prepare)
             except SettlePeriodError as exc:
+                self._current = None
                 self._keeper.extend_settle_period(max(float(exc.facts.get("seconds", 0.0)), _MIN_WAIT))
             else:
                 return None

@@ -15,6 +15,7 @@ from pathlib import Path
 from uuid import UUID
 
 from consumers.writer.state.errors import AliasRecordedError, DestinationBindingMismatchError
+from consumers.writer.state.history import read_history
 from ledger.app.commands import validate_command
 from ledger.app.context import Context, LogReporter, ledger_exists
 from ledger.app.lookup import (
@@ -31,6 +32,7 @@ from ledger.app.queries.runs import build_open_command, is_served
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
+from ledger.plan.format.errors import DeletesNotAllowedError
 from ledger.runtime import spans
 from ledger.settings.installation import DestinationSettings
 from ledger.store.queries import records
@@ -303,9 +305,19 @@ class Submitter:
         if earlier is not None and commit.policy == earlier.policy.model_copy(update={"on_overlap": None}):
             commit = commit.model_copy(update={"policy": earlier.policy})  # The first commit may be from 0.1.0.
         stored = await ledger.submit_commit(row.id, commit)
-        if earlier is not None and commit.policy not in (earlier.policy, Policy()):
+        if earlier is not None and commit.policy.allow_deletes and await self._was_refused_for_deletes(row, commit):
+            stored = await ledger.submit_resume(
+                row.id, run_id=commit.run_id, by=commit.actor, reason=commit.reason, policy=commit.policy
+            )
+        elif earlier is not None and commit.policy not in (earlier.policy, Policy()):
             self._reporter.warning("The run keeps the policy of its first commit. Use `resume` to change it.")
         return await self._build_receipt(row, commit.run_id, stored)
+
+    async def _was_refused_for_deletes(self, row: records.BindingRow, commit: PlanCommit) -> bool:
+        """Return whether the writer refused the run because another client committed it without ``allow_deletes``."""
+        ledger = await self._context.get_ledger()
+        history = await read_history(commit.run_id, ledger.iter_events(row.id, run_id=commit.run_id))
+        return not history.open and any(finding.name == DeletesNotAllowedError.code for finding in history.refusal)
 
     async def _upload(self, commit: PlanCommit) -> None:
         """Copy the plan to the artifact store, if one is configured."""

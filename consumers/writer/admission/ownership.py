@@ -55,7 +55,12 @@ async def check_ownership(
 
 def _collect_nodes(effects: PlanEffects, artifact: PlanArtifact) -> set[str]:
     peers = (peer.id for change in effects.links.values() for peer in (*change.added, *change.removed))
-    return {*effects.names, *peers, *(effects.get_node(change.node) for change in artifact.claims or ())}
+    return {
+        *effects.names,
+        *effects.removed,
+        *peers,
+        *(effects.get_node(change.node) for change in artifact.claims or ()),
+    }
 
 
 class _Rules:
@@ -87,6 +92,9 @@ class _Rules:
             self._check_write(end, value)
         for end, links in self._effects.links.items():
             self._check_removals(end, links)
+        for item in self._effects.removed.values():
+            if (state := self._get(item.id)) and (others := state.claims.keys() - {self._source}):
+                self._errors[(item.id,)] = self._build_delete_error(item.id, min(others))
         notes = {}
         for operation_id, node in self._effects.existing.items():
             # A create that is in doubt may have made the node itself.
@@ -222,6 +230,15 @@ class _Rules:
             expected=f"{before}, as reviewed",
             found=f"{theirs} owned by {owner}",
             next_action="create and review a new plan",
+        )
+
+    def _build_delete_error(self, node: str, owner: str) -> ApplyLedgerError:
+        return OwnershipConflictError(
+            f"The plan deletes {self._name(node)}, but source '{owner}' claims it.",
+            checked=f"the delete of {self._name(node)}",
+            expected="no claim of another source",
+            found=f"a claim of source {owner}",
+            next_action=f"create a new plan; to delete the object, first remove it from {owner} or release its claims",
         )
 
     def _build_removal_error(self, end: End, peer: PeerPointer, owner: str) -> ApplyLedgerError:

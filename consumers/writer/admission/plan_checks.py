@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from consumers.freshness.errors import DeleteRefusedError
 from consumers.writer.state.errors import (
     ArtifactDigestMismatchError,
     CommitContradictsManifestError,
     CommittedChecksumMismatchError,
-    DeleteRefusedError,
     DestinationBindingMismatchError,
     OperationCountError,
 )

@@ -46,10 +46,6 @@ class OperationCountError(AdmissionError):
     code = "UncountableOperationsError"
 
 
-class DeleteRefusedError(AdmissionError):
-    """The destination does not permit the plan's deletes."""
-
-
 class StalePlanError(AdmissionError):
     """The source applied another plan, or its claims were transferred, after this plan was created."""
 

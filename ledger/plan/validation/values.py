@@ -33,6 +33,8 @@ def find_reserved_names(kind: Kind, action: str) -> list[str]:
     ]
     if action == "update" and "Create" in kind.kind:
         reasons.append("a kind with 'Create' in its name")
+    if action == "delete":
+        reasons += [f"a kind with '{verb}' in its name" for verb in ("Create", "Update", "Upsert") if verb in kind.kind]
     if action == "create" and _is_upsert_an_update(kind):
         reasons.append("a kind with 'Update' in its name")
     return reasons
@@ -49,13 +51,13 @@ _CORRECT_MAPPING = "correct the mapping entry or the source and make a new plan"
 def check_operation_values(
     operation: PlannedOperation, kind: Kind, *, schema: DestinationSchema | None = None
 ) -> list[ApplyLedgerError]:
-    """Return all errors in an operation's fields and values. A delete is checked only for secrets.
+    """Return all errors in an operation's fields and values. A recorded delete is checked only for secrets.
 
     Peers are checked only if ``schema`` is given.
     """
     subject = _Subject(operation, kind, schema)
     secrets = list(_check_secrets(subject))
-    if operation.action == "delete":
+    if operation.is_recorded_delete:
         return secrets
     errors: list[ApplyLedgerError] = list(secrets)
     for name, value in sorted((operation.payload or {}).items()):
@@ -234,7 +236,7 @@ def _is_mandatory(attribute: Attribute) -> bool:
 
 
 def _check_secrets(subject: _Subject) -> Iterator[ApplyLedgerError]:
-    """Yield an error for each password attribute in the payload, the identity or a peer (G12)."""
+    """Yield an error for each password attribute in the payload, the identity, a peer or the cascade (G12)."""
     operation, kind, schema = subject.operation, subject.kind, subject.schema
     names = sorted({*(operation.payload or {}), *operation.identity})
     paths = {f"{kind.kind}.{name}" for name in names if _is_secret(kind, name)}
@@ -244,6 +246,8 @@ def _check_secrets(subject: _Subject) -> Iterator[ApplyLedgerError]:
         for reference in operation.relationships or ():
             for peer_kind, peer in reference.typed_peers:
                 paths |= _find_secret_peer_fields({"identity": peer, "peer_kind": peer_kind}, schema)
+        for item in operation.cascade or ():
+            paths |= _find_secret_peer_fields({"identity": item.values | item.identity, "peer_kind": item.kind}, schema)
     for path in sorted(paths):
         yield SecretValueRefusedError(
             f"The attribute {path} is a password and cannot be stored in a plan.",

@@ -12,6 +12,7 @@ from ledger.plan.format.model import PlannedOperation
 from tests.support.harness.real_writer import RealWriter
 from tests.support.kafka.commit_paths import CommitPath
 from tests.support.plans.committed import commit_of, in_order, save, tag
+from tests.support.plans.operations import delete_nodes
 
 pytestmark = [pytest.mark.integration, pytest.mark.broker]
 
@@ -129,3 +130,17 @@ async def test_g03_run_is_stopped_and_resumed(commit_path: CommitPath, writer: R
     await writer.resume(RUN)
     assert (await writer.writer().drain(RUN, by="grace")).ending == "run.applied"
     assert await writer.outcomes(RUN) == [(0, "applied", 1), (1, "applied", 1)]
+
+
+@pytest.mark.parametrize(("allowed", "ending"), [(True, "run.applied"), (False, "plan.refused")])
+async def test_delete_is_executed_only_if_commit_allows_it(
+    commit_path: CommitPath, writer: RealWriter, allowed: bool, ending: str
+) -> None:
+    branch = writer.sandbox.store.branches[writer.branch]
+    node_id = writer.sandbox.store.create("BuiltinTag", {"name": "old"}, branch=writer.branch)
+    run_dir = save(writer.root, RUN, [delete_nodes(branch, node_id)], binding=writer.binding)
+    policy = Policy(allow_deletes=allowed)
+    await commit_path.commit(commit_of(writer.root, run_dir, binding=writer.binding, policy=policy))
+
+    assert (await writer.writer().drain(RUN, by="grace")).ending == ending
+    assert (node_id not in branch.nodes) is allowed

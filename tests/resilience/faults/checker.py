@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from tests.resilience.faults.end_state import end_state_violations
-from tests.resilience.faults.facts import Facts, Freeze, Request, Row
+from tests.resilience.faults.facts import Facts, Freeze, Request, Row, get_cascade, is_recorded_delete
 
 Violations = Iterator["Violation"]
 _SUCCESS = frozenset({"operation.applied", "operation.skipped"})
@@ -82,8 +82,10 @@ def _differs(facts: Facts, request: Request) -> str | None:
     if not line:
         return "place than any operation has"
     node_id = sent.pop("id", None)
-    if line["action"] == "delete" or request.kind != line["kind"]:
+    if is_recorded_delete(line) or request.kind != line["kind"]:
         return "kind or action"
+    if line["action"] == "delete":
+        return None if (node_id, request.form, sent) == (line["destination_id"], "Delete", {}) else "id"
     if line["action"] == "update" and (node_id, request.form) != (line["destination_id"], "Upsert"):
         return "id"
     if line["action"] == "create" and (node_id is None) is not (request.form == "Upsert"):
@@ -189,7 +191,7 @@ def g3_accounting(facts: Facts) -> Violations:
                 if kind != "operation.skipped" and any(
                     line["operation_id"] not in done
                     for line in run.lines[: event["ordinal"]]
-                    if line["action"] != "delete"
+                    if not is_recorded_delete(line)
                 ):
                     yield Violation("G3", f"{run.run_id}: number {event['ordinal']} was tried before its turn")
                 last[operation_id] = kind
@@ -261,7 +263,7 @@ def g5_never_falsely_unwritten(facts: Facts) -> Violations:
             yield Violation("G5", f"{place} attempt {event['attempt']}: unknown, but wrote={body.get('wrote')}")
         if event["kind"] == "operation.unknown" and not body.get("sent") and same:
             yield Violation("G5", f"{place} attempt {event['attempt']}: recorded as unsent, but it arrived")
-        if event["kind"] == "operation.skipped" and (same or facts.operation(place).get("action") != "delete"):
+        if event["kind"] == "operation.skipped" and (same or not is_recorded_delete(facts.operation(place))):
             yield Violation("G5", f"{place}: recorded as skipped, but it is not a delete or was sent")
     for event in facts.events:
         if event["kind"] == "run.failed":
@@ -282,7 +284,10 @@ def g6_never_falsely_applied(facts: Facts) -> Violations:
             for r in facts.requests
         ):
             yield Violation("G6", f"{place} is applied to {node_id}, but none of its requests wrote that node")
-        if node_id not in facts.after:
+        cascade = get_cascade(facts.operation(place))
+        if survivors := sorted(cascade & facts.after.keys()):
+            yield Violation("G6", f"{place} is applied, but {survivors} of its cascade still exist")
+        if not cascade and node_id not in facts.after:
             yield Violation("G6", f"{place} is applied to {node_id}, which is not at the destination")
 
 

@@ -154,3 +154,21 @@ def build_valid_scenario() -> Scenario:
     scenario.event("operation.applied", 2, 3, node_id="port")
     scenario.event("run.applied", 2, applied=3, skipped=1, not_attempted=0, failed_operation=None)
     return scenario
+
+
+def build_delete_scenario() -> Scenario:
+    """Build a scenario in which a cascading delete loses its response, and its repeat finds nothing."""
+    line = {"operation_id": "op_0", "action": "delete", "kind": TYPE, "identity": {"name": "T"}, "tier": 0}
+    scenario = Scenario([line | {"destination_id": "type", "cascade": [{"id": "type"}, {"id": "port"}]}])
+    scenario.inbox.append({"kind": "commit", "run_id": RUN, "inbox_id": 1, "state": "done"})
+    scenario.before = build_valid_scenario().after
+    scenario.after = {"old": scenario.before["old"]}
+    scenario.event("plan.committed")
+    scenario.event("writer.opened", 1)
+    scenario.event("run.started", 1)
+    scenario.request(0, {"id": "type"}, 3.2, form="Delete")
+    scenario.event("operation.unknown", 1, 0, error="AnswerLostError", wrote=None, sent=True)
+    scenario.request(0, {"id": "type"}, 4.2, form="Delete", attempt=2, written=False)
+    scenario.event("operation.applied", 1, 0, attempt=2, node_id="type")
+    scenario.event("run.applied", 1, applied=1, skipped=0, not_attempted=0, failed_operation=None)
+    return scenario

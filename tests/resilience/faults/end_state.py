@@ -9,7 +9,7 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from tests.resilience.faults.facts import Facts, Node, Request, Row
+from tests.resilience.faults.facts import Facts, Node, Request, Row, get_cascade
 
 Fields = dict[tuple[str, str], list[Any]]
 """The allowed values by node id and field name. Peers are a sorted list of ids."""
@@ -62,12 +62,13 @@ def _value(node: Node, name: str) -> Any:
 
 
 def _unexplained(facts: Facts, strays: Sequence[Request]) -> Iterator[str]:
-    """Find objects that appeared without an operation, or disappeared."""
+    """Find objects that appeared or disappeared without an operation."""
     applied = {facts.body(e)["node_id"] for e in facts.outcomes() if e["kind"] == "operation.applied"}
     doubtful = {r.node_id for r in facts.requests if r.written and _in_doubt(facts, r)}
     for node_id in set(facts.after) - set(facts.before) - applied - doubtful - {r.node_id for r in strays}:
         yield f"{facts.after[node_id].kind} {node_id} is there, and nothing recorded made it"
-    for node_id in set(facts.before) - set(facts.after):
+    reviewed = {node_id for r in facts.requests if r.written for node_id in get_cascade(facts.operation(r.place))}
+    for node_id in set(facts.before) - set(facts.after) - reviewed:
         yield f"{facts.before[node_id].kind} {node_id} is gone"
 
 
@@ -82,7 +83,7 @@ def _find_duplicates(facts: Facts) -> Iterator[str]:
     for event in facts.outcomes():
         line = facts.operation((event["run_id"], event["ordinal"]))
         name = f"{line['kind']} {json.dumps(line['identity'], sort_keys=True)}"
-        if event["kind"] != "operation.applied" or name in seen:
+        if event["kind"] != "operation.applied" or line["action"] == "delete" or name in seen:
             continue
         seen.add(name)
         matches = [i for i, node in facts.after.items() if _matches(facts.after, node, line["kind"], line["identity"])]

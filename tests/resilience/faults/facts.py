@@ -122,6 +122,16 @@ class Facts:
         return lines[place[1]] if place[1] < len(lines) else {}
 
 
+def is_recorded_delete(line: Row) -> bool:
+    """Return whether an operation must be skipped."""
+    return line.get("action") == "delete" and "cascade" not in line
+
+
+def get_cascade(line: Row) -> set[str]:
+    """Return the ids of the nodes that an operation must remove."""
+    return {item["id"] for item in line.get("cascade", ())}
+
+
 async def fetch_rows(dsn: str, url: str, branch: str) -> dict[str, Any]:
     """Read the rows of one binding in a single snapshot."""
     connection = await asyncpg.connect(dsn)
@@ -162,7 +172,7 @@ def parse_anonymous_request(entry: Mapping[str, Any], place: tuple[str, int]) ->
         received_at=entry["received_at"],
         decided_at=entry["decided_at"],
         written=entry["written"],
-        node_id=entry["object_id"],
+        node_id=entry["variables"]["data"]["id"] if entry["action"] == "Delete" else entry["object_id"],
         shed=entry["fault"] == "shed-429",
         writer="",
         epoch=0,

@@ -24,6 +24,7 @@ async def test_g04_guarantees_hold_in_crash_campaign(tmp_path: Path) -> None:
     assert len(report.episodes) == EPISODES
     # The result means nothing unless faults hit writes in flight.
     assert report.killed_in_flight > 0
+    assert report.counts["objects deleted"] > report.counts["deletes applied"] > 0
     assert report.counts["take-overs of an operation in flight"] > 0
     assert report.counts["database: kill all"] + report.counts["database: kill postmaster"] > 0
     assert report.phases("frozen_in").total() > 0

@@ -10,7 +10,14 @@ from typing import Any
 import pytest
 
 from tests.resilience.faults.checker import chain_hash, starved, strays, violations
-from tests.resilience.faults.checker_scenario import MAKER, RUN, TYPE, Scenario, build_valid_scenario
+from tests.resilience.faults.checker_scenario import (
+    MAKER,
+    RUN,
+    TYPE,
+    Scenario,
+    build_delete_scenario,
+    build_valid_scenario,
+)
 from tests.resilience.faults.facts import Facts, Freeze, Node, parse_request
 
 Corruption = Callable[[Scenario], object]
@@ -281,3 +288,22 @@ def test_operation_in_doubt_allows_both_states() -> None:
 def test_g04_request_without_marker_is_rejected() -> None:
     with pytest.raises(ValueError, match="without a mark"):
         parse_request({"position": 1, "mutation": "BuiltinTagUpsert", "sender": None})
+
+
+@pytest.mark.parametrize(
+    ("corrupt", "expected"),
+    [
+        (lambda _: None, set()),
+        (_change(1, sent={"id": "old"}), {"G1"}),
+        (lambda scenario: scenario.lines[0].pop("cascade"), {"G1", "G6", "end state"}),
+        (_event(4, kind="operation.skipped"), {"G3", "G5"}),
+        (_change(0, written=False), {"G6", "end state"}),
+        (lambda scenario: scenario.after.update(port=scenario.before["port"]), {"G6"}),
+        (lambda scenario: scenario.after.clear(), {"end state"}),
+    ],
+    ids=["valid", "other node", "only recorded", "skipped", "never written", "survivor", "unreviewed removal"],
+)
+def test_delete_must_remove_exactly_its_cascade(corrupt: Corruption, expected: set[str]) -> None:
+    scenario = build_delete_scenario()
+    corrupt(scenario)
+    assert {violation.guarantee for violation in violations(scenario.facts())} == expected

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from consumers.sandbox.model.branch import BranchStore
 from ledger.plan.format.canonical import operation_id
 from ledger.plan.format.model import PlannedOperation, RelationshipReference, RemovedObject
 
@@ -86,3 +87,21 @@ def executed_delete(*cascade: RemovedObject, tier: int = 0) -> PlannedOperation:
     root = cascade[0]
     executed = {"destination_id": root.id, "cascade": list(cascade), "tier": tier}
     return delete(root.kind, root.identity).model_copy(update=executed)
+
+
+def delete_nodes(branch: BranchStore, *node_ids: str) -> PlannedOperation:
+    """Return an executed delete whose cascade has these nodes of a sandbox, as they are now."""
+    cascade = []
+    for node in map(branch.nodes.__getitem__, node_ids):
+        own = {name: item for name, item in node.kind.attributes.items() if node.read(name) not in (None, item.default)}
+        peers = {name: node.peer_ids(end.slot) for name, end in node.kind.ends.items()}
+        removed = RemovedObject(
+            id=node.id,
+            kind=node.kind.name,
+            identity={"id": node.id},
+            values={name: node.read(name) for name, item in own.items() if not (item.is_secret or item.read_only)},
+            links={name: {peer: branch.nodes[peer].kind.name for peer in ids} for name, ids in peers.items() if ids},
+            secrets=[name for name, item in own.items() if item.is_secret],
+        )
+        cascade.append(removed)
+    return executed_delete(*cascade)

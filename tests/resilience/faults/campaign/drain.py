@@ -47,7 +47,7 @@ async def finish_runs(dsn: str, url: str, folder: Path, runs: Sequence[SavedRun]
 
 
 async def _finish_run(ledger: Ledger, writer: BindingWriter, run: SavedRun) -> None:
-    policy = Policy(on_unknown="converge", allow_stale=run.script.resume_stale)
+    policy = Policy(on_unknown="converge", allow_stale=run.script.resume_stale, allow_deletes=True)
     before = ""
     while (ending := await _drain(writer, run.files.run_id)) not in ("run.applied", before):
         # The same ending twice is permanent.

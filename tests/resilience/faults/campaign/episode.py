@@ -67,10 +67,10 @@ class Episode:
         database = await self._lane.database(self._script.version)
         for branch in self._branches:
             self._sandbox.store.create_branch(branch)
-        before = {branch: read_nodes(self._sandbox.store.branches[branch]) for branch in self._branches}
         runs = make_runs(
-            self._lane.pool, self._script, url=self._url, branches=self._branches, root=self._folder / "runs"
+            self._lane.pool, self._script, self._sandbox, branches=self._branches, root=self._folder / "runs"
         )
+        before = {branch: read_nodes(self._sandbox.store.branches[branch]) for branch in self._branches}
         writers, findings = self._make_writers(database), self._findings
         try:
             operator = await self._inject_faults(database, writers, runs)

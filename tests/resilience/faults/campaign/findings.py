@@ -14,7 +14,7 @@ from tests.resilience.faults.campaign.script import Script, describe
 from tests.resilience.faults.campaign.trail import read_trail
 from tests.resilience.faults.campaign.writers import Writer
 from tests.resilience.faults.checker import starved, strays, violations
-from tests.resilience.faults.facts import Facts, Node, fetch_rows, parse_request
+from tests.resilience.faults.facts import Facts, Node, fetch_rows, get_cascade, parse_request
 from tests.support.servers.sandbox import RunningSandbox
 
 _WRITER_FAILED = "writer failed"
@@ -113,6 +113,10 @@ def tally(facts: Facts) -> Counter[str]:
             counts["take-overs of an operation in flight"] += error == "WriterDiedError"
         elif event["kind"].startswith(("operation.", "run.")) or event["kind"] == "plan.refused":
             counts[event["kind"]] += 1
+    for event in facts.outcomes():
+        if cascade := get_cascade(facts.operation((event["run_id"], event["ordinal"]))):
+            counts[f"deletes {event['kind'].removeprefix('operation.')}"] += 1
+            counts["objects deleted"] += len(cascade) if event["kind"] == "operation.applied" else 0
     counts["runs"] += len(facts.runs)
     counts["requests"] += len(facts.requests)
     counts["requests of a starved machine"] += len(starved(facts))

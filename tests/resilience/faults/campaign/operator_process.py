@@ -64,7 +64,7 @@ async def _work(task: OperatorTask) -> None:
         await asyncio.sleep(max(0.0, started_at + command.at - time.monotonic()))
         place, commit = task.commits[command.number]
         branch = task.branches[place]
-        policy = Policy(on_unknown="converge", allow_stale=rng.random() < 0.8)
+        policy = Policy(on_unknown="converge", allow_stale=rng.random() < 0.8, allow_deletes=True)
         trail.step(command.what, branch, run_id=commit.run_id)
         try:
             binding = DestinationBinding(url=task.url, branch=branch)

@@ -6,6 +6,7 @@ import random
 import uuid
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from ledger.core.binding import DestinationBinding
@@ -14,7 +15,10 @@ from ledger.plan.format.model import PlannedOperation, RelationshipReference
 from tests.resilience.faults.campaign.plans import Pool, get_object_key, keyed_by_constraint_alone, select_slice
 from tests.resilience.faults.campaign.script import RunScript, Script
 from tests.resilience.faults.facts import PlannedRun, planned_run
-from tests.support.plans.committed import commit_of, save
+from tests.support.plans.committed import commit_of, in_order, save
+from tests.support.plans.inventory_operations import device_type, interface_template
+from tests.support.plans.operations import delete_nodes
+from tests.support.servers.sandbox import RunningSandbox
 
 
 @dataclass(frozen=True)
@@ -27,8 +31,10 @@ class SavedRun:
     commit: PlanCommit
 
 
-def make_runs(pool: Pool, script: Script, *, url: str, branches: Sequence[str], root: Path) -> list[SavedRun]:
-    """Save every run of an episode below ``root``."""
+def make_runs(
+    pool: Pool, script: Script, sandbox: RunningSandbox, *, branches: Sequence[str], root: Path
+) -> list[SavedRun]:
+    """Save every run of an episode below ``root``, and seed the objects that they delete."""
     rng = random.Random(f"slices {script.number} {script.times}")
     created: list[SavedRun] = []
     once: dict[int, set[bytes]] = {}
@@ -38,11 +44,30 @@ def make_runs(pool: Pool, script: Script, *, url: str, branches: Sequence[str], 
         operations = select_slice(plan, rng, size=run.size, text=f"written by {run.run_id}", without=taken)
         taken |= {get_object_key(operation) for operation in operations if keyed_by_constraint_alone(operation)}
         operations, doomed = inject_failure(operations, run, rng)
-        binding = DestinationBinding(url=url, branch=branches[run.branch])
+        if rng.random() < 0.6:
+            operations = add_deletes(operations, sandbox, branches[run.branch], run.run_id)
+        binding = DestinationBinding(url=sandbox.url, branch=branches[run.branch])
         run_dir = save(root, run.run_id, operations, source=run.source, binding=binding)
         commit = commit_of(root, run_dir, binding=binding, policy=run.policy, source=run.source)
         created.append(SavedRun(run, branches[run.branch], planned_run(run_dir, doomed=doomed), commit))
     return created
+
+
+def add_deletes(
+    operations: Sequence[PlannedOperation], sandbox: RunningSandbox, branch: str, name: str
+) -> list[PlannedOperation]:
+    """Destroy and re-create a device type before the operations. After them, delete another one and its maker."""
+
+    def seed(maker_name: str) -> list[str]:
+        create = partial(sandbox.store.create, branch=branch)
+        maker = create("OrganizationManufacturer", {"name": maker_name})
+        model = create("DcimDeviceType", {"name": name, "manufacturer": maker})
+        return [maker, model, *(create("DcimInterfaceTemplate", {"name": port, "device_type": model}) for port in "ab")]
+
+    (_, *replaced), (maker, *retired) = seed(name), seed(f"retired {name}")
+    delete = partial(delete_nodes, sandbox.store.branches[branch])
+    first = [delete(*replaced), device_type(name, name), interface_template(name, name, "a")]
+    return in_order([*first, *operations, delete(*retired), delete(maker)])
 
 
 def inject_failure(

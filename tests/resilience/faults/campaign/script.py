@@ -151,6 +151,7 @@ def _draw_run(rng: random.Random, number: int, place: int, branches: int, source
             on_unknown=rng.choice(("stop", "converge", "converge")),
             on_crash=rng.choice(("resume", "resume", "stop")),
             allow_stale=rng.random() < 0.8,
+            allow_deletes=True,
         ),
         doom=rng.choice(("stale id", "missing peer")) if rng.random() < 0.12 else None,
         resume_stale=rng.random() < 0.8,
