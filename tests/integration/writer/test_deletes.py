@@ -107,7 +107,7 @@ async def test_max_deletes_counts_cascades_and_is_recorded(lab: Pipeline) -> Non
 
 
 @pytest.mark.parametrize(
-    ("name", "code"), [("LabPool", "DeleteRefusedError"), ("LabUpdateWindow", "ReservedNameError")]
+    ("name", "code"), [("LabPool", "DeleteRefusedError"), ("LabUpdateWindow", "WriteNeverTakenError")]
 )
 async def test_kind_that_cannot_be_deleted_here_is_refused(lab: Pipeline, name: str, code: str) -> None:
     lab.add(name, name=name)
@@ -129,9 +129,9 @@ async def test_member_that_another_source_claims_is_refused(lab: Pipeline) -> No
 
 
 CHANGES: dict[str, Callable[[Pipeline], Any]] = {
-    'also removes LabPort name="eth1"': lambda lab: lab.add("LabPort", name="eth1", host=get_id(lab, "old")),
+    'also removes LabPort(name="eth1")': lambda lab: lab.add("LabPort", name="eth1", host=get_id(lab, "old")),
     "no longer removes LabPort": lambda lab: edit(lab, "eth0", host=get_id(lab, "spare")),
-    'LabProbe name="ping" refers to': lambda lab: lab.add("LabProbe", name="ping", port=get_id(lab, "eth0")),
+    'LabProbe(name="ping") refers to': lambda lab: lab.add("LabProbe", name="ping", port=get_id(lab, "eth0")),
     '"in use" (current)': lambda lab: edit(lab, "eth0", note="in use"),
     "a password": lambda lab: edit(lab, "old", secret="hunter2"),
     "no such peer": lambda lab: edit(lab, "old", tags=[]),
