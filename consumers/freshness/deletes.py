@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Container, Iterator, Mapping, Sequence
 
 from consumers.freshness.errors import CascadeChangedError, DeleteRefusedError, ObjectDeletedError
@@ -69,7 +70,11 @@ class DeleteCheck:
         return operation_id is not None and operation_id not in self._applied
 
     async def _report(self, operation: PlannedOperation, graph: DeleteGraph) -> list[Finding]:
-        return [finding for error in self._compare(operation, graph) for finding in error.findings]
+        findings = [finding for error in self._compare(operation, graph) for finding in error.findings]
+        origin = (await asyncio.to_thread(self._artifact.describe_origin, operation)).rstrip(".") if findings else ""
+        return [
+            item.model_copy(update={"checked": f"{item.checked} ({origin})"}) if origin else item for item in findings
+        ]
 
     def _compare(self, operation: PlannedOperation, graph: DeleteGraph) -> Iterator[ApplyLedgerError]:
         subject = f"the delete of {format_object(operation.kind, operation.identity)}"

@@ -116,7 +116,7 @@ async def test_kind_that_cannot_be_deleted_here_is_refused(lab: Pipeline, name: 
 
 @pytest.mark.rules("G12")
 async def test_password_in_cascade_is_refused(lab: Pipeline) -> None:
-    (host,) = remove(lab, "spare").cascade or ()
+    (host,) = remove(lab, "spare").cascade or []
     run = lab.hand_made(executed_delete(host.model_copy(update={"values": {"secret": "hunter2"}})))
     assert await get_refusal(lab, run) == ["SecretValueRefusedError"]
     assert "hunter2" not in str(lab.events("plan.refused"))
@@ -175,7 +175,7 @@ async def test_delete_may_unlink_what_plan_updates_or_deletes_later(lab: Pipelin
 async def test_destroyed_keys_can_be_created_again(lab: Pipeline) -> None:
     await Lab(lab).sync("cmdb", {"Tag": {"red": {}}})
     old_ids, lab.freshness_batch_size = {get_id(lab, "old"), get_id(lab, "eth0")}, 1
-    host, port = remove(lab, "old", "eth0").cascade or ()
+    host, port = remove(lab, "old", "eth0").cascade or []
     run = lab.hand_made(
         executed_delete(host.model_copy(update={"identity": {"name": "old"}}), port),
         add("LabHost", "old", note="replaced"),
@@ -236,6 +236,6 @@ async def test_failed_read_back_is_unknown(lab: Pipeline) -> None:
 
 @pytest.mark.rules("G6")
 async def test_not_found_for_another_kind_is_not_success(lab: Pipeline) -> None:
-    (host,) = remove(lab, "spare").cascade or ()
+    (host,) = remove(lab, "spare").cascade or []
     with pytest.raises(StaleDestinationIdError):
         await lab.write_alone(executed_delete(host.model_copy(update={"kind": "LabTag"})))
