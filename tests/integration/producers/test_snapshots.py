@@ -97,6 +97,7 @@ async def test_snapshot_restores_equal_content_and_deletes_nothing(pipeline: Pip
     assert {item["@type"] for item in operations.values()} == {"upsert"}
     assert operations["InterfacePhysical"]["matchOn"] == ["device", "name"]
     assert operations["DcimCable"]["matchOn"] == ["terminations"]
+    assert '"enabled":null' in text, "a default must not become the object's own value"
 
     await sync(copy, text)
     assert copy.content() == pipeline.content()

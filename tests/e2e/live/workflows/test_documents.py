@@ -28,6 +28,8 @@ def test_scoped_reconcile_leaves_other_tenant_untouched(live_program: LiveProgra
     (live_program.folder / "apply-ledger.toml").write_text(settings)
     live_program.sync_document(EXAMPLE / "network", "network")
     assert live_program.sync_document(EXAMPLE / "network", "network")["outcome"] == "unchanged"
+    (cables := live_program.folder / "cables.ndjson").write_text(live_program.snapshot("--kind", "DcimCable"))
+    assert live_program.sync_document(cables, "cables")["plan"]["counts"]["none"] == 1
     for tenant in ("retail", "trading"):
         live_program.sync_document(EXAMPLE / f"{tenant}.yml", tenant)
     retail, trading = read_vrfs("Retail"), read_vrfs("Trading")
