@@ -31,7 +31,7 @@ EXIT_CODE_DESCRIPTIONS: dict[ExitCode, str] = {
     ExitCode.STOPPED_UNWRITTEN: "stopped; the failing operation is proven to have written nothing",
     ExitCode.STOPPED_MAYBE_WRITTEN: "stopped; the failing operation may have written",
     ExitCode.STALE: "stale or not equivalent to what was reviewed",
-    ExitCode.APPROVAL_MISSING: "reserved; no command returns it, because there is no approval step",
+    ExitCode.APPROVAL_MISSING: "the plan is waiting for approval",
     ExitCode.BUSY: "temporary failure: another process holds the lease, a service is unreachable, or a timeout"
     " expired; try again",
     ExitCode.TAMPERED: "verification failed: the ledger was altered, is incomplete, or was restored from an older copy",

@@ -15,6 +15,7 @@ from typing import Any, Literal, NamedTuple
 from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.core.errors import Finding
+from ledger.events.approval_policy import ApprovalPolicy
 from ledger.events.commit import NAMESPACE, FreshnessMode, PlanCommit, Policy, SourceName
 from ledger.events.precedence import Precedence
 from ledger.plan.format.canonical import canonical_json_bytes
@@ -212,6 +213,39 @@ class PolicyChanged(Body):
 
     precedence: Precedence
     max_deletes: int = Field(default=DEFAULT_MAX_DELETES, exclude_if=lambda value: value == DEFAULT_MAX_DELETES)
+    require_approval: ApprovalPolicy = Field(default="never", exclude_if=lambda value: value == "never")
+
+
+class ApprovalRequested(Body):
+    """A plan passed admission and is stored, but waits for an approver.
+
+    ``policy`` is the one with which an approval queues the run. ``created_at`` and ``reverts`` are from the manifest.
+    """
+
+    plan_checksum: str
+    source: str
+    reasons: list[str]
+    fingerprint: str
+    policy: Policy
+    created_at: str
+    reverts: str | None = None
+
+
+class PlanDecided(Body):
+    """The body of ``plan.approved``, ``plan.rejected`` and ``plan.reopened``. ``by`` is the name of the token."""
+
+    plan_checksum: str
+    by: str
+    token_id: str
+    reason: str
+
+
+class PlanSuperseded(Body):
+    """Another run of the source takes this one's place. A ``duplicate`` has the same changes as that run."""
+
+    plan_checksum: str
+    superseded_by: str
+    duplicate: bool = False
 
 
 class OwnershipTransferred(Body):
@@ -241,10 +275,17 @@ BODIES: Mapping[str, type[Body]] = {
     "checkpoint.published": CheckpointPublished,
     "policy.changed": PolicyChanged,
     "ownership.transferred": OwnershipTransferred,
+    "approval.requested": ApprovalRequested,
+    "plan.approved": PlanDecided,
+    "plan.rejected": PlanDecided,
+    "plan.reopened": PlanDecided,
+    "plan.superseded": PlanSuperseded,
 }
 
 OUTCOME_KINDS = frozenset({"operation.applied", "operation.skipped", "operation.failed", "operation.unknown"})
-TERMINAL_KINDS = frozenset({"run.stopped", "run.applied", "run.failed", "run.interrupted", "plan.refused"})
+UNAPPROVED_KINDS = frozenset({"approval.requested", "plan.rejected", "plan.superseded"})
+"""The terminal events after which a resume command cannot start a run."""
+TERMINAL_KINDS = UNAPPROVED_KINDS | {"run.stopped", "run.applied", "run.failed", "run.interrupted", "plan.refused"}
 
 BY_WRITER = "writer"
 """The actor recorded when the writer stops or resumes a run without a command."""

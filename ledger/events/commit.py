@@ -48,6 +48,11 @@ class Policy(BaseModel):
         exclude_if=lambda value: value is None,
         description="How to check that the plan is up to date. By default `objects`, if the plan has observed values.",
     )
+    require_approval: Literal["always", "deletes"] | None = Field(
+        default=None,
+        exclude_if=lambda value: value is None,
+        description="Wait for approval of any change, or of deletes, even if the destination does not require it.",
+    )
 
 
 class PolicyChanges(BaseModel):

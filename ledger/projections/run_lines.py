@@ -11,7 +11,7 @@ from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict
 
-from ledger.events.catalog import OUTCOME_KINDS, TERMINAL_KINDS, OperationFailed, OperationUnknown, StoredEvent
+from ledger.events.catalog import OUTCOME_KINDS, OperationFailed, OperationUnknown, StoredEvent
 from ledger.projections.fold import (
     AppliedBatch,
     BatchTarget,
@@ -23,7 +23,7 @@ from ledger.projections.fold import (
     is_recognised,
     parse_body,
 )
-from ledger.projections.runs import RUN_FOLD, CommitInfo, RunState, Transition
+from ledger.projections.runs import RUN_FOLD, CommitInfo, RunState, Transition, changes_state
 
 Unsettled = Literal["failed", "unknown"]
 
@@ -46,7 +46,7 @@ class RunLine(State):
     Attributes:
         commitment: The run's commit.
         last_start: Its latest start or resumption.
-        last_end: Its latest terminal event.
+        last_end: Its latest terminal event or approval.
         applied: The number of applied operations.
         skipped: The number of deletes that were recorded but not executed.
         unsettled: The unsuccessful operations, ordered by latest attempt.
@@ -127,7 +127,7 @@ def _step(state: RunLine | None, event: StoredEvent) -> RunLine:
         changes["commitment"] = RUN_FOLD.step(None, event).commitment
     elif event.kind in ("run.started", "run.resumed"):
         changes |= {"last_start": transition, "first_start": before.first_start or transition}
-    elif event.kind in TERMINAL_KINDS:
+    elif changes_state(before.state, event):
         changes["last_end"] = transition
     return before.model_copy(update=changes)
 

@@ -12,7 +12,6 @@ from pydantic import BaseModel, ConfigDict
 
 from ledger.events.catalog import (
     OUTCOME_KINDS,
-    TERMINAL_KINDS,
     OperationFailed,
     OperationUnknown,
     Overlap,
@@ -46,6 +45,10 @@ _STATES: Mapping[str, str] = {
     "run.failed": "failed",
     "run.interrupted": "interrupted",
     "plan.refused": "refused",
+    "approval.requested": "waiting",
+    "plan.approved": "open",
+    "plan.rejected": "rejected",
+    "plan.superseded": "superseded",
 }
 SUCCESSES: frozenset[Outcome] = frozenset({"applied", "skipped"})
 _APPLIED_ONCE = (
@@ -84,7 +87,7 @@ class RunState(State):
     Attributes:
         commitment: The run's commit.
         starts: Its starts and resumptions, in order.
-        ends: Its terminal events, in order.
+        ends: Its terminal events and its approval, in order.
         overlaps: The conflicting writes of other sources, as listed in ``run.started``.
         overlaps_total: The number of overlaps before truncation.
         unrecognised: The number of its events that this version cannot read.
@@ -100,7 +103,7 @@ class RunState(State):
 
     @property
     def state(self) -> str:
-        """How the run last ended (applied, stopped, failed, interrupted or refused), or ``open``."""
+        """How the run last ended, such as ``applied`` or ``waiting``, or else ``open``."""
         return _STATES[self.ends[-1].kind] if self.ends else "open"
 
     @property
@@ -147,6 +150,11 @@ class OperationState(State):
         return "unknown" if any(attempt.outcome == "unknown" for attempt in self.attempts) else "failed"
 
 
+def changes_state(state: str, event: StoredEvent) -> bool:
+    """Return whether an event gives a run a new state. A rejection wins a race with ``plan.superseded``."""
+    return event.kind in _STATES and state != "rejected"
+
+
 def _get_run_key(event: StoredEvent) -> Key | None:
     if event.run_id is None or (event.kind in OUTCOME_KINDS and is_recognised(event)):
         return None
@@ -162,7 +170,7 @@ def _run_step(state: RunState | None, event: StoredEvent) -> RunState:
         body = parse_body(event)
         if isinstance(body, PlanCommitted):
             changes["commitment"] = _build_commit_info(body, event.position)
-    elif event.kind in TERMINAL_KINDS:
+    elif changes_state(before.state, event):
         changes["ends"] = (*before.ends, _build_transition(event))
     elif event.kind in ("run.started", "run.resumed"):
         changes["starts"] = (*before.starts, _build_transition(event))

@@ -36,6 +36,7 @@ from consumers.writer.state.settings import WriterTimes
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ConfigurationError
 from ledger.core.text import with_close_match
+from ledger.events.approval_policy import ApprovalPolicy, ApprovalRules
 from ledger.events.catalog import DEFAULT_MAX_DELETES
 from ledger.events.precedence import Precedence
 from ledger.plan.artifact.object_store import ObjectStore
@@ -61,6 +62,7 @@ class DestinationSettings(BaseModel):
     ca_file: Path | None = None
     verify_tls: bool = True
     max_deletes: int = Field(default=DEFAULT_MAX_DELETES, ge=0, lt=2**31, strict=True)
+    require_approval: ApprovalPolicy | None = None
     aliases: tuple[str, ...] = ()
     precedence: Precedence = Precedence()
     tenant_relationship: str | None = Field(default=None, min_length=1)
@@ -138,6 +140,7 @@ class Settings(BaseSettings):
     admin_dsn: SecretStr | None = None
     ledger_url: str | None = None
     ledger_token: SecretStr | None = None
+    dashboard_url: str = "http://127.0.0.1:8400"
     data_dir: Path | None = None
     cache_dir: Path = Field(
         default=Path(".infrahub-sync-cache"), validation_alias=AliasChoices("INFRAHUB_SYNC_CACHE_DIR", "cache_dir")
@@ -163,9 +166,9 @@ class Settings(BaseSettings):
 
         return get_cache_root({CACHE_VARIABLE: str(path)})
 
-    @field_validator("ledger_url")
+    @field_validator("ledger_url", "dashboard_url")
     @classmethod
-    def _normalise_ledger_url(cls, url: str | None) -> str | None:
+    def _normalise_url(cls, url: str | None) -> str | None:
         try:
             return None if url is None else normalise_url(url)
         except ConfigurationError as exc:
@@ -218,6 +221,10 @@ class Settings(BaseSettings):
         """Return the binding under which the ledger records a destination. An undeclared one is only normalised."""
         bindings = (destination.binding for destination in self.destination if destination.matches(binding))
         return next(bindings, binding.normalised())
+
+    def build_review_url(self, binding_id: int, run_id: str) -> str:
+        """Return the address of a run's review in the dashboard."""
+        return f"{self.dashboard_url}/bindings/{binding_id}/runs/{run_id}/review"
 
     def get_precedence(self, binding: DestinationBinding) -> Precedence:
         """Return the precedence that is declared for a destination. It is empty if there is none."""
@@ -299,6 +306,8 @@ def _describe_problem(error_type: str, location: tuple[int | str, ...], message:
     known = (_TABLES[tables[0]] if tables and tables[0] in _TABLES else Settings).model_fields
     if tables[-1:] == ["precedence"]:
         known = Precedence.model_fields
+    elif "require_approval" in tables:
+        known = ApprovalRules.model_fields
     return f"{'.'.join([*tables, with_close_match(key, known)])}: unknown key"
 
 

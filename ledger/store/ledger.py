@@ -9,6 +9,7 @@ from ledger.store.db.connect import Timeouts
 from ledger.store.db.pool import Session
 from ledger.store.db.sql_functions import SqlFunction, load_expected_functions
 from ledger.store.ownership import OwnershipQueries
+from ledger.store.queries.approvals import ApprovalQueries
 from ledger.store.queries.checkpoints import CheckpointQueries
 from ledger.store.queries.inbox import InboxQueries
 from ledger.store.queries.live_projections import LiveProjectionQueries
@@ -23,6 +24,7 @@ from ledger.store.queries.workers import WorkerQueries
 
 class Ledger(
     InboxQueries,
+    ApprovalQueries,
     PlanQueries,
     ObjectHistoryQueries,
     CheckpointQueries,

@@ -60,7 +60,8 @@ where projection = $1 and version = $2 and slot = 'live' and binding_id = $3 and
 select position, kind, recorded_at, body, writer_epoch from ledger.event
 where binding_id = $1 and run_id between $2 and $2
   and kind in ('plan.committed', 'plan.refused', 'run.started', 'run.resumed', 'run.stopped', 'run.applied',
-               'run.failed', 'run.interrupted')
+               'run.failed', 'run.interrupted', 'approval.requested', 'plan.approved', 'plan.rejected',
+               'plan.reopened', 'plan.superseded')
 order by run_id desc, position desc limit $3;
 
 -- name: succeeded_operations

@@ -179,7 +179,8 @@ left join lateral (
     select e.kind, e.position from ledger.event e
     where e.binding_id = $1 and e.run_id between i.run_id and i.run_id and e.position > i.position
       and (i.until is null or e.position <= i.until)
-      and e.kind in ('plan.refused', 'run.stopped', 'run.applied', 'run.failed', 'run.interrupted')
+      and e.kind in ('plan.refused', 'run.stopped', 'run.applied', 'run.failed', 'run.interrupted',
+                     'approval.requested', 'plan.superseded')
     order by e.run_id desc, e.position desc limit 1) l on true
 left join lateral (
     select e.kind, e.body from ledger.event e
@@ -194,7 +195,8 @@ from ledger.event e
 left join lateral (
     select p.position from ledger.event p
     where p.binding_id = $1 and p.run_id between e.run_id and e.run_id and p.position < e.position
-      and p.kind in ('plan.refused', 'run.stopped', 'run.applied', 'run.failed', 'run.interrupted')
+      and p.kind in ('plan.refused', 'run.stopped', 'run.applied', 'run.failed', 'run.interrupted',
+                     'approval.requested', 'plan.superseded')
     order by p.run_id desc, p.position desc limit 1) ended on true
 where e.binding_id = $1
   and e.kind in ('plan.committed', 'plan.refused', 'run.started', 'run.resumed', 'run.stopped', 'run.applied',

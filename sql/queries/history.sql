@@ -62,11 +62,14 @@ where i.binding_id = $1 and i.kind = 'commit' and i.source = $2
 order by last.position desc offset $3 limit 1;
 
 -- name: started_manifests
--- The manifests of the admitted runs of source $2, newest first.
+-- The manifests of the started runs of source $2, newest first.
 select a.manifest
 from ledger.inbox i
 join ledger.artifact a on a.binding_id = $1 and a.run_id = i.run_id
 where i.binding_id = $1 and i.kind = 'commit' and i.source = $2
+  and (select true from ledger.event e
+       where e.binding_id = $1 and e.run_id between i.run_id and i.run_id and e.kind = 'run.started'
+       order by e.run_id, e.position limit 1)
 order by i.inbox_id desc;
 
 -- name: node_keys

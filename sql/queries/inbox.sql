@@ -38,7 +38,8 @@ select body from ledger.inbox where binding_id = $1 and run_id = $2 and kind = '
 select kind, position from ledger.event
 where binding_id = $1 and run_id between $2 and $2
   and kind in ('plan.committed', 'plan.refused', 'run.started', 'run.resumed', 'run.stopped', 'run.applied',
-               'run.failed', 'run.interrupted')
+               'run.failed', 'run.interrupted', 'approval.requested', 'plan.approved', 'plan.rejected',
+               'plan.reopened', 'plan.superseded')
 order by run_id, position;
 
 -- name: run_outcomes

@@ -72,6 +72,7 @@ _BY_CLASS: Mapping[type[ApplyLedgerError], ErrorKind] = {
     InvalidCursorError: ErrorKind.MALFORMED,
     IdempotencyConflictError: ErrorKind.CONFLICT,
     store.RunFinishedError: ErrorKind.CONFLICT,
+    store.ApprovalMissingError: ErrorKind.CONFLICT,
     store.RunStillOpenError: ErrorKind.CONFLICT,
 }
 _BY_EXIT_CODE: Mapping[ExitCode, ErrorKind] = {

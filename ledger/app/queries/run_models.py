@@ -14,6 +14,7 @@ from pydantic import Field, PlainSerializer
 
 from consumers.writer.state.errors import get_refusal_exit_code
 from ledger.app.queries.models import InFlightView, Position, Sha256, View
+from ledger.approvals.model import Approval
 from ledger.core.errors import Finding
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import shorten_text
@@ -21,7 +22,9 @@ from ledger.events.catalog import Freshness, Overlap
 from ledger.events.commit import Policy, format_utc
 from ledger.projections.runs import Attempt
 
-RunStateName = Literal["open", "applied", "stopped", "failed", "interrupted", "refused"]
+RunStateName = Literal[
+    "open", "applied", "stopped", "failed", "interrupted", "refused", "waiting", "rejected", "superseded"
+]
 RunStatus = Literal[RunStateName, "running", "stalled"]
 Timestamp = Annotated[
     datetime, PlainSerializer(lambda value: format_utc(value.astimezone(UTC)), return_type=str, when_used="json")
@@ -34,6 +37,9 @@ _EXIT_CODES = {
     "interrupted": ExitCode.STOPPED_MAYBE_WRITTEN,
     "stopped": ExitCode.INTERRUPTED,
     "open": ExitCode.INTERRUPTED,
+    "waiting": ExitCode.APPROVAL_MISSING,
+    "rejected": ExitCode.REFUSED,
+    "superseded": ExitCode.STALE,
 }
 
 
@@ -97,6 +103,7 @@ class RunView(View):
     ended_at: str | None
     ended_position: Position | None
     position: Position = Field(description="The position of the run's latest event.")
+    review_url: str | None = Field(default=None, description="Where to give the approval that the run waits for.")
 
     @property
     def queued_commands(self) -> list[OpenCommand]:
@@ -107,12 +114,12 @@ class RunView(View):
     def is_pending(self) -> bool:
         """Whether a writer will start or continue the run without a further command."""
         has_work = any(command.kind != "stop" for command in self.open_commands)
-        return self.running or (has_work and self.state != "applied")
+        return self.running or (has_work and self.state not in ("applied", "superseded"))
 
     @property
     def is_resumable(self) -> bool:
         """Whether the run has ended early. Resuming a refused run checks its plan again."""
-        return self.state not in ("open", "applied")
+        return self.state in ("stopped", "failed", "interrupted", "refused")
 
 
 class CommitView(View):
@@ -193,6 +200,8 @@ class RunDetail(RunView):
     ending: EndView | None
     findings: list[Finding] = Field(description="The reasons why the plan was refused.")
     freshness: Freshness | None = Field(default=None, description="The mode and result of the latest freshness check.")
+    approval: Approval | None = None
+    duplicate_of: str | None = Field(default=None, description="The run that had already requested the same changes.")
     failure: Failure | None
     happened: list[RunStep] = Field(description="The timeline, oldest first.")
     attempts: list[OperationAttempts] = Field(description="The operations whose first attempt did not succeed.")
@@ -225,6 +234,8 @@ class RunDetail(RunView):
         """The exit status of ``apply`` for this run."""
         if self.is_pending:
             return ExitCode.INTERRUPTED
+        if self.duplicate_of:
+            return ExitCode.APPROVAL_MISSING
         return get_refusal_exit_code(self.findings) if self.state == "refused" else _EXIT_CODES[self.state]
 
 

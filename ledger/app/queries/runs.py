@@ -10,6 +10,7 @@ from typing import Any
 
 from ledger.app.queries import run_models as models
 from ledger.app.queries.models import InFlightView
+from ledger.approvals.model import fold_approval
 from ledger.audit.history.timeline import build_timeline
 from ledger.audit.model.records import try_parse_object
 from ledger.core.errors import Finding
@@ -46,7 +47,7 @@ def build_open_command(command: RunCommand) -> models.OpenCommand:
 def build_run_view(row: RunRow, binding: BindingRow, open_commands: Sequence[RunCommand]) -> models.RunView:
     """Build a list entry from a run, its binding and the binding's open commands."""
     line = row.line or RunLine(run_id=row.run_id, position=0)
-    commitment, start, end = line.commitment, line.first_start, line.last_end
+    commitment, start, end = line.commitment, line.first_start, None if line.state == "open" else line.last_end
     writer = None
     if binding.has_live_lease:
         writer = models.ActiveWriter(host=binding.lease_host, since=binding.lease_taken_at, epoch=binding.writer_epoch)
@@ -128,6 +129,8 @@ async def load_run_detail(
         ending=ending,
         findings=parse_findings(ending.body) if ending else [],
         freshness=_find_freshness(lifecycle),
+        approval=fold_approval(row.run_id, reversed(lifecycle)),
+        duplicate_of=ending.body.get("superseded_by") if ending and ending.body.get("duplicate") else None,
         failure=await _load_failure(ledger, binding.id, unsettled[-1], messages=messages) if unsettled else None,
         happened=_build_steps(lifecycle[::-1]),
         attempts=[models.OperationAttempts.model_validate(operation) for operation in operations],

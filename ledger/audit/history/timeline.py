@@ -40,6 +40,11 @@ _LABELS: Mapping[str, str] = {
     "run.applied": "applied",
     "run.failed": "failed",
     "run.interrupted": "interrupted",
+    "approval.requested": "waiting",
+    "plan.approved": "approved",
+    "plan.rejected": "rejected",
+    "plan.reopened": "reopened",
+    "plan.superseded": "superseded",
 }
 
 
@@ -73,7 +78,11 @@ def format_policy(policy: object) -> str:
 
 
 def _format_detail(body: Mapping[str, Any]) -> str:
-    """Describe the operation that the run had reached, or the errors that refused it."""
+    """Describe the operation that the run had reached, or why it did not start."""
+    if isinstance(reasons := body.get("reasons"), list):
+        return f"for approval, because {' and '.join(map(_to_text, reasons))}"
+    if successor := _to_text(body.get("superseded_by")):
+        return f"by run {successor}" + (", which has the same changes" if body.get("duplicate") else "")
     findings = body.get("findings")
     if isinstance(findings, list):
         names = (_to_text(finding.get("name")) for finding in findings if isinstance(finding, dict))

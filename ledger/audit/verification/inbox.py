@@ -78,6 +78,8 @@ def _get_allowed_states(command: AuditedCommand) -> frozenset[str]:
         return _OPEN
     if end == "plan.refused":
         return _REFUSED
+    if end == "plan.superseded":  # Another run's command appends it, whatever the state of this one.
+        return _OPEN | _DONE | _REFUSED
     # After a crash, the in-flight operation's outcome is recorded together with the end of the run.
     return (
         _get_states_after_crash(command)

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from ledger.events.catalog import (
     OUTCOME_KINDS,
+    TERMINAL_KINDS,
     CheckpointPublished,
     PlanCommitted,
     RunStarted,
@@ -73,7 +74,7 @@ class RunLifecycle:
                     f"resumes a run that was {found}", f"the state of run {event.run_id}", "ended", found
                 )
             self.started = self.running = True
-        elif kind in _END_KINDS or kind == "plan.refused":
+        elif kind in TERMINAL_KINDS:
             if kind in _END_KINDS and not self.running:
                 yield self._describe_not_running(event)
             self.running = False

@@ -25,6 +25,9 @@ STATUS_STYLES = {
     "failed": "red",
     "interrupted": "red",
     "refused": "red",
+    "waiting": "yellow",
+    "rejected": "red",
+    "superseded": "dim",
 }
 OVERRIDE_OPTIONS = {
     "StalePlanError": "--allow-stale",

@@ -27,7 +27,7 @@ def get_destination_status(binding: BindingView) -> str:
     if is_running(binding):
         return "running" if binding.writer.live else "stalled"
     if binding.open_commands:
-        return "waiting" if binding.writer.live else "no_writer"
+        return "queued" if binding.writer.live else "no_writer"
     if binding.last_end is None:
         return "new"
     end = binding.last_end.kind.removeprefix("run.").removeprefix("plan.")

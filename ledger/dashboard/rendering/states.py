@@ -26,6 +26,9 @@ STATES: Mapping[str, State] = {
     "failed": State("bad", "failed", "An operation failed and is proven to have written nothing"),
     "interrupted": State("bad", "interrupted", "Stopped at an operation that may have written"),
     "refused": State("bad", "refused", "The plan was refused, and this attempt wrote nothing"),
+    "waiting": State("warn", "waiting", "The plan is waiting for approval"),
+    "rejected": State("bad", "rejected", "An approver rejected the plan"),
+    "superseded": State("quiet", "superseded", "Another plan of the same source took its place"),
     # Operations
     "skipped": State("quiet", "skipped", "A delete that is recorded but not executed"),
     "unknown": State("bad", "unknown", "The response was lost, so the operation may have written"),
@@ -35,7 +38,7 @@ STATES: Mapping[str, State] = {
     "had_unknown": State("bad", "had an unknown attempt", "Includes operations that succeeded later"),
     # Destinations
     "settled": State("good", "last run applied", "The last run was applied; the destination may have changed since"),
-    "waiting": State("busy", "commands queued", "A writer is active and has commands to execute"),
+    "queued": State("busy", "commands queued", "A writer is active and has commands to execute"),
     "no_writer": State("warn", "no writer", "Commands are queued, but no writer holds the lease"),
     "new": State("quiet", "new", "Nothing has been applied yet"),
     # Commands and leases

@@ -10,14 +10,14 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 
 from pydantic import BaseModel, Field, ValidationError
 
-from ledger.events.catalog import TERMINAL_KINDS, OperationApplied, RunStarted, StoredEvent
+from ledger.events.catalog import TERMINAL_KINDS, UNAPPROVED_KINDS, OperationApplied, RunStarted, StoredEvent
 from ledger.plan.format.asserted import asserted_fields
 from ledger.plan.format.claims import Claim, ClaimChange
 from ledger.plan.format.model import RemovedObject
 from ledger.projections.fold import is_recognised, parse_body
 
 BATCH_SIZE = 1000
-RUN_END_KINDS = TERMINAL_KINDS - {"plan.refused"}
+RUN_END_KINDS = TERMINAL_KINDS - UNAPPROVED_KINDS - {"plan.refused"}
 
 T = TypeVar("T")
 M = TypeVar("M", bound=BaseModel)

@@ -145,6 +145,12 @@ class RunFinishedError(StoreError):
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
 
 
+class ApprovalMissingError(StoreError):
+    """The run is waiting for approval."""
+
+    exit_code = ExitCode.APPROVAL_MISSING
+
+
 class RunStillOpenError(StoreError):
     """The run is still open."""
 

@@ -80,6 +80,12 @@ CUSTOM_STATES: Mapping[str, ErrorSpec] = {
         "an unused name",
         "choose another name, or find the token with `apply-ledger token list` and revoke it",
     ),
+    "LG040": ErrorSpec(
+        errors.ApprovalMissingError,
+        "an approved plan",
+        "ask an approver to approve or reject it; `apply-ledger runs show RUN` has the link to its review",
+    ),
+    "LG041": ErrorSpec(errors.RunFinishedError, "a plan that can still be applied", "create a new plan"),
 }
 
 _POOLER = ErrorSpec(

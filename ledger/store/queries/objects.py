@@ -65,7 +65,7 @@ class ObjectHistoryQueries:
         return baseline
 
     async def list_manifests(self, binding_id: int, source: str) -> list[PlanManifest]:
-        """Return the manifests of a source's admitted runs, finished or not, newest first."""
+        """Return the manifests of a source's started runs, finished or not, newest first."""
         rows = await self._session.fetch_all("started_manifests", binding_id, source)
         return [parse_manifest(decode_manifest(row["manifest"])) for row in rows]
 

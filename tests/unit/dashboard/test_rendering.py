@@ -61,7 +61,7 @@ def _binding(*, live: bool = True, commands: int = 0, **events: LifecycleEvent) 
     ("binding", "word"),
     [
         (_binding(), "new"),
-        (_binding(commands=1), "waiting"),
+        (_binding(commands=1), "queued"),
         (_binding(commands=1, live=False), "no_writer"),
         (_binding(last_start=_make_event("run.started", 3)), "running"),
         (_binding(last_start=_make_event("run.started", 3), live=False), "stalled"),

@@ -1,0 +1,49 @@
+"""Fingerprints, which recognise the same change in different plans.
+
+A plan's checksum cannot do that, because it also covers the source's unchanged rows.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+from ledger.approvals.rules import list_forced_fields
+from ledger.plan.artifact.coverage import read_observed_values
+from ledger.plan.artifact.reader import PlanArtifact
+from ledger.plan.artifact.steps import group_steps, merge_steps
+from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.format.model import PlannedOperation
+
+
+def fingerprint_operation(operation: PlannedOperation, observed: Mapping[str, Any] | None = None) -> str:
+    """Return the SHA-256 hex digest of a change to one object, regardless of its place in a plan.
+
+    Args:
+        operation: The object's main operation, merged with its steps. A delete contains its observed values.
+        observed: The previous value of each field that an update changes.
+    """
+    cascade = {item.id: [item.values, item.links] for item in operation.cascade or ()}
+    return _hash([operation.operation_id, operation.destination_id, operation.field_values, cascade, observed or {}])
+
+
+def iter_fingerprints(
+    operations: Sequence[PlannedOperation], coverage: Iterable[bytes] | None
+) -> Iterator[tuple[PlannedOperation, str]]:
+    """Yield each main operation with its fingerprint. ``coverage`` has the plan's verified lines."""
+    observed, steps = read_observed_values(coverage or ()), group_steps(operations)
+    for operation in operations:
+        if operation.step is None:
+            merged = merge_steps(operation, steps.get(operation.target, ()))
+            yield operation, fingerprint_operation(merged, observed.get(operation.target))
+
+
+def fingerprint_plan(artifact: PlanArtifact) -> str:
+    """Return the SHA-256 hex digest of a verified plan's operations, observed values and forced conflicts."""
+    changes = iter_fingerprints(artifact.operations, artifact.raw.coverage_lines)
+    return _hash([sorted(fingerprint for _, fingerprint in changes), list_forced_fields(artifact)])
+
+
+def _hash(value: object) -> str:
+    return hashlib.sha256(canonical_json_bytes(value)).hexdigest()
