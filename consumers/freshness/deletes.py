@@ -94,6 +94,8 @@ class DeleteCheck:
             )
         changes = [f"it also removes {graph.get_label(node_id)}" for node_id in sorted(members - reviewed.keys())]
         changes += [f"it no longer removes {_format(item)}" for item in reviewed.values() if item.id not in members]
+        written = members.intersection(self._applied.values())  # The upsert of a create can match an existing node.
+        changes += [f"this run has written {graph.get_label(node_id)}" for node_id in sorted(written)]
         for link in graph.find_references(members):
             if link.holder.id not in self._removed and not self._will_write(link):
                 changes.append(graph.describe_link(link))

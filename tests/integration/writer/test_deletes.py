@@ -185,6 +185,11 @@ async def test_destroyed_keys_can_be_created_again(lab: Pipeline) -> None:
     assert old_ids.isdisjoint({get_id(lab, "old"), get_id(lab, "eth0")})
 
 
+async def test_node_that_create_matched_is_not_deleted(lab: Pipeline) -> None:
+    outcome = await lab.apply(lab.hand_made(add("LabHost", "spare"), remove(lab, "spare")), policy=ALLOW)
+    assert (outcome.exit_code, lab.count("LabHost")) == (ExitCode.STALE, 2)
+
+
 async def test_deleted_peer_is_not_resolved_from_cache(lab: Pipeline) -> None:
     async with lab.resolver() as peers:
         peers.remember("LabTag", {"name": "red"}, "deleted-node")

@@ -172,7 +172,7 @@ def test_write_errors_mirror_planning_errors() -> None:
     ("operation", "message"),
     [
         (update("LabSite", {"name": "a"}, {"name": "a"}, destination_id=None), "does not have the id"),
-        (delete("LabSite", {"name": "a"}), "deletes are never executed"),
+        (delete("LabSite", {"name": "a"}), "only records the delete"),
     ],
 )
 def test_unsendable_operation_error_states_reason(operation: PlannedOperation, message: str) -> None:
