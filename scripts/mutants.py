@@ -224,7 +224,7 @@ MUTANTS = (
     Mutant(
         "G3 deletes are not sent",
         "consumers/writer/apply.py",
-        'if operation.action == "delete":',
+        "if operation.is_recorded_delete:",
         "if False:",
         "tests/unit/consumers/writer/test_apply.py::test_g03_deletes_are_recorded_and_never_dispatched",
     ),

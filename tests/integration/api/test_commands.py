@@ -80,14 +80,14 @@ async def test_g01_resume_inherits_commit_policy(writable_api: Served, recording
     plan = make_plan("run-careful", creates=1, deletes=0)
     await recording.commit(plan, policy=Policy(on_crash="stop", allow_stale=True))
     await recording.refused(plan)
-    chosen = {"on_unknown": "converge", "allow_stale": False}
+    chosen = {"on_unknown": "converge", "allow_stale": False, "allow_deletes": True}
     path = f"{BASE}/bindings/1/runs/run-careful/resume"
     await _post(writable_api, path, {"policy": chosen}, key="a")
     assert not (await _post(writable_api, path, {"policy": chosen}, key="a"))["first"]
     (command,) = [
         command for command in await recording.ledger.list_open_commands(1) if command.run_id == "run-careful"
     ]
-    expected = Policy(on_crash="stop", on_unknown="converge", allow_stale=False)
+    expected = Policy(on_crash="stop", on_unknown="converge", allow_stale=False, allow_deletes=True)
     assert command.body["policy"] == expected.model_dump()
 
 

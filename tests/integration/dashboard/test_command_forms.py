@@ -79,6 +79,7 @@ async def test_g07_resubmitted_commit_form_commits_once(
         "reason": "CHG-1",
     }
     form = await operator.form("/commit") | entered | {"on_unknown": "converge", "allow_stale": "yes"}
+    form["allow_deletes"] = "yes"
     for _ in range(2):
         response = await operator.send("/commit", form)
         assert (response.status_code, response.headers.get("location")) == (
@@ -91,6 +92,7 @@ async def test_g07_resubmitted_commit_form_commits_once(
     [command] = [command for command in await recording.ledger.list_open_commands(1) if command.run_id == "run-4"]
     assert (command.body["reason"], command.body["plan_checksum"]) == ("CHG-1", checksum)
     policy = command.body["policy"]
+    assert policy["allow_deletes"] is True
     assert (policy["on_unknown"], policy["allow_stale"], policy["allow_destination_change"]) == (
         "converge",
         True,

@@ -111,6 +111,7 @@ async def test_history_queries_use_index_lookups(
         "recent_outcomes": (lease.binding_id, 4),
         "resumptions": (lease.binding_id, "run-0"),
         "newer_apply": (lease.binding_id, "source-0", "run-0", 0),
+        "last_policy": (lease.binding_id,),
         "last_transfer": (lease.binding_id, "source-0"),
         "last_applied_manifest": (lease.binding_id, "source-0", 0),
     }
