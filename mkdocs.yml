@@ -49,6 +49,7 @@ nav:
       - how-to/upgrading.md
       - how-to/backup.md
       - how-to/ownership.md
+      - how-to/revert.md
       - how-to/dashboard.md
       - how-to/conflicts-and-drift.md
       - how-to/audit.md

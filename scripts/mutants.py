@@ -54,6 +54,13 @@ MUTANTS = (
         "tests/integration/producers/test_snapshots.py::test_keyless_object_is_created_once_and_can_be_created_again",
     ),
     Mutant(
+        "A revert does not overwrite a later edit",
+        "producers/revert/inverse.py",
+        "holder or not self._has(node, name, written)",
+        "holder",
+        "tests/integration/revert/test_revert.py::test_later_edits_are_conflicts_and_the_rest_is_restored",
+    ),
+    Mutant(
         "A computed key is never upserted",
         "ledger/core/schema.py",
         " and not self.has_generated_key",

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from ledger.core.schema import DestinationSchema
+from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
 from ledger.deletes.graph import Link, iter_links
 from ledger.destination import NodeReader, PeerPointer
 from ledger.nodes import NodeLookup, is_readable, list_peers
@@ -93,9 +93,14 @@ class ChangeReader:
                 await self._add_write(operation, node)
         # A delete also drops the references of objects whose own delete or update the run did not reach.
         removed = {node.id: node for node in changes.removed}
+        templates: set[tuple[str, str]] = set()
         for holder, name, peer in self._iter_observed_links(planned):
-            if holder.id in removed or peer.id in removed:
+            if holder.id in removed and name == TEMPLATE_FIELD:
+                changes.notes[holder].append("the link to its template would make Infrahub copy the template again")
+                templates.add((peer.id, holder.id))
+            elif holder.id in removed or peer.id in removed:
                 changes.dropped.add(Link(holder, name, removed.get(peer.id, peer)))
+        changes.dropped -= {link for link in changes.dropped if (link.holder.id, link.peer.id) in templates}
         return changes
 
     def _point(self, kind: str, node_id: str) -> PeerPointer:

@@ -79,6 +79,8 @@ class Inverse:
     def list_uncopied(self, item: RemovedObject) -> list[str]:
         """Return the attributes of a new object that have neither been written by the run nor come from a template."""
         names = item.values.keys() - self._changes.written[PeerPointer(item.kind, item.id)].keys()
+        # Infrahub copies the defaults of a template as if they were values.
+        names = {name for name in names if item.values[name] != self._schema.kinds[item.kind].attributes[name].default}
         sources = [{}, *(template.values for template in self.templates if template.kind == f"Template{item.kind}")]
         return min(([name for name in names if item.values[name] != values.get(name)] for values in sources), key=len)
 

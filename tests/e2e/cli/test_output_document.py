@@ -88,6 +88,7 @@ def _list_calls(scenario: Scenario) -> Mapping[str, tuple[Call, Call]]:
         "blame": twice("blame", "BuiltinTag", "name=red", *scenario.destination),
         "conflicts": twice("conflicts", *scenario.destination),
         "drift": twice("drift", *scenario.destination),
+        "revert": twice("revert", scenario.run),
         "checkpoint publish": twice("checkpoint", "publish", *scenario.destination),
         "checkpoint list": twice("checkpoint", "list", *scenario.destination),
         "checkpoint key list": twice("checkpoint", "key", "list"),

@@ -21,6 +21,7 @@ HOST = kind(
     [
         relationship("place", "LabCampus", "place"),
         relationship("tags", "LabLabel", "tags", cardinality="many"),
+        relationship("object_template", "TemplateLabHost", "template"),
         relationship("twin", "LabHost", "twin"),
         relationship("uplink", "LabPort", "uplink"),
         relationship("ports", "LabPort", "host", on_delete="cascade", **MANY),
@@ -28,12 +29,13 @@ HOST = kind(
     hfid=BY_NAME,
 )
 TAG = kind("Tag", [NAME], [relationship("hosts", "LabHost", "tags", **MANY)], hfid=BY_NAME, generics=["LabLabel"])
+TEMPLATE = kind("LabHost", [attribute("note")]) | {"kind": "TemplateLabHost", "namespace": "Template"}
 CABLE = kind("Cable", [attribute("name")], [relationship("ends", "LabPort", "ends", **MANY)])
 
 
 @pytest.fixture(scope="package")
 def lab_sandbox() -> Iterator[RunningSandbox]:
-    nodes = [HOST, TAG, CABLE, *(node for node in NODES if node["name"] not in ("Host", "Tag"))]
+    nodes = [HOST, TAG, TEMPLATE, CABLE, *(node for node in NODES if node["name"] not in ("Host", "Tag"))]
     with RunningSandbox({"main": "revert", "nodes": nodes, "generics": [LABEL]}, token="revert-token") as running:
         yield running
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ledger.events.precedence import Precedence
 from ledger.ownership.model import Conflict, ObjectOwnership
-from ledger.plan.format.claims import Claim
+from ledger.plan.format.claims import Claim, Restoration
 
 NO_PRECEDENCE = Precedence()
 
@@ -58,3 +58,9 @@ def test_object_becomes_orphan_of_its_last_claimant() -> None:
     device.set_claim("netbox", None, NO_PRECEDENCE)
     device.set_claim("cmdb", None, NO_PRECEDENCE)
     assert (device.owners, device.orphan_of) == ({}, "cmdb")
+
+
+def test_restoration_takes_neither_contested_field_nor_existing_object() -> None:
+    device = build_device(netbox="core", cmdb="edge")
+    device.restore("cmdb", Restoration(owners={"note": "cmdb"}, created_by="cmdb"), NO_PRECEDENCE, is_new=False)
+    assert (device.owners, device.created_by) == ({"note": "netbox"}, None)
