@@ -108,10 +108,15 @@ def print_table(page: Page, resources: Sequence[Resource]) -> None:
     totals = Counter((resource.kind, resource.action) for resource in resources)
     tiers: dict[str, set[int]] = {}
     for resource in resources:
-        tiers.setdefault(resource.kind, set()).add(resource.tier)
+        for kind in (resource.kind, *(item.kind for item in resource.cascade)):
+            tiers.setdefault(kind, set()).add(resource.tier)
+    if cascaded := Counter(item.kind for resource in resources for item in resource.cascade[1:]):
+        table.add_column("- cascade", justify="right", header_style="bold red")
     for kind in sorted(tiers):
         row = [totals[kind, action] for action in COVERAGE_ACTIONS]
         cells = [Text(f"{n:,}", style=STYLES[a] if n else "dim") for a, n in zip(COVERAGE_ACTIONS, row, strict=True)]
+        if cascaded:
+            cells.append(Text(f"{cascaded[kind]:,}", style="red" if cascaded[kind] else "dim"))
         table.add_row(Text(format_name(kind)), Text(_format_tiers(tiers[kind])), *cells)
     page.add_block(table, 2)
 

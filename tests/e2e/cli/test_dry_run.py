@@ -226,3 +226,19 @@ def _recording(sandbox: RunningSandbox) -> Iterator[tuple[str, list[str]]]:
         server.shutdown()
         thread.join()
         server.server_close()
+
+
+def test_dry_run_finds_the_blocker_that_would_refuse_a_delete(cli: CommandLine, here: InProcessCli) -> None:
+    cli.source({"name": "red"}, {"name": "green"})
+    assert cli.apply(cli.plan()).returncode == 0
+    cli.source({"name": "green"})
+    planned, sent = cli.plan("--prune", "--allow-rowcount-drop"), cli.mutations()
+    (effect,) = _dry_run(here, planned["run"])["effects"]
+    assert (effect["outcome"], effect["cascade"][0]["values"], cli.mutations()) == ("deleted", {"name": "red"}, sent)
+    fields = {"name": "acme", "tags": [effect["destination_id"]]}
+    cli.sandbox.store.create("OrganizationManufacturer", fields, branch=cli.branch)
+    refused = here.run("apply", "--dry-run", planned["run"])
+    assert refused.returncode == cli.apply(planned, "--allow-deletes").returncode != 0
+    assert "acme" in refused.stderr
+    review = here.run("plan", "--config-file", "config.yml", "--prune", "--allow-rowcount-drop").stdout
+    assert '! BuiltinTag(name="red"): OrganizationManufacturer(name="acme") refers to' in review
