@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import ClassVar
 
-from ledger.core.errors import ApplyLedgerError, ConfigurationError, ErrorGroup, Finding
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, ErrorGroup
 from ledger.core.exit_codes import ExitCode
 
 
@@ -77,24 +76,6 @@ class PruneRefusedError(PlanningError):
 
 class SourceUnreadableError(PlanningError):
     """A source endpoint is missing or has invalid content."""
-
-    def __init__(
-        self,
-        message: str,
-        *,
-        checked: str,
-        expected: str,
-        found: str,
-        next_action: str,
-        findings: Sequence[Finding] = (),
-    ) -> None:
-        super().__init__(message, checked=checked, expected=expected, found=found, next_action=next_action)
-        self._findings = tuple(findings)
-
-    @property
-    def findings(self) -> tuple[Finding, ...]:
-        """One finding for each invalid row, or else the error itself."""
-        return self._findings or super().findings
 
 
 class SyncBusyError(ApplyLedgerError):

@@ -109,7 +109,7 @@ class _IntakeBenchmark:
 
             settings = IntakeSettings(brokers=topic.brokers, topic=topic.name, group=f"intake-{topic.name}")
             started = time.perf_counter()
-            await Intake(settings, handler.handle, handle_batch=handle_and_count).run_until(stop)
+            await Intake(settings, handle_and_count).run_until(stop)
             return self._count / (time.perf_counter() - started)
 
     async def measure_baseline(self) -> float:

@@ -41,7 +41,6 @@ _METADATA_MAX_AGE_MS = 10_000
 """How soon new partitions are noticed. aiokafka's default is five minutes."""
 
 _Batches = dict[TopicPartition, list[ConsumerRecord[bytes, bytes]]]
-HandleMessage = Callable[[ReceivedMessage], Awaitable[object]]
 Heartbeat = Callable[[], None]
 HandleBatch = Callable[[Sequence[ReceivedMessage], Heartbeat], Awaitable[object]]
 
@@ -52,18 +51,16 @@ class Intake:
     def __init__(
         self,
         settings: IntakeSettings,
-        handle: HandleMessage,
+        handle_batch: HandleBatch,
         *,
-        handle_batch: HandleBatch | None = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         """Set up the intake without connecting.
 
-        ``handle`` must store one message durably before it returns. If ``handle_batch`` is given, it is used instead.
-        It receives several messages of one partition and a heartbeat to call whenever it makes progress.
+        ``handle_batch`` receives messages of one partition and a heartbeat to call whenever it makes progress. It must
+        store them durably before it returns.
         """
         self._settings = settings
-        self._handle = handle
         self._handle_batch = handle_batch
         self._clock = clock
         self._last_heartbeat = clock()
@@ -247,14 +244,14 @@ class Intake:
         """Store the records of one partition, then commit the offset after the last one stored."""
         next_offset: int | None = None
         ledger_unavailable = False
-        size = 1 if self._handle_batch is None else self._settings.batch_size
+        size = self._settings.batch_size
         for first in range(0, len(records), size):
             # After a rebalance, the partition's new owner reads these records again.
             if self._rebalances.epoch != epoch or stop.is_set():
                 break
             batch = records[first : first + size]
             try:
-                await self._handle_messages([_to_message(record) for record in batch])
+                await self._handle_batch([_to_message(record) for record in batch], self._heartbeat)
             except TransientStoreError as exc:
                 _log.warning(
                     "ledger unavailable, message postponed", place=str(_get_location(batch[0])), error=str(exc)
@@ -270,14 +267,6 @@ class Intake:
             await self._commit(consumer, {partition: next_offset})
         if ledger_unavailable:
             await wait_unless_stopped(stop, self._settings.retry_wait)
-
-    async def _handle_messages(self, messages: Sequence[ReceivedMessage]) -> None:
-        if self._handle_batch is not None:
-            await self._handle_batch(messages, self._heartbeat)
-            return
-        for message in messages:
-            await self._handle(message)
-            self._heartbeat()
 
     def _heartbeat(self) -> None:
         self._last_heartbeat = self._clock()

@@ -15,6 +15,7 @@ from starlette.types import ASGIApp
 
 from consumers.sandbox.app import create_app
 from ledger.core.errors import ConfigurationError
+from ledger.runtime.http_server import get_listener_url, open_listener
 
 _KEEP_ALIVE_SECONDS = 5
 
@@ -51,8 +52,8 @@ def serve(
         ConfigurationError: The schema document is invalid, or the address is not available.
     """
     sandbox = create_app(load_schema_document(schema_path), token=token, seed=seed)
-    listener, url = listen(host, port)
-    _ForegroundServer(sandbox, lambda: started(url)).run(sockets=[listener])
+    listener = open_listener(host, port)
+    _ForegroundServer(sandbox, lambda: started(get_listener_url(listener))).run(sockets=[listener])
 
 
 class SandboxServer(uvicorn.Server):
@@ -92,27 +93,6 @@ class _ForegroundServer(SandboxServer):
         finally:
             for number, handler in previous.items():
                 signal.signal(number, handler)
-
-
-def listen(host: str, port: int) -> tuple[socket.socket, str]:
-    """Return a bound socket and its URL."""
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    # asyncio disables Nagle's algorithm only if the protocol is explicit. Otherwise each response waits 40 ms.
-    listener = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
-    listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    try:
-        listener.bind((host, port))
-    except OSError as exc:
-        listener.close()
-        raise ConfigurationError(
-            f"The sandbox cannot listen on {host} port {port}: {exc.strerror or exc}.",
-            checked="the address of the sandbox",
-            expected="an available address",
-            found=f"{host} port {port}: {exc.strerror or exc}",
-            next_action="choose another port, or 0 for a free one",
-        ) from exc
-    url_host = f"[{host}]" if family is socket.AF_INET6 else host
-    return listener, f"http://{url_host}:{listener.getsockname()[1]}"
 
 
 def _build_document_error(path: Path, reason: str) -> ConfigurationError:

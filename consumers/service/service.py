@@ -157,7 +157,7 @@ class Service:
                     outcome = "refused" if receipt is None else ("taken" if receipt.first else "repeated")
                     self.metrics.messages.labels(outcome).inc()
 
-            self._running_intake = Intake(self.intake, handler.handle, handle_batch=handle_and_count)
+            self._running_intake = Intake(self.intake, handle_and_count)
             try:
                 await self._running_intake.run_until(stop)
             finally:

@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 from collections.abc import Awaitable, Callable, Sequence
 
 from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
@@ -17,7 +16,6 @@ from starlette.routing import Route
 
 from consumers.service.metrics import ServiceMetrics
 from consumers.service.supervisor import Component
-from ledger.core.errors import ConfigurationError
 from ledger.runtime.http_server import get_listener_url, open_listener, serve_until
 
 HealthCheck = Callable[[], dict[str, str]]
@@ -48,7 +46,7 @@ class StatusServer:
         self._liveness = liveness
         self._readiness = readiness
         self._refresh = refresh
-        self._listener = _listen(host, port)
+        self._listener = open_listener(host, port)
         self.address = get_listener_url(self._listener)
 
     async def run_until(self, stop: asyncio.Event) -> None:
@@ -72,16 +70,3 @@ class StatusServer:
         problems = check()
         state = {component.name: component.problem or "runs" for component in self._components} | problems
         return JSONResponse({"ok": not problems, "parts": state}, status_code=503 if problems else 200)
-
-
-def _listen(host: str, port: int) -> socket.socket:
-    try:
-        return open_listener(host, port)
-    except OSError as exc:
-        raise ConfigurationError(
-            f"Cannot listen for metrics on {host} port {port}.",
-            checked="--metrics-port and --metrics-host",
-            expected="an available address",
-            found=f"{host} port {port}: {exc.strerror or exc}",
-            next_action="choose another port, or 0 for a free one",
-        ) from exc

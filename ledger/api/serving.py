@@ -92,16 +92,7 @@ def listen(host: str, port: int, *, local: bool) -> socket.socket:
             found=host,
             next_action="listen on a loopback address, or omit --local and run `apply-ledger token create`",
         )
-    try:
-        return open_listener(host, port)
-    except OSError as exc:
-        raise ConfigurationError(
-            f"Cannot listen on {host} port {port}: {exc.strerror or exc}.",
-            checked="--host and --port",
-            expected="an available address",
-            found=f"{host} port {port}: {exc.strerror or exc}",
-            next_action="choose another port, or 0 for a free one",
-        ) from exc
+    return open_listener(host, port)
 
 
 def is_loopback(host: str) -> bool:

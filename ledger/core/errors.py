@@ -75,7 +75,17 @@ class ApplyLedgerError(Exception):
         cls.code = vars(cls).get("code", cls.__name__)
         _DESCRIPTIONS[cls.code] = (cls.__doc__ or "").partition("\n")[0]
 
-    def __init__(self, message: str, *, checked: str, expected: str, found: str, next_action: str) -> None:
+    def __init__(
+        self,
+        message: str,
+        *,
+        checked: str,
+        expected: str,
+        found: str,
+        next_action: str,
+        findings: Sequence[Finding] = (),
+    ) -> None:
+        self._findings = tuple(findings)
         self.message = sanitize_message(message)
         self.checked = sanitize_message(checked)
         self.expected = sanitize_message(expected)
@@ -86,8 +96,8 @@ class ApplyLedgerError(Exception):
 
     @property
     def findings(self) -> tuple[Finding, ...]:
-        """The problems behind this error: exactly one, unless it is a group."""
-        return (
+        """The problems behind this error: the given ones, or else the error itself."""
+        return self._findings or (
             Finding(
                 name=self.code,
                 message=self.message,
@@ -111,19 +121,14 @@ class ErrorGroup(ApplyLedgerError):
     def __init__(self, message: str, *, checked: str, findings: Sequence[Finding], next_action: str) -> None:
         if not findings:
             raise ValueError("an error group needs at least one finding")
-        self._findings = tuple(findings)
         super().__init__(
             message,
             checked=checked,
             expected="no findings",
             found=f"{len(findings)} finding{'s' if len(findings) != 1 else ''}",
             next_action=next_action,
+            findings=findings,
         )
-
-    @property
-    def findings(self) -> tuple[Finding, ...]:
-        """All findings, in the order in which they were found."""
-        return self._findings
 
     def __str__(self) -> str:
         lines = [f"{self.message} {format_sentence(self.next_action)} ({self.checked}: {self.found})"]

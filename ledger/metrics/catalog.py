@@ -1,8 +1,10 @@
 """All metric declarations. ``docs/reference/metrics.md`` is generated from them."""
 
 from __future__ import annotations
-
-from ledger.metrics.declarations import Kind, Label, Metric, Process
+from ledger.metrics.declarations import Kind
+from ledger.metrics.declarations import Label
+from ledger.metrics.declarations import Metric
+from ledger.metrics.declarations import Process
 
 WORK, SERVE = (Process.WORK,), (Process.SERVE,)
 BOTH = (Process.WORK, Process.SERVE)
@@ -179,37 +181,8 @@ SLOW_READERS = Metric(
 AUDITS = Metric("apply_ledger_audits", Kind.GAUGE, "Audits in progress.", SERVE)
 ENDED_AUDITS = Metric("apply_ledger_ended_audits", Kind.COUNTER, "Finished audits, by result.", SERVE, (AUDIT_RESULT,))
 
-METRICS: tuple[Metric, ...] = (
-    BUILD_INFO,
-    DATABASE_UP,
-    HEAD_POSITION,
-    OPEN_COMMANDS,
-    OLDEST_OPEN_COMMAND,
-    CHECKPOINT_POSITION,
-    CHECKPOINT_AGE,
-    OPEN_CONFLICTS,
-    PROJECTION_LAG,
-    LEASE_HELD,
-    RUN_OPERATIONS,
-    SETTLING,
-    OPERATIONS,
-    DELETED_OBJECTS,
-    RUNS,
-    INTAKE_MESSAGES,
-    RELAY_EVENTS,
-    RELAY_POSITION,
-    PART_UP,
-    PART_RESTARTS,
-    HTTP_REQUESTS,
-    HTTP_SECONDS,
-    AUTHENTICATION_FAILURES,
-    RATE_LIMITED,
-    EVENT_STREAMS,
-    STREAMED_EVENTS,
-    SLOW_READERS,
-    AUDITS,
-    ENDED_AUDITS,
-)
+METRICS = tuple(value for value in list(globals().values()) if isinstance(value, Metric))
+"""Every metric that is declared above, in order."""
 
 
 def get_metrics(process: Process) -> tuple[Metric, ...]:

@@ -12,6 +12,8 @@ from typing import Any
 
 import uvicorn
 
+from ledger.core.errors import ConfigurationError
+
 _BACKLOG = 1024
 
 
@@ -27,19 +29,26 @@ def open_listener(host: str, port: int) -> socket.socket:
     """Return a socket that listens on a host name or an IPv4 or IPv6 address. Port 0 selects a free port.
 
     Raises:
-        OSError: The address cannot be resolved or bound.
+        ConfigurationError: The address cannot be resolved or bound.
     """
     listener: socket.socket | None = None
     try:
         family, kind, protocol, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
+        # asyncio disables Nagle's algorithm only if the protocol is explicit. Otherwise each response waits 40 ms.
         listener = socket.socket(family, kind, protocol)
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         listener.bind(address)
         listener.listen(_BACKLOG)
-    except OSError:
+    except OSError as exc:
         if listener is not None:
             listener.close()
-        raise
+        raise ConfigurationError(
+            f"Cannot listen on {host} port {port}: {exc.strerror or exc}.",
+            checked="the address to listen on",
+            expected="an available address",
+            found=f"{host} port {port}: {exc.strerror or exc}",
+            next_action="choose another port, or 0 for a free one",
+        ) from exc
     return listener
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from ledger.core.errors import ApplyLedgerError, Finding
+from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.destination import ProvenUnwrittenError
 from ledger.plan.format import errors as planning
@@ -21,24 +21,6 @@ from ledger.plan.validation.values import check_operation_values, require_known_
 
 class OperationRefusedError(ProvenUnwrittenError):
     """An operation is invalid and was not sent."""
-
-    def __init__(
-        self,
-        message: str,
-        *,
-        checked: str,
-        expected: str,
-        found: str,
-        next_action: str,
-        problems: Sequence[Finding] = (),
-    ) -> None:
-        super().__init__(message, checked=checked, expected=expected, found=found, next_action=next_action)
-        self._problems = tuple(problems)
-
-    @property
-    def findings(self) -> tuple[Finding, ...]:
-        """All problems with the operation."""
-        return self._problems or super().findings
 
 
 class UnkeyedCreateRefusedError(OperationRefusedError, planning.UnkeyedCreateRefusedError):
@@ -88,7 +70,7 @@ def combine_errors(problems: Sequence[ApplyLedgerError], *, operation_id: str) -
         expected=first.expected,
         found=first.found + others,
         next_action=first.next_action,
-        problems=[finding for problem in problems for finding in problem.findings],
+        findings=[finding for problem in problems for finding in problem.findings],
     )
 
 

@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeVar
 
 from consumers.infrahub.client.errors import DestinationReadError, TransientReadError
-from consumers.infrahub.client.exchange import FailedExchange
 from consumers.infrahub.client.gateway import InfrahubGateway
 from ledger.core.schema import Kind
 from ledger.destination import IncompleteExtractionError, Protection
@@ -149,10 +148,7 @@ async def _read(
     gateway: InfrahubGateway, kind: str, query: str, variables: Mapping[str, Any], parse: Callable[[Any], T]
 ) -> T:
     subject = f"the {kind} objects"
-    try:
-        data = await gateway.read(query, variables)
-    except FailedExchange as exc:
-        raise gateway.build_read_error(exc.exchange, subject) from None
+    data = await gateway.fetch(query, variables, subject)
     try:
         return parse(data)
     except (KeyError, TypeError, ValueError):

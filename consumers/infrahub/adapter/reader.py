@@ -90,10 +90,7 @@ class InfrahubReader:
         counts: dict[str, int] = {}
         for start in range(0, len(kinds), _COUNT_BATCH_SIZE):
             batch = tuple(kinds[start : start + _COUNT_BATCH_SIZE])
-            try:
-                data = await self._gateway.read(build_count_query(batch), {})
-            except FailedExchange as exc:
-                raise self._gateway.build_read_error(exc.exchange, f"the {', '.join(batch)} objects") from None
+            data = await self._gateway.fetch(build_count_query(batch), {}, f"the {', '.join(batch)} objects")
             for kind in batch:
                 count = read_count(data, kind)
                 if count is None:
@@ -159,10 +156,7 @@ class InfrahubReader:
 
     async def is_default_branch(self) -> bool:
         """Return whether the branch is the server's default one, or raise ``DestinationReadError``."""
-        try:
-            data = await self._gateway.read("query Branches { Branch { name is_default } }", {})
-        except FailedExchange as exc:
-            raise self._gateway.build_read_error(exc.exchange, "the branches") from None
+        data = await self._gateway.fetch("query Branches { Branch { name is_default } }", {}, "the branches")
         return {"name": self.binding.branch, "is_default": True} in (data.get("Branch") or ())
 
     async def find_account(self, name: str, *, group: bool) -> Account | None:

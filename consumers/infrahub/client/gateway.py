@@ -87,6 +87,13 @@ class InfrahubGateway:
             raise ValueError("read() cannot send a document that may write")
         return await self.retry_read(self._execute, query, variables)
 
+    async def fetch(self, query: str, variables: Mapping[str, Any], subject: str) -> Mapping[str, Any]:
+        """Send a query and return its ``data``, or raise a ``DestinationReadError`` about ``subject``."""
+        try:
+            return await self.read(query, variables)
+        except FailedExchange as exc:
+            raise self.build_read_error(exc.exchange, subject) from None
+
     async def get(self, path: str) -> httpx.Response:
         """Send an authenticated GET request.
 

@@ -66,10 +66,7 @@ class AccountChecks:
             raise self._gateway.build_read_error(exc.exchange, "the account profile") from None
         # The server has no account query, but any successful query proves that the token is valid.
         self.reports_permissions = False
-        try:
-            await self._gateway.read(_PROBE_QUERY, {})
-        except FailedExchange as probe_error:
-            raise self._gateway.build_read_error(probe_error.exchange, "the GraphQL API") from None
+        await self._gateway.fetch(_PROBE_QUERY, {}, "the GraphQL API")
         return good("accepted; the server does not report the account")
 
     async def check_role(self) -> Diagnosis:
@@ -78,10 +75,7 @@ class AccountChecks:
             return good("no global permission is needed outside the default branch")
         if not self.reports_permissions:
             return skipped("the server does not report permissions")
-        try:
-            data = await self._gateway.read(_PERMISSIONS_QUERY, {})
-        except FailedExchange as exc:
-            raise self._gateway.build_read_error(exc.exchange, "the global permissions") from None
+        data = await self._gateway.fetch(_PERMISSIONS_QUERY, {}, "the global permissions")
         permissions = _parse_global_permissions(data)
         if permissions is None:
             return warning(

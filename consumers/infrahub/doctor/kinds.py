@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from consumers.infrahub.adapter.schema import fetch_schema
-from consumers.infrahub.client.exchange import FailedExchange
 from consumers.infrahub.client.gateway import InfrahubGateway
 from consumers.infrahub.doctor.account import AccountChecks
 from consumers.infrahub.doctor.server import ServerChecks
@@ -105,10 +104,7 @@ class KindChecks:
             return skipped(_NO_CONFIGURATION if self._identities is None else "no kinds to check")
         if not self._account.reports_permissions:
             return skipped("the server does not report permissions")
-        try:
-            data = await self._gateway.read(_build_permissions_query(self._kinds), {})
-        except FailedExchange as exc:
-            raise self._gateway.build_read_error(exc.exchange, "the object permissions") from None
+        data = await self._gateway.fetch(_build_permissions_query(self._kinds), {}, "the object permissions")
         allowed = {"ALLOW", "ALLOW_DEFAULT" if self._server.is_default_branch else "ALLOW_OTHER"}
         denied: dict[str, list[str]] = {}
         unknown: list[str] = []

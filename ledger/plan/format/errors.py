@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any, ClassVar
 
-from ledger.core.errors import ApplyLedgerError, Finding
+from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 
 
@@ -16,24 +16,6 @@ class PlanArtifactError(ApplyLedgerError):
     """
 
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
-
-    def __init__(
-        self,
-        message: str,
-        *,
-        checked: str,
-        expected: str,
-        found: str,
-        next_action: str,
-        findings: Sequence[Finding] = (),
-    ) -> None:
-        super().__init__(message, checked=checked, expected=expected, found=found, next_action=next_action)
-        self._findings = tuple(findings)
-
-    @property
-    def findings(self) -> tuple[Finding, ...]:
-        """The individual findings or, without any, the error itself."""
-        return self._findings or super().findings
 
 
 class PlanArtifactAbsentError(PlanArtifactError):

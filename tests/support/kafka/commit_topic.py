@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any
@@ -12,12 +12,15 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic, RecordsToDelete
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 
-from consumers.intake.consumer import HandleMessage, Intake
+from consumers.intake.consumer import Heartbeat, Intake
+from consumers.intake.handler import ReceivedMessage
 from consumers.intake.settings import IntakeSettings
 from ledger.events.commit import PlanCommit
 from ledger.kafka.commit_message import Headers, Message, encode_commit
 from producers.runs.publish import PublishSettings
 from tests.support.waiting import until_true
+
+HandleMessage = Callable[[ReceivedMessage], Awaitable[object]]
 
 RawMessage = tuple[bytes | None, bytes | None, Headers]
 """The key, value and headers of an arbitrary message."""
@@ -153,7 +156,7 @@ class CommitTopic:
     async def run_intake(self, handle: HandleMessage, **changes: Any) -> AsyncIterator[asyncio.Task[None]]:
         """Run an intake for the duration of the block, and raise any error that ended it."""
         stop = asyncio.Event()
-        task = asyncio.create_task(Intake(self.intake_settings(**changes), handle).run_until(stop))
+        task = asyncio.create_task(create_intake(self.intake_settings(**changes), handle).run_until(stop))
         try:
             yield task
         finally:
@@ -170,3 +173,13 @@ class CommitTopic:
 
         async with self.run_intake(handle, **changes) as task:
             await until_true(is_committed)
+
+
+def create_intake(settings: IntakeSettings, handle: HandleMessage) -> Intake:
+    """Return an intake that handles one message at a time."""
+
+    async def handle_batch(messages: Sequence[ReceivedMessage], _heartbeat: Heartbeat) -> None:
+        (message,) = messages
+        await handle(message)
+
+    return Intake(settings.model_copy(update={"batch_size": 1}), handle_batch)

@@ -19,10 +19,11 @@ from consumers.sandbox.faults import SandboxFaults
 from consumers.sandbox.journal import Journal
 from consumers.sandbox.model.branch import BranchStore
 from consumers.sandbox.model.records import Node
-from consumers.sandbox.server import SandboxServer, listen, load_schema_document
+from consumers.sandbox.server import SandboxServer, load_schema_document
 from consumers.sandbox.store.store import SandboxStore, utc_now
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
+from ledger.runtime.http_server import get_listener_url, open_listener
 
 _START_SECONDS = 30.0
 _STOP_SECONDS = 10.0
@@ -85,7 +86,8 @@ class RunningSandbox:
             ConfigurationError: The address is not available.
             TimeoutError: The server did not start.
         """
-        listener, self._url = listen(*self._address)
+        listener = open_listener(*self._address)
+        self._url = get_listener_url(listener)
         ready = threading.Event()
         server = self._server = _ThreadServer(self._sandbox, ready.set)
         self._thread = threading.Thread(

@@ -10,6 +10,7 @@ from typing import Any
 import httpx
 import pytest
 
+from ledger.core.errors import ConfigurationError
 from ledger.runtime.http_server import get_listener_url, open_listener, serve_until
 
 
@@ -44,7 +45,7 @@ async def test_serves_until_stopped_then_closes_socket(host: str) -> None:
 
 
 async def test_port_in_use_raises() -> None:
-    with open_listener("127.0.0.1", 0) as taken, pytest.raises(OSError, match="in use"):
+    with open_listener("127.0.0.1", 0) as taken, pytest.raises(ConfigurationError, match="in use"):
         open_listener("127.0.0.1", taken.getsockname()[1])
 
 

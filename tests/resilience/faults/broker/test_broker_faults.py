@@ -9,7 +9,6 @@ import uuid
 
 import pytest
 
-from consumers.intake.consumer import Intake
 from consumers.intake.errors import BrokerUnavailableError
 from consumers.intake.handler import MessageHandler, ReceivedMessage
 from consumers.relay.errors import EventsNotSentError
@@ -23,7 +22,7 @@ from ledger.kafka.commit_message import Message, encode_commit
 from ledger.store.ledger import Ledger
 from producers.runs.publish import BrokerNotReachedError, CommitPublisher, PublishSettings, PublishUnknownError
 from scripts.servers.kafka_broker import KafkaCluster
-from tests.support.kafka.commit_topic import CommitTopic
+from tests.support.kafka.commit_topic import CommitTopic, create_intake
 from tests.support.kafka.faults import LedgerProbe, hold_fault, make_commits, publish_all
 from tests.support.ledgers.store import BINDING
 from tests.support.servers.postgres import PostgresServer, migrate_fully
@@ -200,7 +199,7 @@ async def test_g11_unresolvable_host_is_reported_by_publisher_and_intake(kafka: 
         with pytest.raises(BrokerNotReachedError, match=r"no-such-host\.invalid"):
             await publisher.publish(make_commits(1)[0])
     with pytest.raises(BrokerUnavailableError, match=r"no-such-host\.invalid"):
-        await Intake(topic.intake_settings(start_within=0.5), _ignore).run_until(asyncio.Event())
+        await create_intake(topic.intake_settings(start_within=0.5), _ignore).run_until(asyncio.Event())
 
 
 async def _ignore(message: ReceivedMessage) -> None:

@@ -7,10 +7,10 @@ import os
 import signal
 import sys
 
-from consumers.intake.consumer import Intake
 from consumers.intake.handler import MessageHandler, ReceivedMessage
 from consumers.intake.settings import IntakeSettings
 from ledger.store.ledger import Ledger
+from tests.support.kafka.commit_topic import create_intake
 from tests.support.ledgers.store import BINDING
 
 
@@ -26,7 +26,7 @@ async def main(settings: IntakeSettings, dsn: str, kill_after: int) -> None:
             if taken == kill_after:
                 os.kill(os.getpid(), signal.SIGKILL)
 
-        await Intake(settings, take).run_until(asyncio.Event())
+        await create_intake(settings, take).run_until(asyncio.Event())
 
 
 if __name__ == "__main__":

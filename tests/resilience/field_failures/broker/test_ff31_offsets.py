@@ -7,14 +7,13 @@ import sys
 
 import pytest
 
-from consumers.intake.consumer import Intake
 from consumers.intake.errors import BrokerUnavailableError, IntakeStuckError, MissingTopicError, OffsetsDeletedError
 from consumers.intake.handler import MessageHandler, ReceivedMessage
 from ledger.events.commit import PlanCommit
 from ledger.store.db.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
-from tests.support.kafka.commit_topic import CommitTopic
+from tests.support.kafka.commit_topic import CommitTopic, create_intake
 from tests.support.ledgers.store import BINDING, make_commit
 from tests.support.waiting import until, until_true
 
@@ -108,7 +107,7 @@ async def test_ff31_stop_mid_batch_commits_only_handled_messages(
         if len(taken) == 4:
             stop.set()
 
-    await Intake(topic.intake_settings(), take).run_until(stop)
+    await create_intake(topic.intake_settings(), take).run_until(stop)
     assert taken == [0, 1, 2, 3]
     assert await topic.get_committed_offset() == 4
 
@@ -162,10 +161,10 @@ async def test_ff31_new_group_starts_at_oldest_message(topic: CommitTopic) -> No
 async def test_ff31_missing_topic_and_broker_are_reported(topic: CommitTopic) -> None:
     missing = topic.intake_settings(topic="no-such-topic", start_within=3.0, request_timeout=2.0)
     with pytest.raises(MissingTopicError, match="no-such-topic"):
-        await Intake(missing, Recorder().handle).run_until(asyncio.Event())
+        await create_intake(missing, Recorder().handle).run_until(asyncio.Event())
     unreachable = topic.intake_settings(brokers="127.0.0.1:1", start_within=0.5)
     with pytest.raises(BrokerUnavailableError, match=r"127\.0\.0\.1:1"):
-        await Intake(unreachable, Recorder().handle).run_until(asyncio.Event())
+        await create_intake(unreachable, Recorder().handle).run_until(asyncio.Event())
 
 
 @pytest.mark.rules("G10")

@@ -17,8 +17,8 @@ from aiokafka.errors import (
 )
 
 from consumers.intake import consumer as reading
-from consumers.intake.consumer import Intake
 from consumers.intake.settings import IntakeSettings
+from tests.support.kafka.commit_topic import create_intake
 
 PARTITION = TopicPartition("plan-commits", 0)
 SETTINGS = IntakeSettings(brokers="127.0.0.1:1", retry_wait=0.001)
@@ -75,7 +75,7 @@ async def find_start_offset(failure: BaseException, monkeypatch: pytest.MonkeyPa
         raise AssertionError(message)
 
     async with asyncio.timeout(30):
-        await Intake(SETTINGS, handle).run_until(stop)
+        await create_intake(SETTINGS, handle).run_until(stop)
     return client.position
 
 

@@ -142,7 +142,7 @@ async def test_g10_slow_split_batch_sends_heartbeats() -> None:
 
     for take_together in (together, None):
         settings = IntakeSettings(brokers="localhost:1")
-        intake = Intake(settings, handler.handle, handle_batch=take_together, clock=lambda: now)
+        intake = Intake(settings, take_together, clock=lambda: now)
         await intake._handle_messages(_messages(6))
     assert silent == [20.0] * 12
 
