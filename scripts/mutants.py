@@ -82,6 +82,13 @@ MUTANTS = (
         "tests/integration/audit/history/test_deletes.py::test_lost_delete_is_in_doubt_until_it_is_confirmed",
     ),
     Mutant(
+        "a changed snapshot is digested again",
+        "ledger/plan/storage/snapshot_process.py",
+        "hashlib.sha256(data).digest()",
+        "os.fsencode(path)",
+        "tests/unit/plan/storage/test_snapshot_process.py::test_own_snapshot_needs_no_subprocess_until_it_changes",
+    ),
+    Mutant(
         "a release precedes the write that needs it",
         "producers/diff/dependencies.py",
         "list(self.get_releasers(draft)), []",

@@ -1,7 +1,7 @@
 """Event kinds and the models of their bodies.
 
 Bodies are canonical JSON (A14) and are hashed as stored. They never depend on the time of the append, so a retry
-produces the same bytes. To change a body, add a new version here and an upcast in :mod:`ledger.projections.fold`.
+produces the same bytes. To change a body, add a new version here and read both in :mod:`ledger.projections.fold`.
 """
 
 from __future__ import annotations

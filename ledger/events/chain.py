@@ -69,12 +69,7 @@ class ChainVerifier:
 
         Verification continues from the stored hash, so a changed event is reported only once.
         """
-        # Nearly all events are valid, so run the detailed checks only if the quick one fails.
-        breaks = (
-            []
-            if self._is_valid(event)
-            else [*self._check_position(event), *self._check_link(event), *self._check_hash(event)]
-        )
+        breaks = [*self._check_position(event), *self._check_link(event), *self._check_hash(event)]
         self.position = event.position
         self.head = event.hash
         self.events += 1
@@ -84,18 +79,6 @@ class ChainVerifier:
         """Continue after events that the caller has verified with all checks of :meth:`feed`."""
         self.position, self.head = position, head
         self.events += events
-
-    def _is_valid(self, event: StoredEvent) -> bool:
-        try:
-            return (
-                event.position == self.position + 1
-                and event.prev_hash == self.head
-                and event.url == self.url
-                and event.branch == self.branch
-                and event_hash(event) == event.hash
-            )
-        except ValueError:
-            return False
 
     def _check_position(self, event: StoredEvent) -> list[ChainBreak]:
         breaks = []

@@ -1,10 +1,8 @@
 """All metric declarations. ``docs/reference/metrics.md`` is generated from them."""
 
 from __future__ import annotations
-from ledger.metrics.declarations import Kind
-from ledger.metrics.declarations import Label
-from ledger.metrics.declarations import Metric
-from ledger.metrics.declarations import Process
+
+from ledger.metrics.declarations import Kind, Label, Metric, Process
 
 WORK, SERVE = (Process.WORK,), (Process.SERVE,)
 BOTH = (Process.WORK, Process.SERVE)

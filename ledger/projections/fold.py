@@ -7,8 +7,7 @@ version, which is stored next to the old one.
 
 from __future__ import annotations
 
-import json
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from datetime import UTC
 from typing import Any, Generic, NamedTuple, Protocol, Self, TypeVar
@@ -20,11 +19,6 @@ from ledger.events.commit import format_utc
 from ledger.events.encoding import decode_event
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.projections.errors import UnreadableBodyError, UnreadableDocumentError
-
-Upcast = Callable[[Mapping[str, Any]], Mapping[str, Any]]
-
-UPCASTS: Mapping[tuple[str, int], Upcast] = {}
-"""Functions that convert a body to its next version, by ``(kind, version)``. All bodies are at version 1 so far."""
 
 
 class Key(NamedTuple):
@@ -164,14 +158,9 @@ def is_recognised(event: StoredEvent) -> bool:
 
 
 def parse_body(event: StoredEvent) -> Body:
-    """Parse and upcast the body of a recognised event. Raise ``UnreadableBodyError`` if it is invalid."""
+    """Parse the body of a recognised event. Raise ``UnreadableBodyError`` if it is invalid."""
     try:
-        if event.schema_version == SCHEMA_VERSION:
-            return BODIES[event.kind].model_validate_json(event.body)
-        body: Mapping[str, Any] = json.loads(event.body)
-        for version in range(event.schema_version, SCHEMA_VERSION):
-            body = UPCASTS[event.kind, version](body)
-        return BODIES[event.kind].model_validate_json(canonical_json_bytes(body))
+        return BODIES[event.kind].model_validate_json(event.body)
     except ValueError as exc:
         raise UnreadableBodyError(
             f"Event {event.position} of {event.url} [{event.branch}] has an invalid {event.kind} body.",

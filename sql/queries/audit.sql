@@ -221,15 +221,8 @@ select recorded_at from ledger.event where binding_id = $1 and position = $2;
 select position, kind, run_id, ordinal, recorded_at, body from ledger.event
 where binding_id = $1 and position > $2 and position <= $3 order by position limit $4;
 
--- name: live_documents_page
--- A projection's live documents after the key ($4, $5), or from the start if it is null.
-select subject, item, document from ledger.projection_document
-where projection = $1 and version = $2 and slot = 'live' and binding_id = $3
-  and ($4::text is null or (subject, item) > ($4, $5::text))
-order by subject, item limit $6;
-
 -- name: hashed_documents_page
--- Like live_documents_page, encoded for hashing: length-prefixed subject, item and text.
+-- One page of live documents, encoded for hashing: length-prefixed subject, item and text.
 select int8send(octet_length(subject)) || textsend(subject) || int8send(octet_length(item)) || textsend(item)
     || int8send(octet_length(document)) || textsend(document)
 from ledger.projection_document

@@ -33,23 +33,6 @@ from ledger.inbox where binding_id = $1 and command_id = $2;
 -- The body of a run's commit.
 select body from ledger.inbox where binding_id = $1 and run_id = $2 and kind = 'commit';
 
--- name: lifecycle_events
--- A run's lifecycle events, in order.
-select kind, position from ledger.event
-where binding_id = $1 and run_id between $2 and $2
-  and kind in ('plan.committed', 'plan.refused', 'run.started', 'run.resumed', 'run.stopped', 'run.applied',
-               'run.failed', 'run.interrupted', 'approval.requested', 'plan.approved', 'plan.rejected',
-               'plan.reopened', 'plan.superseded')
-order by run_id, position;
-
--- name: run_outcomes
--- The latest outcome of each operation of a run.
-select distinct on (operation_id) operation_id, kind, ordinal, attempt, position
-from ledger.event
-where binding_id = $1 and run_id between $2 and $2
-  and kind in ('operation.applied', 'operation.skipped', 'operation.failed', 'operation.unknown')
-order by operation_id, attempt desc;
-
 -- name: refuse_message
 -- Record an invalid Kafka message.
 select ledger.refuse_message_v1($1, $2, $3, $4, $5, $6, $7, $8, $9);

@@ -66,7 +66,7 @@ select ledger.store_artifact_v1($1, $2, $3, $4, $5, $6);
 
 -- name: artifact
 -- The manifest of a run, as it was verified.
-select run_id, plan_checksum, source, manifest, artifact_digest, stored_at
+select run_id, plan_checksum, source, manifest, artifact_digest
 from ledger.artifact where binding_id = $1 and run_id = $2;
 
 -- name: add_plan_claims

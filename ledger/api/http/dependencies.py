@@ -65,7 +65,8 @@ def _get_service(request: Request) -> ApiService:
     return service
 
 
-def _get_caller(request: Request) -> Caller:
+def get_caller(request: Request) -> Caller:
+    """Return the caller that the middleware has authenticated."""
     caller: Caller = request.scope["caller"]
     return caller
 
@@ -80,11 +81,11 @@ def authorize(request: Request) -> None:
     route = request.scope.get("route")
     path = route.path if isinstance(route, APIRoute) else ""
     if path not in PUBLIC_PATHS:
-        require_permission(_get_caller(request), (request.method, path))
+        require_permission(get_caller(request), (request.method, path))
 
 
 Service = Annotated[ApiService, Depends(_get_service)]
-CurrentCaller = Annotated[Caller, Depends(_get_caller)]
+CurrentCaller = Annotated[Caller, Depends(get_caller)]
 CurrentCredentialCheck = Annotated[CredentialCheck, Depends(_get_credential_check)]
 BindingId = Annotated[int, Path(ge=1, le=2**63 - 1, description="An ID from GET /api/v1/bindings.", examples=[1])]
 RunIdPath = Annotated[str, Path(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$", examples=["20261129T1900-0a1b2c3d"])]

@@ -21,6 +21,7 @@ from ledger.app.queries import views
 from ledger.app.queries.reader import LedgerReader
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.catalog import StoredEvent
+from ledger.runtime.cancellation import wait_unless_stopped
 
 PAGE = 100
 KEEP_ALIVE = 15.0
@@ -86,9 +87,7 @@ class HeadWatcher:
                     self._heads.update(await self._reader.get_head_positions(list(self._watchers)))
                 async with self._moved:
                     self._moved.notify_all()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(self._interval):
-                    await self._closing.wait()
+            await wait_unless_stopped(self._closing, self._interval)
 
 
 class EventStream:

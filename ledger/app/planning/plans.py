@@ -16,6 +16,7 @@ from pydantic import BaseModel, ConfigDict
 
 from consumers.infrahub.client.settings import InfrahubSettings
 from consumers.writer.admission.staleness import check_staleness
+from consumers.writer.state.history import read_history
 from ledger.app.context import (
     Context,
     Reporter,
@@ -491,9 +492,10 @@ async def _find_staleness(ledger: Ledger, binding_id: int, plan: SavedPlan, posi
         ledger_position=position,
         created_at=manifest.created_at,
     )
-    if error is None or (await ledger.get_run_snapshot(binding_id, manifest.run_id)).terminal == "run.applied":
+    if error is None:
         return []
-    return list(error.findings)
+    history = await read_history(manifest.run_id, ledger.iter_events(binding_id, run_id=manifest.run_id))
+    return [] if history.last_terminal == "run.applied" else list(error.findings)
 
 
 async def _find_concurrent_run(ledger: Ledger, row: BindingRow, position: int) -> tuple[str, str] | None:

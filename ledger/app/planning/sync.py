@@ -9,6 +9,7 @@ from typing import Literal, Unpack
 
 from pydantic import BaseModel, ConfigDict
 
+from consumers.writer.state.history import read_history
 from ledger.app.commands import validate_command
 from ledger.app.context import Context
 from ledger.app.ownership.service import OwnershipService
@@ -123,5 +124,7 @@ class Syncs:
             )
         except PlanRefusedError:  # An allowed drop must become the baseline, or the next pass would be refused.
             return False
-        outcomes = (await ledger.get_run_snapshot(row.id, previous.run_id)).outcomes
-        return all(operation.operation_id in outcomes for operation in plan.operations)
+        if not plan.operations:
+            return True
+        outcomes = await read_history(previous.run_id, ledger.iter_events(row.id, run_id=previous.run_id))
+        return all(outcomes.has_success(operation.operation_id) for operation in plan.operations)

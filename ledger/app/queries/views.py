@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
+from dataclasses import asdict
 from datetime import UTC
-from typing import Any, cast
+from typing import Any
 
 from ledger.app.queries import models, run_models
 from ledger.audit.model.records import try_parse_object
@@ -62,14 +63,7 @@ def build_binding_view(
 
 def build_plan_refusal_view(event: RefusalEvent, run: run_models.RunView | None) -> run_models.PlanRefusalView:
     """Combine a ``plan.refused`` event with its run."""
-    return run_models.PlanRefusalView(
-        binding_id=event.binding_id,
-        run_id=event.run_id,
-        position=event.position,
-        recorded_at=event.recorded_at,
-        body=try_parse_object(event.body) or {},
-        run=run,
-    )
+    return run_models.PlanRefusalView(**asdict(event) | {"body": try_parse_object(event.body) or {}}, run=run)
 
 
 def get_outcome(row: OperationRow) -> models.OutcomeName:
@@ -140,30 +134,13 @@ def _remove_line_breaks(body: str) -> str:
 
 def build_command_view(row: CommandRow) -> models.CommandView:
     """Build the view of an inbox row."""
-    command = row.command
-    return models.CommandView(
-        inbox_id=command.inbox_id,
-        command_id=str(command.command_id),
-        kind=command.kind,
-        run_id=command.run_id,
-        state=command.state,
-        position=command.position,
-        received_at=command.received_at,
-        closed_at=row.closed_at,
-        body=cast("dict[str, Any]", command.body),
-    )
+    fields = asdict(row.command) | {"command_id": str(row.command.command_id)}
+    return models.CommandView(**fields, closed_at=row.closed_at)
 
 
 def build_refused_message_view(row: RefusedMessage) -> models.RefusedMessageView:
     """Build the view of a refused Kafka message."""
-    return models.RefusedMessageView(
-        topic=row.topic,
-        partition=row.partition,
-        offset=row.offset,
-        digest=row.digest.hex(),
-        reason=row.reason,
-        recorded_at=row.recorded_at,
-    )
+    return models.RefusedMessageView(**asdict(row) | {"digest": row.digest.hex()})
 
 
 def build_writer_process(event: WriterOpenedEvent) -> models.WriterProcess:

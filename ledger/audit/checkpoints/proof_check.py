@@ -15,7 +15,7 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from ledger.audit.checkpoints.checkpoint import Checkpoint, parse_checkpoint
 from ledger.audit.checkpoints.merkle import compute_root
 from ledger.audit.checkpoints.signed_note import VerifyingKey
-from ledger.audit.model.errors import InvalidAuditFileError, LedgerTamperedError, NoTrustedKeyError
+from ledger.audit.model.errors import InvalidAuditFileError, NoTrustedKeyError
 from ledger.core.errors import Finding
 from ledger.events.catalog import (
     BODIES,
@@ -140,13 +140,6 @@ class ProofReport:
 
     findings: list[Finding] = field(default_factory=list)
     facts: dict[str, Any] = field(default_factory=dict)
-
-    def require_intact(self) -> None:
-        """Raise :class:`LedgerTamperedError` if there are findings."""
-        if self.findings:
-            raise LedgerTamperedError(
-                "The proof is not valid.", checked="the proof", findings=self.findings, next_action=_NEXT_ACTION
-            )
 
     def add(self, name: str, message: str, checked: str, expected: str, found: str) -> None:
         """Record a failed check."""

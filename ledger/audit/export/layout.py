@@ -33,7 +33,6 @@ FORMAT, VERSION = "apply-ledger-export", 1
 EVENT_ROW_GROUP_SIZE = 50_000
 """The default number of events per Parquet row group."""
 
-_CHUNK_SIZE = 1 << 20
 _DIGEST = re.compile(r"[0-9a-f]{64}")
 _MAX_MANIFEST_BYTES = 64 * 1024 * 1024
 
@@ -69,12 +68,9 @@ class ExportManifest(BaseModel):
 
 def describe_file(root: Path, path: Path) -> ExportedFile:
     """Return the manifest entry for a file."""
-    digest, size = hashlib.sha256(), 0
     with path.open("rb") as file:
-        while chunk := file.read(_CHUNK_SIZE):
-            digest.update(chunk)
-            size += len(chunk)
-    return ExportedFile(path=path.relative_to(root).as_posix(), bytes=size, sha256=digest.hexdigest())
+        digest = hashlib.file_digest(file, "sha256").hexdigest()
+        return ExportedFile(path=path.relative_to(root).as_posix(), bytes=file.tell(), sha256=digest)
 
 
 def list_files(root: Path) -> Iterable[Path]:

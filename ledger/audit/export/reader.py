@@ -1,14 +1,13 @@
 """An ``AuditSource`` that reads from an export."""
 
-# The protocol has parameters that an export does not need: it has one binding and no projections.
+# The protocol has parameters that an export does not need: it has one binding.
 # ruff: noqa: ARG002
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import AsyncIterator, Collection, Iterator, Sequence
 from contextlib import ExitStack, closing
-from datetime import UTC, datetime
+from datetime import UTC
 from pathlib import Path
 from uuid import UUID
 
@@ -27,8 +26,7 @@ from ledger.events.catalog import StoredEvent
 from ledger.plan.storage.files import read_regular
 from ledger.plan.storage.plan_table import iter_file_lines
 from ledger.store.queries.checkpoints import CheckpointEvent
-from ledger.store.queries.inbox import AuditedCommand, UnmatchedEvent
-from ledger.store.queries.records import BindingRow, CommitRow, PlanRows, StoredArtifact, StoredOperation, StoredPlan
+from ledger.store.queries.records import BindingRow, CommitRow, StoredArtifact, StoredOperation, StoredPlan
 
 _BINDING_ID = 1
 MAX_PLAN_BODY = 256 * 1024 * 1024
@@ -137,7 +135,6 @@ class ExportedLedger:
             source=str(row["stored_source"]),
             manifest=row["manifest"] or b"",
             digest=str(row["stored_digest"]),
-            stored_at=datetime.fromtimestamp(0, UTC),
         )
 
     async def get_plan(self, checksum: str) -> StoredPlan | None:
@@ -151,7 +148,7 @@ class ExportedLedger:
         document = try_parse_object(body) or {}
         operations = document.get("operations_count")
         # The database's coverage digest column is not exported, so compute it.
-        digest = None if coverage is None else _hash_file(coverage)
+        digest = None if coverage is None else layout.describe_file(self.root, coverage).sha256
         return StoredPlan(checksum, body, operations if isinstance(operations, int) else -1, count, digest)
 
     async def iter_plan_operations(self, checksum: str) -> AsyncIterator[StoredOperation]:
@@ -175,10 +172,6 @@ class ExportedLedger:
         for line in iter_plan_lines(self.root, checksum, layout.PLAN_CLAIMS):
             yield line
 
-    async def count_plan_rows(self, checksum: str) -> PlanRows | None:
-        """Return None, because plan files have no ordinal column."""
-        return None
-
     async def get_commit_row(self, binding_id: int, run_id: str) -> CommitRow | None:
         """Return the inbox row of a run's commit."""
         row = self.runs.find_row(run_id)
@@ -197,46 +190,6 @@ class ExportedLedger:
         """Return the full version of a list that was truncated in an event."""
         path = find_file(self.root, layout.DETAILS, sanitize_digest(sha256))
         return None if path is None else path.read_bytes()
-
-    async def get_live_cursor(self, projection: str, version: int, binding_id: int) -> tuple[int, bytes] | None:
-        """Return None, because projections are not exported."""
-        return None
-
-    async def count_live_documents(self, projection: str, version: int, binding_id: int) -> int:
-        """Return 0, because projections are not exported."""
-        return 0
-
-    async def iter_live_documents(
-        self, projection: str, version: int, binding_id: int
-    ) -> AsyncIterator[tuple[str, str, str]]:
-        """Yield nothing, because projections are not exported."""
-        documents: tuple[tuple[str, str, str], ...] = ()
-        for document in documents:
-            yield document
-
-    def iter_audited_commands(self, binding_id: int) -> AsyncIterator[AuditedCommand] | None:
-        """Return None, because the inbox is not exported."""
-        return None
-
-    async def find_unmatched_events(self, binding_id: int) -> list[UnmatchedEvent]:
-        """Return no events, because the inbox is not exported."""
-        return []
-
-    async def find_unguarded_tables(self) -> list[str] | None:
-        """Return None, because an export has no triggers."""
-        return None
-
-    async def find_orphaned_rows(self) -> list[tuple[str, int]] | None:
-        """Return None, because an export has only one binding."""
-        return None
-
-    async def find_changed_functions(self) -> list[str] | None:
-        """Return None, because an export has no database functions."""
-        return None
-
-    async def find_missing_keys(self) -> list[tuple[str, str]] | None:
-        """Return None, because an export has no unique keys."""
-        return None
 
     def iter_all_events(self, *, kinds: Collection[str] | None = None) -> Iterator[StoredEvent]:
         """Yield all events in file order, optionally filtered by kind."""
@@ -261,11 +214,6 @@ class ExportedLedger:
     def _read_group(self, group: int, size: int) -> Iterator[StoredEvent]:
         for batch in self._events.iter_batches([group], size=size):
             yield from _decode_events(batch)
-
-
-def _hash_file(path: Path) -> str:
-    with path.open("rb") as file:
-        return hashlib.file_digest(file, "sha256").hexdigest()
 
 
 def _decode_events(batch: pa.RecordBatch) -> Iterator[StoredEvent]:

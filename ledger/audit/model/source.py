@@ -8,15 +8,14 @@ from typing import Protocol, runtime_checkable
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import StoredEvent
 from ledger.store.queries.checkpoints import CheckpointEvent
-from ledger.store.queries.inbox import AuditedCommand, UnmatchedEvent
-from ledger.store.queries.records import BindingRow, CommitRow, PlanRows, StoredArtifact, StoredOperation, StoredPlan
+from ledger.store.queries.records import BindingRow, CommitRow, StoredArtifact, StoredOperation, StoredPlan
 
 Progress = Callable[[int, int], None]
 """A callback that receives the number of events processed and the total."""
 
 
 class AuditSource(Protocol):
-    """The read methods of :class:`ledger.store.ledger.Ledger` that verification uses."""
+    """The read methods of :class:`ledger.store.ledger.Ledger` that an export also provides."""
 
     async def get_binding(self, binding: DestinationBinding) -> BindingRow | None:
         """Return the current row of a binding."""
@@ -70,54 +69,12 @@ class AuditSource(Protocol):
         """Yield the lines of a plan's claims file."""
         ...
 
-    async def count_plan_rows(self, checksum: str) -> PlanRows | None:
-        """Return the row counts of a plan, or None for an export."""
-        ...
-
     async def get_commit_row(self, binding_id: int, run_id: str) -> CommitRow | None:
         """Return the inbox row of a run's commit."""
         ...
 
-    def iter_audited_commands(self, binding_id: int) -> AsyncIterator[AuditedCommand] | None:
-        """Return the inbox commands with their related events, or None for an export."""
-        ...
-
     async def get_detail(self, sha256: str) -> bytes | None:
         """Return the full version of a list that was truncated in an event."""
-        ...
-
-    async def find_unmatched_events(self, binding_id: int) -> list[UnmatchedEvent]:
-        """Return the lifecycle events that have no command in the inbox."""
-        ...
-
-    async def find_unguarded_tables(self) -> list[str] | None:
-        """Return the tables whose protective triggers were changed, or None for an export."""
-        ...
-
-    async def find_orphaned_rows(self) -> list[tuple[str, int]] | None:
-        """Return ``(table, binding id)`` for rows of unregistered bindings, or None for an export."""
-        ...
-
-    async def find_changed_functions(self) -> list[str] | None:
-        """Return the functions that differ from the migrations, or None for an export."""
-        ...
-
-    async def find_missing_keys(self) -> list[tuple[str, str]] | None:
-        """Return ``(table, columns)`` for each missing unique key, or None for an export."""
-        ...
-
-    async def get_live_cursor(self, projection: str, version: int, binding_id: int) -> tuple[int, bytes] | None:
-        """Return the position and hash of the last event that a projection processed."""
-        ...
-
-    async def count_live_documents(self, projection: str, version: int, binding_id: int) -> int:
-        """Count the documents of a projection."""
-        ...
-
-    def iter_live_documents(
-        self, projection: str, version: int, binding_id: int
-    ) -> AsyncIterator[tuple[str, str, str]]:
-        """Yield ``(subject, item, JSON)`` for each document of a projection."""
         ...
 
 
@@ -135,10 +92,4 @@ class HashedSource(AuditSource, Protocol):
         self, checksum: str
     ) -> AsyncGenerator[tuple[Sequence[bytes], Sequence[bytes], Sequence[bytes]], None]:
         """Yield pages of a plan as three columns: lines, operation ids and object keys."""
-        ...
-
-    def iter_encoded_documents(
-        self, projection: str, version: int, binding_id: int
-    ) -> AsyncGenerator[Sequence[bytes], None]:
-        """Yield pages of projection documents, each encoded as length-prefixed subject, item and JSON."""
         ...

@@ -18,11 +18,8 @@ from ledger.store.queries.inbox import AuditedCommand, UnmatchedEvent
 _OPEN, _DONE, _REFUSED = frozenset({"open"}), frozenset({"done"}), frozenset({"refused"})
 
 
-async def check_commands(commands: AsyncIterator[AuditedCommand] | None, report: LevelReport) -> None:
+async def check_commands(commands: AsyncIterator[AuditedCommand], report: LevelReport) -> None:
     """Compare each command of a binding with the log."""
-    if commands is None:
-        report.unchecked.append("the inbox, which is not exported")
-        return
     async for command in commands:
         report.checked += 1
         _check_position(command, report)

@@ -19,6 +19,7 @@ from ledger.audit.verification.plan_lines import PlanDigest, derive_columns, ite
 from ledger.audit.verification.run_traces import RunTrace
 from ledger.events.catalog import OUTCOME_KINDS, StoredEvent
 from ledger.plan.artifact.checksum import encode_checksum_body
+from ledger.store.ledger import Ledger
 from ledger.store.queries.records import StoredArtifact, StoredOperation, StoredPlan
 
 _KEY_SIZE = 32
@@ -161,9 +162,9 @@ class RunAudit:
 
     async def _check_ordinals(self, checksum: str, lines: int, coverage: int, claims: int) -> None:
         """Check that ordinals are consecutive and that paging skipped no row. Outcomes find their lines by ordinal."""
-        rows = await self.ledger.count_plan_rows(checksum)
-        if rows is None:
+        if not isinstance(self.ledger, Ledger):
             return
+        rows = await self.ledger.count_plan_rows(checksum)
         self._compare("the number of stored claims", str(claims), str(rows.claims))
         self._compare("the number of operation rows", str(lines), str(rows.operations))
         self._compare("the number of misplaced operation rows", "0", str(rows.operations_misplaced))

@@ -15,12 +15,13 @@ from secrets import token_bytes
 from typing import Any
 
 from ledger.audit.model.report import LevelReport
-from ledger.audit.model.source import AuditSource, HashedSource
+from ledger.audit.model.source import AuditSource
 from ledger.audit.verification.subject_states import SubjectStates
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.catalog import StoredEvent
 from ledger.projections.fold import AppliedBatch, Fold, Key, Projection, State
 from ledger.projections.registry import PROJECTIONS
+from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
 
 _MODULUS = 1 << 256
@@ -184,27 +185,20 @@ async def load_projections(ledger: AuditSource, row: BindingRow) -> list[Project
 async def load_projection(ledger: AuditSource, row: BindingRow, projection: Projection) -> ProjectionCheck:
     """Read one projection, and retry if its cursor moved in the meantime."""
     key = token_bytes(32)
+    if not isinstance(ledger, Ledger):  # An export has no projections.
+        return ProjectionCheck(projection, 0, b"", SetDigest(key), rows=0, stable=True)
     selector = (projection.name, projection.version, row.id)
     for _ in range(_MAX_READ_ATTEMPTS):
         cursor = await ledger.get_live_cursor(*selector)
-        digest = await _digest_documents(ledger, selector, key)
+        digest = SetDigest(key)
+        async with aclosing(ledger.iter_encoded_documents(*selector)) as pages:
+            async for documents in pages:
+                digest.add_encoded(documents)
         rows = await ledger.count_live_documents(*selector)
         if stable := await ledger.get_live_cursor(*selector) == cursor:
             break
     position, event_hash = cursor or (0, b"")
     return ProjectionCheck(projection, position, event_hash, digest, rows, stable)
-
-
-async def _digest_documents(ledger: AuditSource, selector: tuple[str, int, int], key: bytes) -> SetDigest:
-    digest = SetDigest(key)
-    if isinstance(ledger, HashedSource):
-        async with aclosing(ledger.iter_encoded_documents(*selector)) as pages:
-            async for documents in pages:
-                digest.add_encoded(documents)
-    else:
-        async for subject, item, document in ledger.iter_live_documents(*selector):
-            digest.add(Key(subject, item), document.encode())
-    return digest
 
 
 def report_projections(projections: Sequence[ProjectionCheck], report: LevelReport, *, resumed: bool) -> None:

@@ -21,6 +21,7 @@ from ledger.audit.verification.run_audits import RunAudits
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.chain import GENESIS
+from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
 
 _NO_CHECKPOINT = (
@@ -83,10 +84,14 @@ async def verify_binding(
         verifier.finish()
         report_projections(projections, reports[Level.PROJECTIONS], resumed=resume_from is not None)
     await runs.finish(resumed=resume_from is not None)
-    await check_commands(ledger.iter_audited_commands(row.id), reports[Level.COMMANDS])
-    report_missing_commands(await ledger.find_unmatched_events(row.id), reports[Level.COMMANDS])
+    if isinstance(ledger, Ledger):
+        await check_commands(ledger.iter_audited_commands(row.id), reports[Level.COMMANDS])
+        report_missing_commands(await ledger.find_unmatched_events(row.id), reports[Level.COMMANDS])
+        await _check_guards(ledger, reports[Level.GUARDS])
+    else:
+        reports[Level.COMMANDS].skip("the inbox, which is not exported")
+        reports[Level.GUARDS].skip("the database's triggers, functions and keys, which are not exported")
     await check_ownership(ledger, row, reports, progress, requested=ownership, resumed=resume_from is not None)
-    await _check_guards(ledger, reports[Level.GUARDS])
     return VerifyReport(
         url=row.url,
         branch=row.branch,
@@ -136,13 +141,10 @@ async def _check_bindings(ledger: AuditSource, orphans: Sequence[tuple[str, int]
         )
 
 
-async def _check_guards(ledger: AuditSource, report: LevelReport) -> None:
+async def _check_guards(ledger: Ledger, report: LevelReport) -> None:
     """Check that the triggers, functions and unique keys that protect the ledger are unchanged."""
     unguarded, changed = await ledger.find_unguarded_tables(), await ledger.find_changed_functions()
     missing, orphans = await ledger.find_missing_keys(), await ledger.find_orphaned_rows()
-    if unguarded is None or changed is None or missing is None or orphans is None:
-        report.unchecked.append("the database's triggers, functions and keys, which are not exported")
-        return
     report.checked = 1
     report.finish()
     for table in unguarded:

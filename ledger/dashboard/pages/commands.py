@@ -15,13 +15,12 @@ from fastapi import Query as Parameters
 from pydantic import BaseModel, Field, ValidationError
 from starlette.responses import RedirectResponse, Response
 
-from ledger.api.http.dependencies import BindingId, RunIdPath
+from ledger.api.http.dependencies import BindingId, RunIdPath, get_caller
 from ledger.api.http.errors import InvalidRequestError, UnauthenticatedError
 from ledger.api.http.problems import build_problem, get_error_headers, get_http_status
 from ledger.app.commands import CommitRequest, ResumeRequest, StopRequest, derive_command_id
 from ledger.app.queries.errors import IdempotencyConflictError
 from ledger.app.queries.run_models import RunDetail
-from ledger.app.tokens import Caller
 from ledger.core.errors import ApplyLedgerError, SecretInTextError
 from ledger.dashboard.rendering.pages import CsrfCheck, PageRenderer, Query, Renderer
 from ledger.dashboard.rendering.templating import href
@@ -113,7 +112,7 @@ async def commit(request: Request, renderer: Renderer, form: Annotated[CommitFor
             policy=form.to_policy_fields(),
         )
         receipt = await renderer.service.require_submitter().commit(
-            **dict(body), actor=_get_caller(request).actor, traceparent=None
+            **dict(body), actor=get_caller(request).actor, traceparent=None
         )
     except ApplyLedgerError as exc:
         return _render_commit_form(renderer, request, form.model_dump(), exc)
@@ -143,7 +142,7 @@ async def resume(
     request: Request, renderer: Renderer, binding_id: BindingId, run_id: RunIdPath, form: Annotated[ResumeForm, Form()]
 ) -> Response:
     """Resume a run from the first operation that has not succeeded."""
-    caller = _get_caller(request)
+    caller = get_caller(request)
     try:
         await renderer.service.require_submitter().resume(
             run_id,
@@ -172,7 +171,7 @@ async def stop(
     request: Request, renderer: Renderer, binding_id: BindingId, run_id: RunIdPath, form: Annotated[StopForm, Form()]
 ) -> Response:
     """Stop a run after the operation in flight."""
-    caller = _get_caller(request)
+    caller = get_caller(request)
     try:
         await renderer.service.require_submitter().stop(
             run_id,
@@ -295,11 +294,6 @@ def _get_retry_values(form: ResumeForm | StopForm, error: ApplyLedgerError) -> d
 
 def _generate_key() -> str:
     return secrets.token_urlsafe(18)
-
-
-def _get_caller(request: Request) -> Caller:
-    caller: Caller = request.scope["caller"]
-    return caller
 
 
 def _redirect_to_run(binding_id: int, run_id: str, submitted: str) -> Response:

@@ -58,9 +58,7 @@ class CommandNotifier:
                 _log.info("could not notify writers, relying on polling", error=str(exc))
             except Exception:  # noqa: BLE001 - a failed notification must not fail the command
                 _log.exception("unexpected error while notifying writers, relying on polling")
-            with suppress(TimeoutError):
-                async with asyncio.timeout(_MIN_INTERVAL):
-                    await self._closing.wait()
+            await wait_unless_stopped(self._closing, _MIN_INTERVAL)
 
 
 class CommandListener:

@@ -14,7 +14,7 @@ from ledger.events.encoding import decode_position
 from ledger.projections.registry import PROJECTIONS
 from ledger.store.db.errors import UnknownBindingError
 from ledger.store.db.pool import PAGE_SIZE, Session, read_ahead
-from ledger.store.queries.records import BindingRow, InFlight, OutcomeRow
+from ledger.store.queries.records import BindingRow, InFlight, OutcomeRow, build_record
 
 _COUNT_BATCH_SIZE = 1_000_000
 """Positions counted per statement, so that a long log does not hit the statement timeout."""
@@ -180,20 +180,7 @@ class BindingQueries:
 
 
 def _parse_binding(row: Any) -> BindingRow:
-    return BindingRow(
-        id=row["id"],
-        url=row["url"],
-        branch=row["branch"],
-        head_position=row["head_position"],
-        head_hash=row["head_hash"],
-        writer_epoch=row["writer_epoch"],
-        lease_owner=row["lease_owner"],
-        lease_host=row["lease_host"],
-        lease_taken_at=row["lease_taken_at"],
-        lease_expires_in=row["lease_expires_in"],
-        in_flight=parse_in_flight(row),
-        settle_for=row["settle_for"],
-    )
+    return build_record(BindingRow, row, in_flight=parse_in_flight(row))
 
 
 def parse_in_flight(row: Any) -> InFlight | None:

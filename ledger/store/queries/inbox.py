@@ -12,7 +12,7 @@ from typing import Any
 from pydantic import ValidationError
 
 from ledger.core.errors import Finding
-from ledger.events.catalog import SCHEMA_VERSION, TERMINAL_KINDS, PlanCommitted, PlanRefused, new_event
+from ledger.events.catalog import SCHEMA_VERSION, PlanCommitted, PlanRefused, new_event
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, Policy
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.store.db.errors import BodyTooLargeError, InvalidCallError, UnknownPositionError, UnreadableValueError
@@ -21,16 +21,11 @@ from ledger.store.queries.records import (
     BindingRow,
     CommandKind,
     CommitRow,
-    LastOutcome,
     MessageLocation,
     Receipt,
     RunCommand,
-    RunSnapshot,
+    build_record,
 )
-
-_OPENING = frozenset({"plan.committed", "run.started", "run.resumed"})
-_STARTING = frozenset({"run.started", "run.resumed"})
-
 
 _AUDIT_PAGE_SIZE = 20_000
 """Commands per audit page. It is large because each page scans all inbox IDs of the binding."""
@@ -96,7 +91,7 @@ class InboxQueries(BindingQueries):
             "submit_commit", *_build_commit_arguments(row, commit), action=f"commit run {commit.run_id}"
         )
         self._session.notifier.notify(binding_id)
-        return _parse_receipt(receipt)
+        return build_record(Receipt, receipt)
 
     async def submit_commits(self, binding_id: int, commits: Sequence[PlanCommit]) -> list[Receipt]:
         """Submit several commits atomically and in order. See :meth:`submit_commit` for the errors.
@@ -109,7 +104,7 @@ class InboxQueries(BindingQueries):
         description = f"commit runs {runs}" if len(commits) > 1 else f"commit run {runs}"
         receipts = await self._session.fetch_all("submit_commits", binding_id, *map(list, columns), action=description)
         self._session.notifier.notify(binding_id)
-        return [_parse_receipt(receipt) for receipt in receipts]
+        return [build_record(Receipt, receipt) for receipt in receipts]
 
     async def _validate_commits(self, binding_id: int, commits: Sequence[PlanCommit]) -> BindingRow:
         """Validate commits against their binding and return its row."""
@@ -242,25 +237,6 @@ class InboxQueries(BindingQueries):
             position=row["position"],
         )
 
-    async def get_run_snapshot(self, binding_id: int, run_id: str) -> RunSnapshot:
-        """Read a run's lifecycle and the latest outcome of each operation from the log."""
-        events = await self._session.fetch_all("lifecycle_events", binding_id, run_id)
-        outcomes = await self._session.fetch_all("run_outcomes", binding_id, run_id)
-        ends = [lifecycle_event for lifecycle_event in events if lifecycle_event["kind"] in TERMINAL_KINDS]
-        committed = [
-            lifecycle_event["position"] for lifecycle_event in events if lifecycle_event["kind"] == "plan.committed"
-        ]
-        return RunSnapshot(
-            run_id=run_id,
-            committed_position=committed[0] if committed else None,
-            terminal=ends[-1]["kind"] if ends else None,
-            terminal_position=ends[-1]["position"] if ends else None,
-            is_open=bool(events) and events[-1]["kind"] in _OPENING,
-            starts=sum(lifecycle_event["kind"] in _STARTING for lifecycle_event in events),
-            started=any(lifecycle_event["kind"] == "run.started" for lifecycle_event in events),
-            outcomes={row["operation_id"]: LastOutcome(**dict(row)) for row in outcomes},
-        )
-
     async def iter_audited_commands(self, binding_id: int) -> AsyncIterator[AuditedCommand]:
         """Yield all commands of a binding in order, with their related events."""
         after = 0
@@ -288,7 +264,7 @@ class InboxQueries(BindingQueries):
             action=f"{kind} run {run_id}",
         )
         self._session.notifier.notify(binding_id)
-        return _parse_receipt(receipt)
+        return build_record(Receipt, receipt)
 
 
 def _check_text_sizes(by: str, reason: str) -> None:
@@ -346,22 +322,9 @@ def _build_commit_arguments(row: BindingRow, commit: PlanCommit) -> tuple[Any, .
     return (row.id, uuid.uuid4(), body, event.event_id, SCHEMA_VERSION, event.body.decode())
 
 
-def _parse_receipt(row: Any) -> Receipt:
-    return Receipt(command_id=row["command_id"], inbox_id=row["inbox_id"], first=row["first"], position=row["position"])
-
-
 def parse_command(row: Any) -> RunCommand:
     """Convert an inbox row to a command."""
-    return RunCommand(
-        inbox_id=row["inbox_id"],
-        command_id=row["command_id"],
-        kind=row["kind"],
-        run_id=row["run_id"],
-        state=row["state"],
-        body=json.loads(row["body"]),
-        position=row["position"],
-        received_at=row["received_at"],
-    )
+    return build_record(RunCommand, row, body=json.loads(row["body"]))
 
 
 def _parse_audited_command(row: Any) -> AuditedCommand:

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Sequence
 from contextlib import aclosing
 from typing import Any
 
 from ledger.store.db.pool import PAGE_SIZE, Session, read_ahead
-
-_DOCUMENTS_PER_PAGE = 5_000
 
 
 class LiveProjectionQueries:
@@ -24,21 +22,6 @@ class LiveProjectionQueries:
     async def count_live_documents(self, projection: str, version: int, binding_id: int) -> int:
         """Count the documents independently of pagination."""
         return int(await self._session.fetch_value("count_live_documents", projection, version, binding_id))
-
-    async def iter_live_documents(
-        self, projection: str, version: int, binding_id: int
-    ) -> AsyncIterator[tuple[str, str, str]]:
-        """Yield ``(subject, item, document)`` in key order."""
-        key: tuple[str | None, str | None] = (None, None)
-        while True:
-            rows = await self._session.fetch_all(
-                "live_documents_page", projection, version, binding_id, *key, _DOCUMENTS_PER_PAGE
-            )
-            for row in rows:
-                yield row["subject"], row["item"], row["document"]
-            if len(rows) < _DOCUMENTS_PER_PAGE:
-                return
-            key = rows[-1]["subject"], rows[-1]["item"]
 
     async def iter_encoded_documents(
         self, projection: str, version: int, binding_id: int

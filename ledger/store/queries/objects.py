@@ -12,7 +12,7 @@ from ledger.plan.format.canonical import canonical_json_text
 from ledger.plan.format.manifest import decode_manifest, parse_manifest
 from ledger.plan.format.model import PlanManifest
 from ledger.store.db.pool import Session
-from ledger.store.queries.records import ObjectOutcome, RecentOutcome, Resumption
+from ledger.store.queries.records import ObjectOutcome, RecentOutcome, Resumption, build_record
 
 _SEARCH_SCAN_LIMIT = 200_000
 """The number of plan lines that a search reads, starting with the newest plan."""
@@ -77,16 +77,9 @@ class ObjectHistoryQueries:
         """Return the outcomes of all operations with an object key, oldest first."""
         rows = await self._session.fetch_all("object_history", binding_id, object_key)
         return [
-            ObjectOutcome(
-                position=row["position"],
-                event_id=row["event_id"],
-                kind=row["kind"],
-                recorded_at=row["recorded_at"],
-                run_id=row["run_id"],
-                operation_id=row["operation_id"],
-                ordinal=row["ordinal"],
-                attempt=row["attempt"],
-                writer_epoch=row["writer_epoch"],
+            build_record(
+                ObjectOutcome,
+                row,
                 body=row["body"].encode(),
                 plan_checksum=row["plan_checksum"].hex(),
                 line=row["line"].encode(),
@@ -98,18 +91,7 @@ class ObjectHistoryQueries:
     async def list_recent_outcomes(self, binding_id: int, *, scan_limit: int) -> list[RecentOutcome]:
         """Return the outcomes in the last ``scan_limit`` events of a binding, newest first."""
         rows = await self._session.fetch_all("recent_outcomes", binding_id, scan_limit)
-        return [
-            RecentOutcome(
-                row["position"],
-                row["kind"],
-                row["recorded_at"],
-                row["run_id"],
-                row["object_key"],
-                row["line"].encode(),
-                row["body"].encode(),
-            )
-            for row in rows
-        ]
+        return [build_record(RecentOutcome, row, line=row["line"].encode(), body=row["body"].encode()) for row in rows]
 
     async def list_resumptions(self, binding_id: int, run_id: str) -> list[Resumption]:
         """Return the start and resume events of a run, oldest first."""

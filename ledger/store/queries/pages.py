@@ -16,7 +16,7 @@ from ledger.projections.runs import RUNS, OperationState, RunState
 from ledger.store.db.pool import Session
 from ledger.store.queries.bindings import parse_event
 from ledger.store.queries.inbox import parse_command, parse_commit
-from ledger.store.queries.records import RunCommand
+from ledger.store.queries.records import RunCommand, build_record
 
 MAX_BIGINT = 2**63 - 1
 
@@ -248,15 +248,11 @@ class PageQueries:
 
 def _parse_run(row: Any) -> RunRow:
     key = Key(row["run_id"], "")
-    return RunRow(
-        binding_id=row["binding_id"],
-        inbox_id=row["inbox_id"],
-        run_id=row["run_id"],
-        source=row["source"],
-        received_at=row["received_at"],
+    return build_record(
+        RunRow,
+        row,
         command_state=row["state"],
         line=None if row["document"] is None else RunLine.read(row["document"], row["binding_id"], key),
-        reason=row["reason"],
     )
 
 

@@ -178,7 +178,6 @@ class PlanQueries:
             source=row["source"],
             manifest=row["manifest"],
             digest=row["artifact_digest"].hex(),
-            stored_at=row["stored_at"],
         )
 
     async def store_detail(self, data: bytes) -> str:

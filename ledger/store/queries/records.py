@@ -6,9 +6,12 @@ import uuid
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, Literal, NamedTuple
+from inspect import get_annotations
+from typing import Any, Literal, NamedTuple, TypeVar
 
 from ledger.core.binding import DestinationBinding
+
+T = TypeVar("T")
 
 CommandKind = Literal["commit", "resume", "stop"]
 CommandState = Literal["done", "refused"]
@@ -114,38 +117,6 @@ class RunCommand:
 
 
 @dataclass(frozen=True, slots=True)
-class LastOutcome:
-    """The last outcome of one operation of a run."""
-
-    operation_id: str
-    kind: str
-    ordinal: int
-    attempt: int
-    position: int
-
-
-@dataclass(frozen=True, slots=True)
-class RunSnapshot:
-    """The state of a run, read directly from the log.
-
-    Attributes:
-        terminal: The kind of its latest terminal event, even if it has since been resumed.
-        is_open: Whether its latest lifecycle event is a commit, start or resumption.
-        starts: The number of starts and resumptions.
-        outcomes: The latest outcome of each operation, by operation ID.
-    """
-
-    run_id: str
-    committed_position: int | None
-    terminal: str | None
-    terminal_position: int | None
-    is_open: bool
-    starts: int
-    started: bool
-    outcomes: Mapping[str, LastOutcome]
-
-
-@dataclass(frozen=True, slots=True)
 class StoredPlan:
     """The header of a stored plan.
 
@@ -201,7 +172,6 @@ class StoredArtifact:
     source: str
     manifest: bytes
     digest: str
-    stored_at: datetime
 
 
 @dataclass(frozen=True, slots=True)
@@ -254,3 +224,8 @@ class OutcomeRow(NamedTuple):
     ordinal: int | None
     recorded_at: datetime
     body: str
+
+
+def build_record(record_type: type[T], row: Mapping[str, Any], **converted: Any) -> T:
+    """Build a record from the columns that are named like its fields. ``converted`` gives the other values."""
+    return record_type(**{name: row[name] for name in get_annotations(record_type).keys() - converted}, **converted)

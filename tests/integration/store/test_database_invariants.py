@@ -24,6 +24,7 @@ from tests.support.ledgers.store import (
     claim,
     connection_to,
     expire_lease,
+    is_run_open,
     make_commit,
     run_started,
     run_stopped,
@@ -185,7 +186,7 @@ async def test_g02_ending_committed_run_requires_lease(
     )
     ids = (uuid.uuid4(), uuid.uuid4())
     assert await _get_error_state(ledger_dsns["writer"], control, lease.binding_id, *ids, RUN) == "LG023"
-    assert (await ledger.get_run_snapshot(lease.binding_id, RUN)).is_open
+    assert await is_run_open(ledger, lease.binding_id, RUN)
     async with connection_to(ledger_dsns["writer"]) as connection:
         await connection.fetch(control, lease.binding_id, *ids, "a-third-run")
 

@@ -95,7 +95,8 @@ class RacingWriter:
             self.track.marked.add(marker)
 
     async def _starts(self, run_id: str) -> int:
-        return (await self.ledger.get_run_snapshot(self.track.id, run_id)).starts
+        events = self.ledger.iter_events(self.track.id, run_id=run_id)
+        return sum([event.kind in ("run.started", "run.resumed") async for event in events])
 
     async def _next(self, run_id: str, pending: Sequence[NewEvent]) -> InFlight | None:
         recorded = [e async for e in self.ledger.iter_events(self.track.id, run_id=run_id) if e.kind in OUTCOME_KINDS]

@@ -253,9 +253,8 @@ class MemoryLedger:
         commit = await self.get_run_commit(binding_id, run_id)
         if commit is None or run_id not in self.artifacts:
             return None
-        stored_at = self.list_run_events(run_id)[0].recorded_at
         return StoredArtifact(
-            run_id, commit.plan_checksum, commit.source, self.artifacts[run_id], commit.artifact_digest, stored_at
+            run_id, commit.plan_checksum, commit.source, self.artifacts[run_id], commit.artifact_digest
         )
 
     async def store_detail(self, data: bytes) -> str:

@@ -6,16 +6,12 @@ from typing import Any
 
 from ledger.store.ledger import Ledger
 
-_BATCH_METHODS = ("iter_encoded_events", "iter_plan_batches", "iter_encoded_documents")
 
+class UnbatchedLedger(Ledger):
+    """Shares the connections of a ledger. A method that is None does not satisfy a protocol."""
 
-class UnbatchedLedger:
-    """Wraps a ledger and hides its batch methods."""
+    iter_encoded_events: Any = None
+    iter_plan_batches: Any = None
 
     def __init__(self, ledger: Ledger) -> None:
-        self._ledger = ledger
-
-    def __getattr__(self, name: str) -> Any:
-        if name in _BATCH_METHODS:
-            raise AttributeError(name)
-        return getattr(self._ledger, name)
+        super().__init__(ledger._session)

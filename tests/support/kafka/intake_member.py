@@ -56,7 +56,7 @@ async def serve(topic: CommitTopic, dsn: str, hold_at: int) -> None:
                 _report(f"took {message.place.offset} {'first' if receipt is not None and receipt.first else 'again'}")
 
         settings = topic.intake_settings(batch_size=AT_ONCE, client_id=FIRST)
-        await ReportingIntake(settings, handler.handle, handle_batch=store_batch).run_until(stop)
+        await ReportingIntake(settings, store_batch).run_until(stop)
 
 
 def main() -> None:

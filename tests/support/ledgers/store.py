@@ -231,3 +231,9 @@ async def assert_chain_intact(ledger: Ledger, binding_id: int) -> int:
     row = next(row for row in await ledger.list_bindings() if row.id == binding_id)
     assert (row.head_position, row.head_hash) == (position, previous)
     return position
+
+
+async def is_run_open(ledger: Ledger, binding_id: int, run_id: str) -> bool:
+    """Return whether a run was committed, started or resumed, and has not ended since."""
+    kinds = [event.kind async for event in ledger.iter_events(binding_id, run_id=run_id) if event.operation_id is None]
+    return bool(kinds) and kinds[-1] in ("plan.committed", "run.started", "run.resumed")

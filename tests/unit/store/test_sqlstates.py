@@ -66,7 +66,7 @@ def test_g11_every_write_query_has_description() -> None:
     assert calling - set(QUERY_ACTIONS) == set()
     assert set(QUERY_ACTIONS) - set(names) == set()
     assert describe_query("submit_command") == "submit the command"
-    assert describe_query("lifecycle_events") == "read the ledger (lifecycle events)"
+    assert describe_query("open_commands") == "read the ledger (open commands)"
 
 
 @pytest.mark.rules("G2")

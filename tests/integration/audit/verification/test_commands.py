@@ -112,7 +112,7 @@ async def test_concurrent_writer_causes_no_findings(
     async with await Ledger.open(inbox_dsns["writer"], allow_unsafe_fsync=True) as ledger:
         row = (await ledger.list_bindings())[0]
 
-        async def write_then_check(commands: AsyncIterator[AuditedCommand] | None, report: LevelReport) -> None:
+        async def write_then_check(commands: AsyncIterator[AuditedCommand], report: LevelReport) -> None:
             async with connection_to(inbox_dsns["admin"]) as admin:
                 await admin.execute("update ledger.binding set lease_expires_at = clock_timestamp()")
             async with recorder(inbox_dsns) as recording:

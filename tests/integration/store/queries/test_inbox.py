@@ -10,6 +10,7 @@ from typing import Any
 import asyncpg
 import pytest
 
+from consumers.writer.state.history import read_history
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
@@ -33,7 +34,6 @@ from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import (
     BINDING,
     RUN,
-    applied,
     assert_chain_intact,
     make_commit,
     run_applied,
@@ -290,34 +290,10 @@ async def test_g03_command_closes_atomically_with_event(
     with pytest.raises(CommandConflictError):
         await writer.append(lease, [run_applied(lease)], close_commands=[(1, "done"), (99, "done")])
     assert [command.inbox_id for command in await ledger.list_open_commands(binding_id)] == [1]
-    assert (await ledger.get_run_snapshot(binding_id, RUN)).terminal is None
+    assert (await read_history(RUN, ledger.iter_events(binding_id, run_id=RUN))).last_terminal is None
     first = await writer.append(lease, [run_applied(lease)], close_commands=[(1, "done")])
     assert await writer.append(lease, [run_applied(lease)], close_commands=[(1, "done")]) == first
     assert await ledger.list_open_commands(binding_id) == []
-
-
-@pytest.mark.rules("G3")
-async def test_g03_run_snapshot_follows_lifecycle(
-    ledger: Ledger, binding_id: int, writer: WriterStore, lease: Lease
-) -> None:
-    snapshot = await ledger.get_run_snapshot(binding_id, RUN)
-    assert (snapshot.committed_position, snapshot.terminal, snapshot.is_open, snapshot.starts) == (None, None, False, 0)
-    await ledger.submit_commit(binding_id, make_commit())
-    snapshot = await ledger.get_run_snapshot(binding_id, RUN)
-    assert (snapshot.committed_position, snapshot.is_open, snapshot.started, snapshot.starts) == (2, True, False, 0)
-    await writer.append(lease, [run_started(lease), applied(lease, 0), unknown(lease, 1), run_stopped(lease)])
-    snapshot = await ledger.get_run_snapshot(binding_id, RUN)
-    assert (snapshot.terminal, snapshot.terminal_position, snapshot.is_open, snapshot.starts) == (
-        "run.stopped",
-        6,
-        False,
-        1,
-    )
-    await writer.append(lease, [run_resumed(lease, n=1), applied(lease, 1, attempt=2)])
-    snapshot = await ledger.get_run_snapshot(binding_id, RUN)
-    assert (snapshot.terminal, snapshot.is_open, snapshot.starts, snapshot.started) == ("run.stopped", True, 2, True)
-    outcomes = {outcome.ordinal: (outcome.kind, outcome.attempt) for outcome in snapshot.outcomes.values()}
-    assert outcomes == {0: ("operation.applied", 1), 1: ("operation.applied", 2)}
 
 
 async def test_equivalent_urls_register_one_binding(ledger: Ledger, binding_id: int) -> None:

@@ -18,7 +18,7 @@ from ledger.store.ledger import Ledger
 from ledger.store.queries.records import MessageLocation, Receipt
 from tests.support.kafka.commit_paths import parse_refusal_code
 from tests.support.kafka.commit_topic import CommitTopic, RawMessage
-from tests.support.ledgers.store import BINDING, assert_chain_intact, connection_to, make_commit
+from tests.support.ledgers.store import BINDING, assert_chain_intact, connection_to, is_run_open, make_commit
 
 pytestmark = [pytest.mark.integration, pytest.mark.broker]
 
@@ -134,7 +134,7 @@ async def test_ff27_redelivered_invalid_message_is_recorded_once(
         ("plan.refused", None),
         ("plan.refused", None),
     ]
-    assert (await inbox.get_run_snapshot(binding_id, taken.run_id)).is_open
+    assert await is_run_open(inbox, binding_id, taken.run_id)
     assert await assert_chain_intact(inbox, binding_id) == 3
     assert (await verify_binding(inbox, BINDING)).is_intact
 

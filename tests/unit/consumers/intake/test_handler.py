@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import uuid
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import asdict, replace
+from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
+from aiokafka import TopicPartition
 from structlog.testing import capture_logs
 
 from consumers.intake.consumer import Heartbeat, Intake
@@ -140,11 +144,10 @@ async def test_g10_slow_split_batch_sends_heartbeats() -> None:
     async def together(messages: Sequence[ReceivedMessage], alive: Heartbeat) -> None:
         await handler.handle_batch(messages, heartbeat=alive)
 
-    for take_together in (together, None):
-        settings = IntakeSettings(brokers="localhost:1")
-        intake = Intake(settings, take_together, clock=lambda: now)
-        await intake._handle_messages(_messages(6))
-    assert silent == [20.0] * 12
+    intake = Intake(IntakeSettings(brokers="localhost:1"), together, clock=lambda: now)
+    records: list[Any] = [SimpleNamespace(**asdict(message), **asdict(message.place)) for message in _messages(6)]
+    await intake._process_records(AsyncMock(), TopicPartition("commits", 0), records, 0, asyncio.Event())
+    assert silent == [20.0] * 6
 
 
 @pytest.mark.rules("G10")
