@@ -61,6 +61,7 @@ nav:
       - concepts/writer.md
       - concepts/several-sources.md
       - concepts/renames.md
+      - concepts/deletes.md
       - concepts/ledger.md
       - concepts/service.md
       - concepts/kafka.md

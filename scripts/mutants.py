@@ -89,6 +89,13 @@ MUTANTS = (
         "tests/unit/plan/storage/test_snapshot_process.py::test_own_snapshot_needs_no_subprocess_until_it_changes",
     ),
     Mutant(
+        "a cascade stops at an object that the plan may not delete",
+        "ledger/deletes/schedule.py",
+        "or keep(member)",
+        "or keep(root)",
+        "tests/integration/producers/test_prune.py::test_foreign_child_blocks_its_parent_and_what_that_needs",
+    ),
+    Mutant(
         "a release precedes the write that needs it",
         "producers/diff/dependencies.py",
         "list(self.get_releasers(draft)), []",

@@ -3,31 +3,34 @@
 from __future__ import annotations
 
 import json
+import re
+from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
 import yaml
 
 from ledger.app import Application
+from ledger.events.commit import Policy
 from tests.support.plans.planning import LIBRARY, NETBOX, write_config
 from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
-ENDPOINTS = ("dcim.manufacturers", "dcim.device-types")
+JUNIPER = {"dcim.manufacturers": '"Juniper"', "dcim.device-types": '"Juniper"'}
 
 
-def write_subset(config_file: Path, folder: Path) -> Path:
-    """Write a copy of a sync that has only Juniper and its device types."""
+def write_subset(config_file: Path, folder: Path, patterns: Mapping[str, str] = JUNIPER, day: str = "") -> Path:
+    """Write a copy of a sync that has only some endpoints, and the rows that match the pattern of each."""
     config = yaml.safe_load(config_file.read_text())
     data = config_file.parent / config["source"]["settings"]["directory"]
-    rows = {
-        name: [json.loads(line) for line in (data / f"{name}.jsonl").read_bytes().splitlines() if b'"Juniper"' in line]
-        for name in ENDPOINTS
-    }
-    mapping = [entry for entry in config["schema_mapping"] if entry["mapping"] in ENDPOINTS]
-    write_config(folder, rows, mapping, name=config["name"])
-    return folder / f"{config['name']}.yml"
+    lines = {name: (data.with_name(day or data.name) / f"{name}.jsonl").read_bytes().splitlines() for name in patterns}
+    rows = {name: [json.loads(row) for row in lines[name] if re.search(patterns[name], row.decode())] for name in lines}
+    mapping = [entry for entry in config["schema_mapping"] if entry["mapping"] in patterns]
+    kinds = {None, *(entry["name"] for entry in mapping)}
+    for entry in mapping:
+        entry["fields"] = [field for field in entry["fields"] if field.get("reference") in kinds]
+    return write_config(folder, rows, mapping, name=config["name"]).path
 
 
 @pytest.mark.rules("H30")
@@ -42,4 +45,30 @@ async def test_sources_are_silent_after_first_round(app: Application, sandbox: R
         totals.add((len(sandbox.journal.entries()), binding.head_position))
     assert len(totals) == 1
     assert ("mx480", "juniper-mx480") in [(item.owner_value, item.value) for item in await app.ownership.conflicts()]
+    assert (await app.audit.verify()).is_intact
+
+
+async def test_day1_prunes_what_only_netbox_had(app: Application, sandbox: RunningSandbox, tmp_path: Path) -> None:
+    library = write_subset(LIBRARY, tmp_path / "library", JUNIPER | {"dcim.device-types": '"MX480"'})
+    patterns = JUNIPER | {"dcim.sites": "", "ipam.rirs": "", "ipam.asns": ""}
+    await app.syncs.run(write_subset(NETBOX, tmp_path / "netbox", patterns, "day0"))
+    await app.syncs.run(library)
+    # Besides the nine AS numbers that day 1 really dropped, drop a type that the library has and one that it lacks.
+    day1 = write_subset(NETBOX, tmp_path / "netbox", patterns | {"dcim.device-types": '"Juniper","(EX|QFX)'}, "day1")
+    kept = {json.loads(line)["asn"] for line in (day1.parent / "rows/ipam.asns.jsonl").read_text().splitlines()}
+    branch = sandbox.store.branches["main"]
+    in_use, *dropped = (node.id for node in branch.iter_nodes("IpamASN") if node.values["asn"] not in kept)
+    dropped += (node.id for node in branch.iter_nodes("DcimDeviceType") if node.values["name"] == "MX80")
+    sandbox.store.create("LocationSite", {"name": "manual", "asns": [in_use]})
+    before = set(branch.nodes)
+
+    result = await app.syncs.run(
+        day1, prune=True, allow_rowcount_drop_of=["IpamASN"], policy=Policy(allow_deletes=True)
+    )
+
+    assert before - set(branch.nodes) == set(dropped)
+    assert (result.plan.deletes_count, result.plan.counts["skip"]) == (9, 1)
+    assert (await app.syncs.run(day1, prune=True)).outcome == "unchanged"
+    taken_over = await app.plans.create(library, prune=True)
+    assert (taken_over.counts["update"], taken_over.deletes_count) == (1, 0)
     assert (await app.audit.verify()).is_intact
