@@ -30,10 +30,6 @@ class PeerResolver(Protocol):
         """Cache the id of an object written by this apply (P71)."""
         ...
 
-    def forget(self, node_id: str) -> None:
-        """Drop a deleted node from the cache."""
-        ...
-
 
 class PlannedWriteDestination(ABC):
     """A destination that a saved plan can be applied to."""

@@ -189,9 +189,6 @@ class _RestoredPeers:
     peers: PeerResolver
     ids_by_original_id: Mapping[str, str]
 
-    def forget(self, node_id: str) -> None:
-        self.peers.forget(node_id)
-
     def remember(self, kind: str, identity: Mapping[str, Any], node_id: str) -> None:
         self.peers.remember(kind, identity, node_id)
 

@@ -98,6 +98,7 @@ def read_plan_origin(run_dir: Path) -> PlanOrigin:
         overrides=record.source_settings,
         warnings=tuple(record.warnings),
         reverts=record.reverts,
+        prune=record.prune,
         rows={name: EndpointCount(rows.read, rows.left_out) for name, rows in record.source_rows.items()},
     )
 
@@ -119,6 +120,8 @@ def format_plan_command(origin: PlanOrigin) -> str:
     arguments = ["apply-ledger", "plan", "--config-file", escape_text(origin.configuration or "FILE")]
     for name, value in origin.record()["source_settings"].items():
         arguments += ["--source-setting", f"{name}={value}"]
+    if origin.prune:
+        arguments.append("--prune-adopted" if origin.prune == "adopted" else "--prune")
     return shlex.join(arguments)
 
 

@@ -36,6 +36,7 @@ class PlanOrigin:
         rows: Row counts by endpoint, in reading order.
         warnings: Warnings raised during planning.
         reverts: The id of the run that the plan undoes.
+        prune: ``created`` or ``adopted``, if the plan was asked to prune such objects.
     """
 
     configuration: str | None = None
@@ -46,6 +47,7 @@ class PlanOrigin:
     document: str | None = None
     source: str = ""
     reverts: str | None = None
+    prune: str | None = None
 
     @property
     def config_file(self) -> Path | None:

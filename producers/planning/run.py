@@ -202,6 +202,7 @@ class Run:
             finished_at=self.clock().astimezone(UTC).isoformat(timespec="microseconds"),
             ledger_position=self.options.ledger_position,
             warnings=self.warnings,
+            prune=self.options.prune_mode,
             **self.details,
         )
         write_run_record(self.directory, record)

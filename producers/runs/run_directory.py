@@ -53,6 +53,7 @@ class RunRecord(BaseModel):
         summary: The plan's counts, replaced by the run summary after an apply.
         document: The path of the document that replaces a configuration, or ``-`` for standard input.
         reverts: The id of the run that the plan undoes.
+        prune: Which objects the plan was asked to prune, as in its manifest.
         source_settings: Overrides of source settings, never credentials.
         source_location: Where the source was read from.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
@@ -68,6 +69,7 @@ class RunRecord(BaseModel):
     configuration: str | None = None
     document: str | None = Field(default=None, exclude_if=lambda path: path is None)
     reverts: str | None = Field(default=None, exclude_if=lambda run_id: run_id is None)
+    prune: str | None = Field(default=None, exclude_if=lambda mode: mode is None)
     source_settings: dict[str, str] = {}
     source_location: str | None = None
     ledger_position: LedgerPosition | None = None

@@ -49,10 +49,6 @@ class InfrahubPeerResolver:
         """Cache the id of an object written by this apply (P71). The write may have changed its key."""
         self._cache.replace(kind, normalise_peer_identity(self._schema, kind, identity), node_id)
 
-    def forget(self, node_id: str) -> None:
-        """Drop a deleted node from the cache, because a new object may take its key."""
-        self._cache.remove(node_id)
-
     async def resolve(self, *, peer_kind: str, identity: Mapping[str, Any], referring_operation_id: str) -> str:
         """Return the id of the only object with this kind and identity.
 
@@ -220,15 +216,11 @@ class _PeerCache:
         key = canonical_json_bytes([kind, identity])
         if self._ids.get(key) == node_id:
             return
-        self.remove(node_id, key)
-        self.add(kind, identity, node_id)
-
-    def remove(self, node_id: str, *keys: bytes) -> None:
-        """Forget the identities of a node and the given ``keys``, with their descendants."""
         earlier = [item for item in self._keys_by_node.pop(node_id, ()) if self._ids.get(item) == node_id]
-        for changed in (*keys, *earlier):
+        for changed in (key, *earlier):
             for stale in (changed, *self._descendants.pop(changed, ())):
                 self._ids.pop(stale, None)
+        self.add(kind, identity, node_id)
 
 
 def _iter_ancestor_keys(identity: Identity) -> Iterator[bytes]:

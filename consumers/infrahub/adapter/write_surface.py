@@ -42,7 +42,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.destination import FieldSelection, PeerResolver, PlannedWriteDestination
 from ledger.plan.format.errors import UnserializablePayloadValueError
-from ledger.plan.format.model import Lineage, PartialUpdate, PlannedOperation, RemovedObject, is_placeholder
+from ledger.plan.format.model import NODE_ID, Lineage, PartialUpdate, PlannedOperation, RemovedObject, is_placeholder
 
 _log = structlog.get_logger(__name__)
 
@@ -91,7 +91,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         validate_operation(operation, kind, self._schema)
         if operation.cascade is not None:
             for item in operation.cascade:
-                peers.forget(item.id)
+                peers.remember(item.kind, {NODE_ID: item.id}, item.id)  # Drops its key, which a new object may take.
             return await self._delete(operation, kind, operation.cascade)
         operation = _omit_unchanged(operation)
         resolved = await self._resolve_peers(operation, peers)

@@ -192,8 +192,9 @@ async def test_node_that_create_matched_is_not_deleted(lab: Pipeline) -> None:
 
 async def test_deleted_peer_is_not_resolved_from_cache(lab: Pipeline) -> None:
     async with lab.resolver() as peers:
-        peers.remember("LabTag", {"name": "red"}, "deleted-node")
-        peers.forget("deleted-node")
+        peers.remember("LabTag", {"name": "red"}, get_id(lab, "red"))
+        await lab.write_alone(remove(lab, "red"), peers)
+        lab.add("LabTag", name="red")
         found = await peers.resolve(peer_kind="LabTag", identity={"name": "red"}, referring_operation_id="op")
     assert found == get_id(lab, "red")
 

@@ -71,9 +71,6 @@ class RememberingResolver:
     async def resolve(self, *, peer_kind: str, identity: Mapping[str, Any], referring_operation_id: str) -> str:
         return self.known[identity_bytes(peer_kind, identity)]
 
-    def forget(self, node_id: str) -> None:
-        raise AssertionError("no delete is executed here")
-
     def remember(self, kind: str, identity: Mapping[str, Any], node_id: str) -> None:
         self.known[identity_bytes(kind, identity)] = node_id
 

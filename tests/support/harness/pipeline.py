@@ -189,10 +189,12 @@ class Pipeline:
             "memory", self.binding, opener, settings, replan=self.replan, connect=self.ledger, clock=self.ledger.clock
         )
 
-    async def write_alone(self, operation: PlannedOperation) -> str:
+    async def write_alone(self, operation: PlannedOperation, peers: InfrahubPeerResolver | None = None) -> str:
         """Send one operation, bypassing admission."""
         async with self._surface() as surface:
-            return await surface.apply_planned_operation(operation=operation, peers=surface.new_peer_resolver())
+            return await surface.apply_planned_operation(
+                operation=operation, peers=peers or surface.new_peer_resolver()
+            )
 
     @asynccontextmanager
     async def resolver(self) -> AsyncIterator[InfrahubPeerResolver]:

@@ -34,9 +34,6 @@ class DictionaryResolver:
         self.calls.append((peer_kind, referring_operation_id))
         return self.known[str(identity["name"])]
 
-    def forget(self, node_id: str) -> None:
-        raise AssertionError("no delete is executed here")
-
     def remember(self, kind: str, identity: Mapping[str, Any], node_id: str) -> None:
         self.known[str(identity["name"])] = node_id
 

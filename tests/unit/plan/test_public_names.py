@@ -63,7 +63,7 @@ def test_manifest_has_no_retention_or_paging_fields() -> None:
         "format_version", "run_id", "created_at", "config_version", "source_snapshot", "operations_count",
         "delete_operations_computed", "plan_checksum", "destination_binding", "source", "coverage", "config_id",
         "registry_version", "package_checksum", "schema_fingerprint",
-        "claims", "lineage", "partial_updates", "rebind_rows", "prune", "source_view",
+        "claims", "lineage", "partial_updates", "rebind_rows", "prune", "source_view", "reverts",
     }  # fmt: skip
     assert model.PlanManifest.model_config.get("extra") == "allow"
 
@@ -72,7 +72,7 @@ def test_manifest_has_no_retention_or_paging_fields() -> None:
 def test_no_field_groups_operations_into_write_units() -> None:
     assert set(model.PlannedOperation.model_fields) == {
         "operation_id", "action", "kind", "identity", "tier", "payload", "relationships", "destination_id",
-        "step", "created_by",
+        "step", "created_by", "cascade",
     }  # fmt: skip
     assert set(model.RelationshipReference.model_fields) == {"field", "peer_kind", "cardinality", "peers", "peer_kinds"}
 

@@ -38,6 +38,7 @@ def test_deletes_need_flag_and_room_in_limit(here: InProcessCli, planned: dict[s
     )
     result = here.run(*apply, "--allow-deletes")
     assert (result.returncode, "max_deletes" in result.stderr, here.cli.mutations()) == (3, True, 3)
+    assert "config.yml --prune" in result.stderr
     settings.unlink()
     run = here.cli.summary(here.run("resume", planned["run"], "--freshness", "replan", "--output", "json"), 0)
     assert (run["applied"], run["skipped_delete_count"], here.cli.mutations()) == (1, 0, 4)
