@@ -65,7 +65,7 @@ async def plan_revert(
         clock=lambda: datetime.now(UTC),
         progress=lambda state: report(state.phase, state.done, state.total),
     ) as run:
-        run.details["configuration"] = configuration and str(configuration.absolute())
+        run.details["configuration"] = configuration and str(Path.cwd() / configuration)
         if history.in_doubt:
             run.warnings.append("One outcome of the run is unknown. If that write arrives late, revert the run again.")
         return await make_revert_plan(run, stored, ownership)

@@ -29,7 +29,10 @@ HOST = kind(
     hfid=BY_NAME,
 )
 TAG = kind("Tag", [NAME], [relationship("hosts", "LabHost", "tags", **MANY)], hfid=BY_NAME, generics=["LabLabel"])
-TEMPLATE = kind("LabHost", [attribute("note")]) | {"kind": "TemplateLabHost", "namespace": "Template"}
+TEMPLATE = kind("LabHost", [attribute("name"), attribute("note")]) | {
+    "kind": "TemplateLabHost",
+    "namespace": "Template",
+}
 CABLE = kind("Cable", [attribute("name")], [relationship("ends", "LabPort", "ends", **MANY)])
 
 

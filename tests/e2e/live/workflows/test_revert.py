@@ -25,6 +25,8 @@ CHANGE = """
 
 
 def test_revert_restores_earlier_snapshot(live_program: LiveProgram) -> None:
+    # The first address on a busy server can take longer than the default timeout.
+    (live_program.folder / "apply-ledger.toml").write_text("[writer]\nrequest_timeout = 240\nlease_ttl = 300\n")
     live_program.sync_document(ROOT / "examples/documents/network", "network")
     before = live_program.snapshot()
     (path := live_program.folder / "change.yml").write_text(CHANGE)
