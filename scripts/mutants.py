@@ -110,6 +110,13 @@ MUTANTS = (
         "tests/integration/producers/test_ownership.py::test_owner_keeps_its_field_and_tags_are_merged",
     ),
     Mutant(
+        "a reconcile does not cascade to an object that the document matches",
+        "producers/planning/state.py",
+        'last.kept[item.id] = "is matched by this plan"',
+        "pass",
+        "tests/integration/documents/test_deletes.py::test_reconcile_does_not_cascade_to_a_matched_object",
+    ),
+    Mutant(
         "a one-to-one link that is taken over frees its previous peer",
         "producers/diff/planner.py",
         "resolver.unlink_moved_peers(item)",

@@ -40,8 +40,8 @@ def measure(options: RunOptions) -> Sequence[Figure]:
         return seconds
 
     seconds = run_interleaved(options.rounds, {name: partial(time_variant, name) for name in peaks})
-    if counts["document"] != counts["mapping"]:
-        raise RuntimeError(f"the plans differ: {counts}")
+    if len({(count["create"], sum(count.values())) for count in counts.values()}) > 1:
+        raise RuntimeError(f"the plans cover different objects: {counts}")
     return [
         compute_ratio(
             f"{label} to plan a document of {entries:,} entries ÷ the same objects from a mapping",

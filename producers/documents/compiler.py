@@ -93,7 +93,8 @@ class Compiler:
                     root not in value and kind.relationships[name].peer == root_kind.relationships[name].peer
                 )
             else:
-                value, attribute = member.values.get(name), kind.attributes.get(name)
+                attribute = kind.attributes.get(name)
+                value = member.values.get(name, attribute and attribute.default)
                 is_same = value is not None and attribute == root_kind.attributes.get(name)
                 is_comparable = is_scope and is_same and name not in find_default_key(kind)
             if is_comparable and encode(kind, name, value) != encode(kind, name, wanted):
@@ -176,8 +177,13 @@ class Compiler:
             self.graph.add(StatedObject(kind.kind, object_id, origin, client_id=entry.client_id), read_only)
         if entry.client_id is not None:
             self._ids[entry.client_id] = object_id
-        links = {NAMESPACE_FIELD: (), **entry.peers} if match is None and has_namespace(kind) else entry.peers
+        links = entry.peers
+        may_imply = has_namespace(kind) and (object_id, NAMESPACE_FIELD) not in self._deferred
+        if may_imply and self.graph.get(object_id, NAMESPACE_FIELD) in ((), self.graph.default_namespace):
+            links = {NAMESPACE_FIELD: (), **links}  # Also for a match, so that every run claims the same.
         for name in (name for name in links if not kind.relationships[name].read_only):
+            if name in kind.closed_ends and not links[name]:
+                continue
             self._deferred.pop((object_id, name), None)
             try:
                 fields[name] = self._resolve_peers(kind.kind, name, links[name])

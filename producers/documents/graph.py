@@ -19,7 +19,7 @@ from producers.planning.stated import StatedObject, list_friendly_ids
 Fields = Mapping[str, Any]
 """Attribute values and, for relationships, tuples of ids."""
 
-_Index = dict[tuple[Hashable, ...], list[str]]
+_Index = dict[tuple[Hashable, ...], dict[str, None]]
 
 
 class Graph:
@@ -69,7 +69,7 @@ class Graph:
             if names not in self._indexes[kind]:
                 index = self._indexes[kind][names] = {}
                 for object_id in self._ids[kind]:
-                    index.setdefault(self._build_key(object_id, names), []).append(object_id)
+                    index.setdefault(self._build_key(object_id, names), {})[object_id] = None
             key = tuple(encode(self.schema.kinds[kind], name, fields[name]) for name in names)
             found += self._indexes[kind][names].get(key, ())
         return found
@@ -95,7 +95,7 @@ class Graph:
             self._implied |= {(item.id, name): value for name, value in fields.items()}
             self._ids[item.kind].append(item.id)
             for names, index in self._indexes[item.kind].items():
-                index.setdefault(self._build_key(item.id, names), []).append(item.id)
+                index.setdefault(self._build_key(item.id, names), {})[item.id] = None
 
     def update(self, object_id: str, fields: Fields, *, override: bool = True) -> None:
         """State fields of an object. With ``override``, a link replaces what was stated about it at its other end."""
@@ -127,8 +127,8 @@ class Graph:
                 self._implied[object_id, name] = value
         for names, old in keys.items():
             if (new := self._build_key(object_id, names)) != old:
-                indexes[names][old].remove(object_id)
-                indexes[names].setdefault(new, []).append(object_id)
+                del indexes[names][old][object_id]
+                indexes[names].setdefault(new, {})[object_id] = None
 
     def _build_key(self, object_id: str, names: Iterable[str]) -> tuple[Hashable, ...]:
         kind = self.get_kind(object_id)

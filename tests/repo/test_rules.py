@@ -10,7 +10,7 @@ from scripts.docs import field_failures
 from scripts.docs.rules import RuleTest, collect_tests, load_rules
 from scripts.paths import ROOT
 
-RULE_COUNTS = {"G": 12, "P": 149, "A": 92, "C": 57, "H": 32}
+RULE_COUNTS = {"G": 12, "P": 149, "A": 92, "C": 57, "H": 32, "S": 82}
 
 
 def test_catalog_is_complete() -> None:

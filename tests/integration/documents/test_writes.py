@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
+from scripts.paths import ROOT
 from tests.support.harness.documents import DocumentLab, create, reconcile, update, upsert
+from tests.support.harness.pipeline import Pipeline
+from tests.support.servers.sandbox import RunningSandbox
 
 
 @pytest.mark.rules("S1", "S2", "S3", "S7", "S8", "S9", "S34")
@@ -132,3 +137,16 @@ async def test_document_yields_to_the_owner_of_a_field(lab: DocumentLab) -> None
     assert (lab.find("a").read("note"), lab.find("p").read("note")) == ("x", "y")
     await lab.run(*document, force_conflicts=True)
     assert lab.list_names("Host") == ["b"]
+
+
+async def test_address_without_namespace_is_in_the_default_one(tmp_path: Path) -> None:
+    with RunningSandbox(ROOT / "examples/data/schema-api.json", token="document-token") as sandbox:
+        lab = DocumentLab(Pipeline(tmp_path, sandbox, "main"))
+        lab.pipeline.add(
+            "IpamIPAddress", address="10.0.0.1/32", ip_namespace=lab.pipeline.add("IpamNamespace", name="x")
+        )
+        await lab.converge(
+            {"@type": "upsert", "object": "IpamIPAddress", "value": {"ip": {"address": "10.0.0.1"}}},
+            {"@type": "update", "object": "IpamIPAddress", "id": "10.0.0.1", "value": {"description": "new"}},
+        )
+        assert lab.pipeline.count("IpamIPAddress") == 2
