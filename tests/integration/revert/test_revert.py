@@ -189,6 +189,6 @@ async def test_run_must_have_started_and_ended(lab: RevertLab) -> None:
 async def test_copied_values_are_no_conflict_and_template_is_not_copied_again(lab: RevertLab) -> None:
     template = lab.pipeline.add("TemplateLabHost", note="copied")
     run = await lab.run(upsert("Host", h={"object_template": {"id": template}}))
-    lab.edit("h", mtu=1500)  # Infrahub copies a default as a value.
+    lab.edit("h", note="copied", mtu=1500)  # As Infrahub copies a template, defaults included.
     (restored,) = operations(await lab.revert(await lab.revert(run)))
     assert (restored.field_values["note"], restored.relationships) == ("copied", None)
