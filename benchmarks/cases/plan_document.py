@@ -20,7 +20,7 @@ from ledger.plan.format.canonical import canonical_operation_id
 from producers.documents.parser import parse_document
 from producers.documents.reader import read_files
 from producers.planning.document import make_document_plan
-from producers.planning.run import PlannedRun, PlanOptions
+from producers.planning.run import PlannedRun, PlanOptions, reduce_gc_frequency
 from tests.support.fakes.reader import real_schema
 
 _DOCUMENT = "library.ndjson"
@@ -77,8 +77,10 @@ def time_plan(scratch: Path, variant: str) -> tuple[float, Mapping[str, int]]:
 
 async def _plan_document(scratch: Path) -> PlannedRun:
     silence_logs()
+    with reduce_gc_frequency():
+        document = parse_document(read_files(scratch / _DOCUMENT), real_schema())
     return await make_document_plan(
-        parse_document(read_files(scratch / _DOCUMENT), real_schema()),
+        document,
         FileDestination(scratch / "destination"),
         name="document",
         root=scratch / "work",

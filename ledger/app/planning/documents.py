@@ -68,8 +68,10 @@ async def plan_document(
     """Plan the files of ``path`` and record where to find them again. The arguments go to ``make_document_plan``."""
     from producers.documents.parser import parse_document
     from producers.planning.document import make_document_plan
+    from producers.planning.run import reduce_gc_frequency
 
-    document = await asyncio.to_thread(parse_document, files, await reader.schema())
+    with reduce_gc_frequency():
+        document = await asyncio.to_thread(parse_document, files, await reader.schema())
     planned = await make_document_plan(document, reader, **arguments)
     await asyncio.to_thread(_record_location, planned.run_dir, path, files)
     return planned
