@@ -257,6 +257,13 @@ MUTANTS = (
         "tests/unit/consumers/writer/test_apply.py::test_g03_deletes_are_recorded_and_never_dispatched",
     ),
     Mutant(
+        "a plan that needs approval waits",
+        "consumers/writer/runs.py",
+        "if verdict.hold is not None:",
+        "if False:",
+        "tests/integration/writer/test_approvals.py::test_waiting_plan_claims_nothing_and_blocks_nobody",
+    ),
+    Mutant(
         "G2 lease is checked before sending",
         "consumers/infrahub/client/transport.py",
         "self._guard.before_send(write=_may_write(method, payload))",

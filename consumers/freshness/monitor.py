@@ -24,6 +24,12 @@ MAX_AGE = 30.0
 """The number of seconds after which the rest of a batch is checked again."""
 
 
+def lacks_observed_values(artifact: PlanArtifact) -> bool:
+    """Return whether a plan updates objects without saying which values it replaces, as other tools' plans do."""
+    updates = (item.action == "update" and item.destination_id for item in artifact.operations)
+    return artifact.manifest.coverage is None and any(updates)
+
+
 class FreshnessMonitor:
     """Decides when to check a run's objects, and keeps the result for the run's events.
 
@@ -93,7 +99,7 @@ class FreshnessMonitor:
             findings += await self._deletes.check_plan()
         if self._mode == "none":
             return findings
-        if not has_observed and any(item.action == "update" and item.destination_id for item in artifact.operations):
+        if lacks_observed_values(artifact):
             raise self._build_error("the plan has no observed values")
         self._check = await asyncio.to_thread(
             ObjectCheck, artifact, schema, reader, node_ids=self._node_ids, in_doubt=self._in_doubt

@@ -1,4 +1,4 @@
-"""The record of the writer's settings in the log, so that ownership can be rebuilt without them."""
+"""The record of the writer's settings in the log, which holds for later writers that lack them."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from consumers.writer.state.ports import LedgerPort
 from consumers.writer.state.settings import WriterSettings
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import DestinationSchema
+from ledger.core.text import with_close_match
 from ledger.events.catalog import PolicyChanged, new_event
 from ledger.ownership.precedence import resolve_precedence
 
@@ -18,23 +19,38 @@ _log = structlog.get_logger(__name__)
 
 async def record_policy(
     ledger: LedgerPort, keeper: LeaseKeeper, settings: WriterSettings, schema: DestinationSchema
-) -> None:
-    """Append ``policy.changed`` if the settings differ from the last recorded ones.
+) -> PolicyChanged:
+    """Append ``policy.changed`` if the settings differ from the last recorded ones, and return the policy in force.
 
     Raises:
-        WriterConfigurationError: The precedence does not match the schema.
+        WriterConfigurationError: The settings do not match the schema.
     """
+    if unknown := [
+        with_close_match(kind, schema.kinds) for kind in settings.approval_kinds if kind not in schema.kinds
+    ]:
+        raise WriterConfigurationError(
+            f"The destination's require_approval names the unknown kind {unknown[0]}.",
+            checked="require_approval.kinds in the settings",
+            expected="kinds of the destination's schema",
+            found=", ".join(unknown),
+            next_action="correct or remove the entry in the writer's apply-ledger.toml",
+        )
     try:
-        precedence = resolve_precedence(settings.precedence, schema)
+        precedence = settings.precedence and resolve_precedence(settings.precedence, schema)
     except ConfigurationError as exc:
         raise WriterConfigurationError(
             exc.message, checked=exc.checked, expected=exc.expected, found=exc.found, next_action=exc.next_action
         ) from exc
     lease = keeper.lease
     position, recorded = await ledger.get_last_policy(lease.binding_id)
-    body = PolicyChanged(precedence=precedence, max_deletes=settings.max_deletes)
+    body = PolicyChanged(
+        precedence=precedence or recorded.precedence,
+        max_deletes=recorded.max_deletes if settings.max_deletes is None else settings.max_deletes,
+        require_approval=settings.require_approval or recorded.require_approval,
+    )
     if body != recorded:
         event = new_event("policy.changed", body, url=lease.url, branch=lease.branch, n=position)
         await run_to_completion(keeper.append([event]))
-        if recorded.precedence.source_names and not precedence.source_names:
+        if recorded.precedence.source_names and not body.precedence.source_names:
             _log.warning("the recorded precedence was removed, because this writer's settings have none")
+    return body

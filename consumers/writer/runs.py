@@ -15,6 +15,7 @@ import structlog
 from consumers.freshness.monitor import FreshnessMonitor
 from consumers.freshness.replan import Replanner
 from consumers.writer.admission.admit import Admission, AdmittedPlan, read_committed_plan, validate_location
+from consumers.writer.admission.approval import ApprovalGate, Verdict
 from consumers.writer.apply import ApplyLoop, Ending
 from consumers.writer.policy import record_policy
 from consumers.writer.reading import ReadRetrier, RetryingReader, ShutdownRequested, StopRequested
@@ -32,17 +33,28 @@ from consumers.writer.state.errors import (
 from consumers.writer.state.failpoints import Failpoint, FailpointHook, NoFailpoints
 from consumers.writer.state.history import RunHistory, read_history
 from consumers.writer.state.inbox import build_command_error, is_executed, parse_commit, parse_policy
-from consumers.writer.state.lease import Clock, LeaseGuard, LeaseKeeper, suspend_clock
+from consumers.writer.state.lease import Clock, LeaseGuard, LeaseKeeper, run_to_completion, suspend_clock
 from consumers.writer.state.ports import LedgerPort
 from consumers.writer.state.progress import WriterObserver, WriterProgress, ignore_progress
 from consumers.writer.state.recorder import RunRecorder, sanitize_event_text, truncate_list
 from consumers.writer.state.settings import WriterSettings
+from ledger.approvals.model import Approval
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, get_error_code
 from ledger.core.exit_codes import ExitCode
 from ledger.core.schema import DestinationSchema
 from ledger.destination import DestinationOpener, DestinationUnavailableError, OpenDestination
-from ledger.events.catalog import BY_WRITER, Freshness, PlanRefused, RunResumed, RunStarted
+from ledger.events.catalog import (
+    BY_WRITER,
+    ApprovalRequested,
+    Freshness,
+    PlanRefused,
+    PlanSuperseded,
+    RunResumed,
+    RunStarted,
+    RunStopped,
+    new_event,
+)
 from ledger.events.commit import PlanCommit, Policy
 from ledger.plan.artifact.checksum import encode_checksum_body
 from ledger.plan.artifact.object_store import fetch_run
@@ -71,12 +83,17 @@ RETRYABLE_ERRORS = (
 _PROPAGATED_ERRORS = (StoreError, LeaseLostError, DispatchRefusedError, *RETRYABLE_ERRORS)
 """Errors that must never be recorded as ``plan.refused``."""
 
+CommandEnding = Literal[Ending, "plan.refused", "approval.requested", "plan.rejected", "plan.superseded"]
+
 _EXIT_CODES = {
     "run.applied": ExitCode.DONE,
     "run.failed": ExitCode.STOPPED_UNWRITTEN,
     "run.interrupted": ExitCode.STOPPED_MAYBE_WRITTEN,
     "run.stopped": ExitCode.INTERRUPTED,
     "left_open": ExitCode.INTERRUPTED,
+    "approval.requested": ExitCode.APPROVAL_MISSING,
+    "plan.rejected": ExitCode.REFUSED,
+    "plan.superseded": ExitCode.STALE,
 }
 
 
@@ -88,7 +105,7 @@ class RunOutcome:
     """
 
     run_id: str
-    ending: Ending | Literal["plan.refused"]
+    ending: CommandEnding
     findings: tuple[Finding, ...] = ()
     repeated: bool = False
 
@@ -134,7 +151,7 @@ class CommandExecutor:
             async with AsyncExitStack() as stack:
                 stack.push_async_callback(control.close)
                 outcome = await _Execution(self, command, commit, recorder, control, stack).execute()
-            if outcome.ending != "run.applied":
+            if outcome.ending not in ("run.applied", "approval.requested", "plan.superseded"):
                 run_span.set_error(outcome.ending)
             return outcome
 
@@ -145,7 +162,7 @@ class CommandExecutor:
             ApplyLedgerError: The schema cannot be read, or the settings do not match it.
         """
         schema = DestinationSchema({})
-        if self.settings.precedence.needs_schema:
+        if self.settings.approval_kinds or (self.settings.precedence and self.settings.precedence.needs_schema):
             async with self.opener(self.binding, run_id="", guard=LeaseGuard(self.keeper)) as opened:
                 schema = opened.schema
         await record_policy(self.ledger, self.keeper, self.settings, schema)
@@ -211,7 +228,7 @@ def _get_attribution(command: RunCommand) -> dict[str, Any]:
 
 
 def _build_recorded_outcome(history: RunHistory) -> RunOutcome:
-    ending = cast("Ending | Literal['plan.refused']", history.last_terminal)
+    ending = cast("CommandEnding", history.last_terminal)
     return RunOutcome(history.run_id, ending, history.refusal, repeated=True)
 
 
@@ -250,7 +267,7 @@ class _Execution:
         self._executor.observe(WriterProgress("verifying", self._command.run_id, total=self._commit.operations_count))
         try:
             policy = parse_policy(self._command, self._commit)
-            admitted = await self._admit(policy)
+            admitted, verdict = await self._admit(policy)
         except _PROPAGATED_ERRORS:
             raise
         except ShutdownRequested:
@@ -265,7 +282,13 @@ class _Execution:
             await self._refuse(_describe_internal_error(exc))
             raise
         await self._executor.failpoints.reached(Failpoint.BEFORE_PLAN_STORED)
+        if isinstance(verdict.hold, PlanSuperseded):
+            return await self._hold("plan.superseded", verdict.hold)
         await self._store_plan(admitted)
+        for approval in verdict.supersedes:
+            await self._supersede(approval)
+        if verdict.hold is not None:
+            return await self._hold("approval.requested", verdict.hold)
         await self._start(admitted, policy)
         try:
             ending = await self._build_loop(admitted, policy).run()
@@ -275,6 +298,24 @@ class _Execution:
         if ending != "left_open" and self._commit.operations_count >= _MIN_OPERATIONS_TO_POOL:
             await self._pool_next_coverage()
         return RunOutcome(self._command.run_id, ending)
+
+    async def _hold(self, kind: CommandEnding, body: ApprovalRequested | PlanSuperseded) -> RunOutcome:
+        """Close the command without starting the run, so that it blocks nobody."""
+        recorder = self._recorder
+        if self._history.open:  # Ownership takes in a run's writes only when it ends.
+            stopped = RunStopped(by=BY_WRITER, reason="the policy has changed", last_ordinal=recorder.last_ordinal)
+            recorder.pending.append(recorder.build_run_event("run.stopped", stopped))
+        recorder.pending.append(recorder.build_run_event(kind, body))
+        await recorder.commit(in_flight=None, close_commands=[(self._command.inbox_id, "done")])
+        self._executor.observe(WriterProgress("ended", self._command.run_id, detail=kind))
+        return RunOutcome(self._command.run_id, kind)
+
+    async def _supersede(self, approval: Approval) -> None:
+        """Withdraw another run's request. This also voids an approval that arrives at the same moment."""
+        lease = self._executor.keeper.lease
+        body = PlanSuperseded(plan_checksum=approval.request.plan_checksum, superseded_by=self._command.run_id)
+        event = new_event("plan.superseded", body, url=lease.url, branch=lease.branch, run_id=approval.run_id, n=0)
+        await run_to_completion(self._executor.keeper.append([event]))
 
     async def _pool_next_coverage(self) -> None:
         """Store the future coverage lines of the written objects. The run has ended, so a failure is only logged."""
@@ -287,7 +328,7 @@ class _Execution:
     async def _refuse(self, findings: Sequence[Finding]) -> RunOutcome:
         return await self._executor.refuse(self._command, self._recorder, findings, self._freshness.result)
 
-    async def _admit(self, policy: Policy) -> AdmittedPlan:
+    async def _admit(self, policy: Policy) -> tuple[AdmittedPlan, Verdict]:
         async with self._open_artifact_root() as root:
             raw = await asyncio.to_thread(read_committed_plan, root, self._commit)
             return await self._admit_artifact(raw, policy)
@@ -300,23 +341,33 @@ class _Execution:
             fetched = fetch_run(self._executor.settings.artifact_root, self._commit.artifact, within=get_temp_folder())
             yield await asyncio.to_thread(copies.enter_context, fetched)
 
-    async def _admit_artifact(self, raw: RawPlanArtifact, policy: Policy) -> AdmittedPlan:
+    async def _admit_artifact(self, raw: RawPlanArtifact, policy: Policy) -> tuple[AdmittedPlan, Verdict]:
         opened = await self._retrier.call(self._open_once)
         if opened.reader is not None:
             opened = replace(opened, reader=RetryingReader(opened.reader, self._retrier))
-        await record_policy(self._executor.ledger, self._executor.keeper, self._executor.settings, opened.schema)
+        ledger, binding_id = self._executor.ledger, self._executor.keeper.lease.binding_id
+        recorded = await record_policy(ledger, self._executor.keeper, self._executor.settings, opened.schema)
+        approval = await ledger.get_approval(binding_id, self._command.run_id) if self._history.episodes else None
+        if approval and (approval.state, approval.request.plan_checksum) != ("approved", self._commit.plan_checksum):
+            raise build_command_error(self._command, "an approval of the committed plan", "none")
         admission = Admission(
-            ledger=self._executor.ledger,
-            binding_id=self._executor.keeper.lease.binding_id,
+            ledger=ledger,
+            binding_id=binding_id,
             binding=self._executor.binding,
             commit=self._commit,
             policy=policy,
             history=self._history,
             aliases=self._executor.aliases,
-            max_deletes=self._executor.settings.max_deletes,
+            max_deletes=recorded.max_deletes,
+            approved=approval.request if approval else None,
             freshness=self._freshness,
         )
-        return await admission.admit(raw, opened)
+        admitted = await admission.admit(raw, opened)
+        gate = ApprovalGate(ledger, binding_id, self._commit, policy, self._history, recorded.require_approval)
+        verdict = Verdict() if approval else await gate.decide(admitted.artifact, opened.schema)
+        if verdict.hold and (stop := await self._control.get_stop_request()):  # An approval must not undo a stop.
+            raise StopRequested(stop)
+        return admitted, verdict
 
     async def _open_once(self) -> OpenDestination:
         try:

@@ -322,7 +322,7 @@ class BindingWriter:
             "ending": outcome.ending,
             **({"findings": findings} if findings else {}),
         }
-        if outcome.ending in ("run.applied", "left_open"):
+        if outcome.ending in ("run.applied", "left_open", "plan.superseded"):
             _log.info("run ended", **fields)
         else:
             _log.warning("run ended", **fields)
@@ -334,7 +334,9 @@ class BindingWriter:
             await executor.keeper.close_command(obsolete.inbox_id)
         if until is not None and not any(command.run_id == until and command.kind != "stop" for command in commands):
             return None
-        return select_next_command(commands)
+        has_resume = any(command.kind == "resume" for command in commands)
+        pending = await executor.ledger.list_pending_approvals(executor.keeper.lease.binding_id) if has_resume else []
+        return select_next_command(commands, pending)
 
     def _create_control(
         self,

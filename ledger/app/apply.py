@@ -150,8 +150,7 @@ def create_writer(
         ),
         WriterSettings(
             artifact_root=settings.artifact_root,
-            precedence=context.get_destination(binding).precedence,
-            max_deletes=settings.get_max_deletes(binding),
+            **settings.get_declared_policy(binding),
             **settings.writer.model_dump(),
         ),
         aliases=context.get_destination(binding).alias_bindings,

@@ -179,7 +179,9 @@ class Runs(Submitter):
                 update_run_directory(self._find_plan(run_id if commit is None else commit.artifact), run)
         except (ApplyLedgerError, OSError) as exc:  # The result is in the ledger regardless.
             self._reporter.warning(f"The files of run {run_id} could not be updated: {exc}")
-        return run.model_copy(update={"already_finished": not (is_new or was_pending)})
+        return run.model_copy(
+            update={"already_finished": not (is_new or was_pending), "review_url": self._get_review_url(run)}
+        )
 
     async def _wait_for_intake(self, receipt: Receipt, *cancel: asyncio.Event) -> BindingRow:
         """Return the run's binding as soon as its commit is in the inbox."""
@@ -222,7 +224,13 @@ class Runs(Submitter):
         """
         ledger, run_id = await self._context.get_existing_ledger(), parse_run_id(run)
         row = await find_run_binding(ledger, run_id)
-        return await load_run(await self._context.get_dsns(), ledger, row.binding, run_id)
+        result = await load_run(await self._context.get_dsns(), ledger, row.binding, run_id)
+        return result.model_copy(update={"review_url": self._get_review_url(result)})
+
+    def _get_review_url(self, run: RunView) -> str | None:
+        if isinstance(run, Run) and run.duplicate_of:
+            return self._settings.build_review_url(run.binding_id, run.duplicate_of)
+        return self._settings.build_review_url(run.binding_id, run.run_id) if run.state == "waiting" else None
 
     async def list_bindings(self) -> Sequence[BindingHead]:
         """Return the destinations in the ledger with their positions and writers."""
@@ -236,7 +244,8 @@ class Runs(Submitter):
             self._reporter.warning(
                 f"The last {lag:,} events are not counted here yet, because this login is read-only."
             )
-        return await load_runs(ledger, limit=limit)
+        runs = await load_runs(ledger, limit=limit)
+        return [run.model_copy(update={"review_url": self._get_review_url(run)}) for run in runs]
 
 
 def _parse_location(message: str) -> MessageLocation:

@@ -22,13 +22,16 @@ from consumers.simulation.observed import (
     restrict_schema,
 )
 from consumers.simulation.restore_test import RestoreResult, run_restore_test
+from consumers.writer.admission.approval import check_rejections
 from consumers.writer.admission.plan_checks import PlanChecks
 from consumers.writer.state.errors import DryRunRefusedError, StaleDryRunError
 from ledger.app.context import Context, build_infrahub_settings
 from ledger.app.lookup import find_run_directory, get_run_name, require_kind, select_binding
 from ledger.app.ownership.dry_run import predict_ownership_findings
+from ledger.app.planning.policy import describe_approval, predict_policy, read_rejections
 from ledger.app.planning.replan import SourceReplanner
 from ledger.app.submit import Submitter
+from ledger.approvals.rules import list_approval_reasons
 from ledger.audit.history.window import Bound, resolve_upper_bound
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, Finding, UsageError
@@ -64,7 +67,7 @@ class DryRunResult:
         baseline: The starting point.
         summary: The totals over all operations.
         effects: The effect of each operation of the requested kind, in plan order.
-        notes: The size of cascades, and gaps in the baseline that may make the prediction inaccurate.
+        notes: The need for approval, the size of cascades, and gaps in the baseline.
     """
 
     run: str
@@ -133,10 +136,7 @@ class Simulation:
         )
         require_kind(kind, {name for operation in artifact.operations for name in operation.affected_kinds})
         baseline = await self._load_baseline(run_dir, artifact, commit.binding, schema_file, config_file)
-        checks = PlanChecks(commit.binding, commit, policy, max_deletes=self._settings.get_max_deletes(commit.binding))
-        findings, _ = checks.run(artifact.raw, baseline.schema)
-        if findings:
-            raise DryRunRefusedError(run_id=commit.run_id, findings=findings)
+        notes = await self._check_plan(artifact, commit, baseline.schema)
         if schema_file is None:
             findings = await self._check_destination(artifact, commit, baseline.schema, config_file)
         elif freshness not in (None, "none"):
@@ -151,7 +151,7 @@ class Simulation:
             findings = await predict_ownership_findings(self._context, commit, artifact, baseline.schema, None)
         if findings:
             raise StaleDryRunError(run_id=commit.run_id, findings=findings)
-        result = DryRunResult(get_run_name(run_dir), commit, baseline)
+        result = DryRunResult(get_run_name(run_dir), commit, baseline, notes=notes)
         await self._simulate(artifact, result, kind)
         return result
 
@@ -178,6 +178,18 @@ class Simulation:
             return await run_restore_test(
                 ledger, row, connection, until=until, progress=lambda done: report("restoring", done, None)
             )
+
+    async def _check_plan(self, artifact: PlanArtifact, commit: PlanCommit, schema: DestinationSchema) -> list[str]:
+        """Run the writer's checks of the plan and of the policy. Return a note if the plan would wait."""
+        enforced = await predict_policy(self._context, commit.binding)
+        checks = PlanChecks(commit.binding, commit, commit.policy, max_deletes=enforced.max_deletes)
+        findings, _ = checks.run(artifact.raw, schema)
+        if not findings and (rejected := await read_rejections(self._context, commit.binding, commit.source)):
+            findings = check_rejections(artifact, schema, rejected)
+        if findings:
+            raise DryRunRefusedError(run_id=commit.run_id, findings=findings)
+        reasons = list_approval_reasons(artifact, schema, enforced.require_approval)
+        return [describe_approval(reasons)] if reasons else []
 
     async def _check_destination(
         self, artifact: PlanArtifact, commit: PlanCommit, schema: DestinationSchema, config_file: Path | None

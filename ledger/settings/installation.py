@@ -62,7 +62,7 @@ class DestinationSettings(BaseModel):
     ca_file: Path | None = None
     verify_tls: bool = True
     max_deletes: int = Field(default=DEFAULT_MAX_DELETES, ge=0, lt=2**31, strict=True)
-    require_approval: ApprovalPolicy | None = None
+    require_approval: ApprovalPolicy = "never"
     aliases: tuple[str, ...] = ()
     precedence: Precedence = Precedence()
     tenant_relationship: str | None = Field(default=None, min_length=1)
@@ -230,9 +230,13 @@ class Settings(BaseSettings):
         """Return the precedence that is declared for a destination. It is empty if there is none."""
         return next((item.precedence for item in self.destination if item.matches(binding)), Precedence())
 
-    def get_max_deletes(self, binding: DestinationBinding) -> int:
-        """Return the number of objects that one plan may delete at a destination."""
-        return next((item.max_deletes for item in self.destination if item.matches(binding)), DEFAULT_MAX_DELETES)
+    def get_declared_policy(self, binding: DestinationBinding) -> dict[str, Any]:
+        """Return the fields of ``policy.changed`` that a writer with these settings sets. It keeps the others."""
+        declared = next((item for item in self.destination if item.matches(binding)), None)
+        if declared is None or isinstance(declared, ImplicitDestination):
+            return {}
+        names = {"precedence"} | (declared.model_fields_set & {"max_deletes", "require_approval"})
+        return {name: getattr(declared, name) for name in names}
 
     def get_destination(self, binding: DestinationBinding) -> DestinationSettings:
         """Return the declared destination for ``binding``, or raise ``ConfigurationError`` if there is none."""
@@ -300,6 +304,8 @@ def load_settings(*, config: Path | None = None) -> Settings:
 
 def _describe_problem(error_type: str, location: tuple[int | str, ...], message: str) -> str:
     """Describe one validation error, with a close match for an unknown key."""
+    if "require_approval" in location:  # Leave out the tag by which Pydantic names the member of a union.
+        location = tuple(part for part in location if part not in ("value", "rules"))
     if error_type != "extra_forbidden":
         return f"{'.'.join(map(str, location)) or 'settings'}: {message}"
     *tables, key = (str(part) for part in location)

@@ -47,5 +47,6 @@ def test_g11_every_error_has_a_description() -> None:
     assert [error for error in errors.collect_errors() if not errors.get_description(error)] == []
 
 
-def test_no_error_uses_the_reserved_approval_exit_code() -> None:
-    assert [error for error in errors.collect_errors() if error.exit_code is ExitCode.APPROVAL_MISSING] == []
+def test_only_a_waiting_run_has_the_approval_exit_code() -> None:
+    codes = [error.code for error in errors.collect_errors() if error.exit_code is ExitCode.APPROVAL_MISSING]
+    assert codes == ["ApprovalMissingError"]

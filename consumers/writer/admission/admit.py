@@ -12,7 +12,8 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from consumers.freshness.monitor import FreshnessMonitor
+from consumers.freshness.monitor import FreshnessMonitor, lacks_observed_values
+from consumers.writer.admission.approval import check_rejections
 from consumers.writer.admission.ownership import OwnershipResult, check_ownership
 from consumers.writer.admission.plan_checks import PlanChecks
 from consumers.writer.admission.renamed_peers import check_renamed_peers
@@ -24,7 +25,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
 from ledger.core.schema import DestinationSchema
 from ledger.destination import OpenDestination, PlannedWriteDestination
-from ledger.events.catalog import DEFAULT_MAX_DELETES
+from ledger.events.catalog import DEFAULT_MAX_DELETES, ApprovalRequested
 from ledger.events.commit import PlanCommit, Policy
 from ledger.events.notes import add_omitted_fields
 from ledger.plan.artifact.reader import (
@@ -105,6 +106,7 @@ class Admission:
     """The admission checks of one run.
 
     ``policy`` comes from the commit or from the resume command. ``aliases`` are other declared names of ``binding``.
+    ``approved`` is the run's request, if it has been approved. The policy then cannot relax the checks of freshness.
     """
 
     ledger: LedgerPort
@@ -116,6 +118,7 @@ class Admission:
     aliases: tuple[DestinationBinding, ...] = ()
     freshness: FreshnessMonitor | None = None
     max_deletes: int = DEFAULT_MAX_DELETES
+    approved: ApprovalRequested | None = None
 
     async def admit(self, raw: RawPlanArtifact, opened: OpenDestination) -> AdmittedPlan:
         """Run all checks and return the parsed plan.
@@ -135,6 +138,8 @@ class Admission:
         if artifact is not None and not findings:
             ownership = await self._check_ownership(artifact, opened)
             findings = ownership.findings + await self._check_freshness(artifact, opened)
+            if rejected := await self.ledger.read_rejected_operations(self.binding_id, self.commit.source):
+                findings += await asyncio.to_thread(check_rejections, artifact, opened.schema, rejected)
         if artifact is not None:
             findings += await self._check_staleness(artifact.manifest)
         if findings or artifact is None or surface is None:
@@ -154,11 +159,14 @@ class Admission:
         if self.freshness is None:
             return []
         start = len(self.history.applied) + len(self.history.skipped)
-        return await self.freshness.check_plan(self.policy.freshness, artifact, opened.schema, opened.reader, start)
+        mode = self.policy.freshness
+        if self.approved and not await asyncio.to_thread(lacks_observed_values, artifact):
+            mode = "replan" if "replan" in (mode, self.approved.policy.freshness) else "objects"
+        return await self.freshness.check_plan(mode, artifact, opened.schema, opened.reader, start)
 
     async def _check_staleness(self, manifest: PlanManifest) -> list[Finding]:
         """Report a newer plan of the same source that was applied after this one was created."""
-        if self.policy.allow_stale:
+        if self.policy.allow_stale and (self.approved is None or self.approved.policy.allow_stale):
             return []
         stale = await check_staleness(
             self.ledger,

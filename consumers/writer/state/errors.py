@@ -46,6 +46,10 @@ class OperationCountError(AdmissionError):
     code = "UncountableOperationsError"
 
 
+class OperationRejectedError(AdmissionError):
+    """The plan repeats a change that an approver has rejected."""
+
+
 class StalePlanError(AdmissionError):
     """The source applied another plan, or its claims were transferred, after this plan was created."""
 

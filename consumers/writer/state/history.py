@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 
 from ledger.core.errors import Finding
-from ledger.events.catalog import CRASH_ERRORS, OUTCOME_KINDS, TERMINAL_KINDS, NewEvent, StoredEvent
+from ledger.events.catalog import CRASH_ERRORS, OUTCOME_KINDS, TERMINAL_KINDS, UNAPPROVED_KINDS, NewEvent, StoredEvent
 
 
 @dataclass(slots=True)
@@ -24,6 +24,7 @@ class RunHistory:
         skipped: The ids of skipped operations, in stored order.
         in_doubt: The ids of operations with an unknown outcome and no later success.
         refusal: The findings of the last terminal event, if it is ``plan.refused``.
+        unapproved: Whether the plan is waiting for approval, rejected or superseded.
         ended_at: The ledger position of the last stored terminal event, or 0.
     """
 
@@ -41,6 +42,7 @@ class RunHistory:
     interrupted_by_crash: bool = False
     last_ordinal: int | None = None
     refusal: tuple[Finding, ...] = ()
+    unapproved: bool = False
     ended_at: int = 0
 
     _done: set[str] = field(default_factory=set, repr=False)
@@ -55,7 +57,10 @@ class RunHistory:
             self._fold_outcome(event, event.operation_id)
         elif event.kind in ("run.started", "run.resumed"):
             self._fold_start()
+        elif event.kind == "plan.approved":
+            self.unapproved = self.last_terminal != "approval.requested"
         elif event.kind in TERMINAL_KINDS:
+            self.unapproved |= event.kind in UNAPPROVED_KINDS
             self.last_terminal = event.kind
             self.refusal = _parse_findings(event) if event.kind == "plan.refused" else ()
             self.episodes += 1

@@ -8,13 +8,19 @@ from pydantic import ValidationError
 
 from consumers.writer.state.errors import InvalidCommandError
 from consumers.writer.state.history import RunHistory
+from ledger.approvals.model import Approval
 from ledger.events.commit import PlanCommit, Policy
 from ledger.store.queries.records import RunCommand
 
 
-def select_next_command(commands: Sequence[RunCommand]) -> RunCommand | None:
-    """Return the oldest commit or resume command. Stop commands are handled by the run that they target."""
-    return next((command for command in commands if command.kind != "stop"), None)
+def select_next_command(commands: Sequence[RunCommand], pending: Sequence[Approval] = ()) -> RunCommand | None:
+    """Return the oldest commit or resume command. Stop commands are handled by the run that they target.
+
+    An approved run in ``pending`` goes after the queued commits of its source, because they may supersede it.
+    """
+    sources = [command.body.get("source") for command in commands if command.kind == "commit"]
+    deferred = {item.run_id for item in pending if item.request.source in sources}
+    return next((command for command in commands if command.kind != "stop" and command.run_id not in deferred), None)
 
 
 def find_obsolete_stops(commands: Sequence[RunCommand]) -> list[RunCommand]:
@@ -68,9 +74,10 @@ def _describe_invalid_fields(exc: ValidationError) -> str:
 def is_executed(command: RunCommand, history: RunHistory) -> bool:
     """Return whether the command has nothing left to do, as when a commit is delivered twice (G7).
 
-    A commit counts as executed once its run has ended, unless a crash of the writer ended it.
+    A commit counts as executed once its run has ended, unless a crash of the writer ended it. No command starts a
+    plan that is waiting for approval, rejected or superseded.
     """
-    if history.last_terminal == "run.applied":
+    if history.last_terminal == "run.applied" or history.unapproved:
         return True
     ended = history.last_terminal is not None and not history.open
     return command.kind == "commit" and ended and not history.interrupted_by_crash

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Literal, Protocol
 
 from consumers.writer.state.settings import WriterSettings
+from ledger.approvals.model import Approval
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent, PolicyChanged, StoredEvent
 from ledger.events.commit import PlanCommit
@@ -69,6 +70,14 @@ class LedgerPort(Protocol):
     async def has_other_sources(self, binding_id: int, source: str) -> bool: ...  # noqa: D102
 
     async def get_last_policy(self, binding_id: int) -> tuple[int, PolicyChanged]: ...  # noqa: D102
+
+    async def get_approval(self, binding_id: int, run_id: str) -> Approval | None: ...  # noqa: D102
+
+    async def list_pending_approvals(  # noqa: D102
+        self, binding_id: int, source: str | None = None
+    ) -> list[Approval]: ...
+
+    async def read_rejected_operations(self, binding_id: int, source: str) -> dict[str, Approval]: ...  # noqa: D102
 
     async def find_last_transfer(self, binding_id: int, source: str) -> int | None: ...  # noqa: D102
 

@@ -7,7 +7,7 @@ from typing import Self
 
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 
-from ledger.events.catalog import DEFAULT_MAX_DELETES
+from ledger.events.approval_policy import ApprovalPolicy, ApprovalRules
 from ledger.events.precedence import Precedence
 from ledger.plan.artifact.object_store import ObjectStore
 
@@ -58,14 +58,21 @@ class WriterTimes(BaseModel):
 
 
 class WriterSettings(WriterTimes):
-    """All settings of a writer.
+    """All settings of a writer. A policy setting that is None keeps the value that is recorded in the log.
 
     Attributes:
         artifact_root: The directory or object store that contains the run directories. The writer only reads it.
         precedence: The destination's precedence of sources, as declared.
         max_deletes: The number of objects that one plan may delete, cascades included.
+        require_approval: The plans that wait for an approver.
     """
 
     artifact_root: Path | ObjectStore
-    precedence: Precedence = Precedence()
-    max_deletes: int = DEFAULT_MAX_DELETES
+    precedence: Precedence | None = None
+    max_deletes: int | None = None
+    require_approval: ApprovalPolicy | None = None
+
+    @property
+    def approval_kinds(self) -> list[str]:
+        """The kinds that ``require_approval`` names."""
+        return self.require_approval.kinds if isinstance(self.require_approval, ApprovalRules) else []

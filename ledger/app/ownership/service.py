@@ -29,7 +29,7 @@ class OwnershipService(OwnershipReports):
         """Return the current ownership of a destination's objects, with the precedence that its writer will use.
 
         That is the precedence in the settings, or else the recorded one. With ``apply_here``, this process will be
-        the writer unless one is running, so even settings without a precedence count.
+        the writer unless one is running, so even a declared destination without a precedence counts.
 
         Raises:
             LedgerUnavailableError: The ledger cannot be reached.
@@ -45,7 +45,7 @@ class OwnershipService(OwnershipReports):
             if row is not None:
                 await update_ownership((await self._context.get_dsns()).projector)
             ownership = Ownership({}, Precedence(), 0) if row is None else await ledger.read_ownership(row.id)
-            apply_here = apply_here and not (row and row.has_live_lease)
+            apply_here = apply_here and self._settings.restricts_destinations and not (row and row.has_live_lease)
         declared = self._settings.get_precedence(binding)
         if apply_here and ownership.precedence.source_names and not declared.source_names:
             self._context.reporter.warning(
@@ -54,20 +54,21 @@ class OwnershipService(OwnershipReports):
             )
         return replace(ownership, precedence=declared) if apply_here or declared.source_names else ownership
 
-    async def has_unrecorded_precedence(self, binding: DestinationBinding) -> bool:
-        """Return whether this process would be the writer, and its precedence differs from the recorded one."""
+    async def has_unrecorded_policy(self, binding: DestinationBinding) -> bool:
+        """Return whether this process would be the writer, and its policy differs from the recorded one."""
         from consumers.infrahub.adapter.connection import open_reader
 
         ledger = await self._context.get_ledger()
         row = await ledger.get_binding(binding)
         if row is None or row.has_live_lease:
             return False
-        declared = self._settings.get_precedence(binding)
-        recorded = (await ledger.read_ownership(row.id, node_ids=())).precedence
-        if declared != recorded and declared.needs_schema:
+        _, recorded = await ledger.get_last_policy(row.id)
+        declared = recorded.model_copy(update=self._settings.get_declared_policy(binding))
+        if declared != recorded and declared.precedence.needs_schema:
             connection = build_infrahub_settings(self._settings, self._context.get_destination(binding))
             async with open_reader(connection, schema_cache=get_schema_cache()) as reader:
-                declared = resolve_precedence(declared, await reader.schema())
+                precedence = resolve_precedence(declared.precedence, await reader.schema())
+            declared = declared.model_copy(update={"precedence": precedence})
         return declared != recorded
 
     def warn_about_misspelt_source(self, source: str, ownership: Ownership) -> None:

@@ -40,11 +40,15 @@ from ledger.app.lookup import (
 from ledger.app.ownership.convergence import check_convergence
 from ledger.app.ownership.service import OwnershipService
 from ledger.app.planning.documents import DocumentSource, plan_document, validate_document_source
+from ledger.app.planning.policy import describe_approval, predict_policy
+from ledger.approvals.rules import list_approval_reasons
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding
-from ledger.destination import IncompleteExtractionError
+from ledger.destination import DestinationReader, IncompleteExtractionError
+from ledger.events.commit import Policy
 from ledger.ownership.model import Ownership
 from ledger.plan import SavedPlan, read_saved_plan
+from ledger.plan.artifact.reader import load_plan_artifact
 from ledger.plan.format.coverage import OnConflict
 from ledger.plan.format.manifest import decode_manifest, parse_manifest
 from ledger.plan.format.model import APPLICABLE_FORMATS
@@ -80,6 +84,7 @@ class Plan(BaseModel):
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.
         findings: The errors of rows that ``continue_on_error`` skipped.
+        approval_reasons: Why the destination's ``require_approval`` will make the plan wait, if it will.
     """
 
     model_config = ConfigDict(frozen=True)
@@ -96,6 +101,7 @@ class Plan(BaseModel):
     filtered_rows: dict[str, int]
     source_rows: dict[str, EndpointRows]
     findings: tuple[Finding, ...]
+    approval_reasons: tuple[str, ...] = ()
 
     @property
     def has_changes(self) -> bool:
@@ -106,6 +112,11 @@ class Plan(BaseModel):
     def needs_apply(self) -> bool:
         """Whether applying the plan would change the destination or the source's claims."""
         return self.has_changes or bool(self.claims_count)
+
+    def needs_approval(self, policy: Policy | None = None) -> bool:
+        """Return whether the plan will wait for approval if it is committed with ``policy``."""
+        asked = {"always": self.has_changes, "deletes": self.deletes_count > 0, None: False}
+        return bool(self.approval_reasons) or asked[policy.require_approval if policy else None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -269,7 +280,20 @@ class Plans:
             self._reporter.warning(warning)
         if planned.counts.get("update") and position:
             await self._warn_about_rewrites(reader.binding, planned.run_dir)
-        return _build_plan(planned)
+        return await self._predict_approval(_build_plan(planned), reader)
+
+    async def _predict_approval(self, plan: Plan, reader: DestinationReader) -> Plan:
+        """Add and report why a plan will wait. ``reader`` has its schema cached, and may be closed."""
+        if not plan.needs_apply:
+            return plan
+        required = (await predict_policy(self._context, reader.binding)).require_approval
+        if required == "never":
+            return plan
+        artifact = await asyncio.to_thread(load_plan_artifact, plan.run_dir)
+        reasons = await asyncio.to_thread(list_approval_reasons, artifact, await reader.schema(), required)
+        if reasons:
+            self._reporter.info(describe_approval(reasons))
+        return plan.model_copy(update={"approval_reasons": tuple(reasons)})
 
     async def snapshot(
         self, kinds: Collection[str] = (), *, url: str | None = None, branch: str | None = None
@@ -320,7 +344,7 @@ class Plans:
                 )
         for warning in planned.warnings:
             self._reporter.warning(warning)
-        return _build_plan(planned)
+        return await self._predict_approval(_build_plan(planned), reader)
 
     async def review(self, run: str) -> Review:
         """Read a saved plan and compare it with the ledger, if there is one.

@@ -107,7 +107,7 @@ class Syncs:
         """
         ledger = await self._context.get_ledger()
         binding, source = plan.manifest.destination_binding, plan.manifest.source
-        if binding and await OwnershipService(self._context).has_unrecorded_precedence(binding):
+        if binding and await OwnershipService(self._context).has_unrecorded_policy(binding):
             return False
         row = await ledger.get_binding(binding) if binding else None
         stored = await ledger.get_baseline_manifest(row.id, source) if row and source else None

@@ -103,7 +103,7 @@ class RunView(View):
     ended_at: str | None
     ended_position: Position | None
     position: Position = Field(description="The position of the run's latest event.")
-    review_url: str | None = Field(default=None, description="Where to give the approval that the run waits for.")
+    review_url: str | None = Field(default=None, description="The review that the run waits for. Null over HTTP.")
 
     @property
     def queued_commands(self) -> list[OpenCommand]:

@@ -36,7 +36,7 @@ COLUMNS = (
     "skipped",
     "failed",
     "unknown",
-    "waiting",
+    "queued",
     "committed_at",
 )
 OPTIONAL_COLUMNS = ("committed_at", "skipped", "destination", "planned")
@@ -67,12 +67,15 @@ def list_runs(
             open_commands = sum(len(run.open_commands) for run in all_runs if run.binding_id == binding.id)
             stderr.print(format_binding(binding, open_commands))
         rows = [_build_table_row(run) for run in all_runs[:limit]]
-        if not any(row["waiting"] for row in rows):
-            hidden.add("waiting")
+        if not any(row["queued"] for row in rows):
+            hidden.add("queued")
     else:
         rows = [run.model_dump(mode="json") for run in all_runs[:limit]]
     columns = [column for column in COLUMNS if column not in hidden]
     write_rows(rows, form=output, stream="runs", columns=columns, total=len(all_runs), spare=OPTIONAL_COLUMNS)
+    for run in all_runs if output is OutputFormat.TABLE else ():
+        if run.review_url:
+            stderr.print(f"Waiting for approval: {run.review_url}", markup=False, soft_wrap=True)
     if not rows:
         stderr.print("Nothing has been committed to this ledger yet.")
         print_next("apply-ledger plan --config-file FILE")
@@ -97,5 +100,5 @@ async def _load_runs_and_bindings(app: Application) -> tuple[Sequence[RunView], 
 
 
 def _build_table_row(run: RunView) -> dict[str, Any]:
-    waiting = ", ".join(f"{item.kind} by {item.by}" for item in run.queued_commands if item.kind != "commit")
-    return {**dict(run), "state": run.status, "waiting": waiting, "committed_at": format_timestamp(run.committed_at)}
+    queued = ", ".join(f"{item.kind} by {item.by}" for item in run.queued_commands if item.kind != "commit")
+    return {**dict(run), "state": run.status, "queued": queued, "committed_at": format_timestamp(run.committed_at)}

@@ -108,6 +108,8 @@ def _format_timeline(run: Run) -> Iterator[Text]:
 
 
 def _format_problems(run: Run) -> Iterator[Text]:
+    if run.review_url:
+        yield Text(f"  review and approve: {run.review_url}", style="yellow")
     if run.status == "refused" and run.started_position is not None:
         refusal = "the rest of the plan was refused" if run.was_refused_midway else "this attempt wrote nothing"
         yield Text(f"  {refusal}; earlier writes remain: {run.applied:,} applied", style="yellow")
@@ -177,6 +179,12 @@ def suggest_commands(run: Run, name: str, plan_command: str) -> list[str]:
         return ["apply-ledger work   (executes all queued commands)", f"{apply}   (applies the queue up to this run)"]
     if run.state == "applied":
         return [f"apply-ledger replay --run {run.run_id}"]
+    if run.duplicate_of:
+        return [f"apply-ledger runs show {run.duplicate_of}"]
+    if run.state == "waiting":
+        return [f"apply-ledger approve {name} --reason TEXT   (as an approver; `reject` declines it)"]
+    if not run.is_resumable or (run.approval and run.exit_code == ExitCode.STALE):
+        return [f"{plan_command}   (to create a new plan)"]
     resume = f"apply-ledger resume {name} --reason TEXT"
     if run.state in ("interrupted", "stopped"):
         return [resume]

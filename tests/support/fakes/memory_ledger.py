@@ -14,11 +14,20 @@ from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
-from typing import Any, Literal
+from typing import Any, Literal, cast
 
 from consumers.writer.state.ports import StorePorts
+from ledger.approvals.model import Approval, fold_approval
 from ledger.core.binding import DestinationBinding
-from ledger.events.catalog import OUTCOME_KINDS, NewEvent, PolicyChanged, StoredEvent, WriterOpened, new_event
+from ledger.events.catalog import (
+    OUTCOME_KINDS,
+    NewEvent,
+    PlanDecided,
+    PolicyChanged,
+    StoredEvent,
+    WriterOpened,
+    new_event,
+)
 from ledger.events.commit import PlanCommit, Policy
 from ledger.events.precedence import Precedence
 from ledger.ownership.model import Ownership
@@ -32,6 +41,7 @@ from ledger.store.db.errors import (
     SettlePeriodError,
     StoreError,
 )
+from ledger.store.queries.approvals import ApprovalQueries
 from ledger.store.queries.records import (
     AppendResult,
     BindingRow,
@@ -124,6 +134,14 @@ class MemoryLedger:
         """Submit a stop command without validation."""
         return self._add_command("stop", run_id, {"by": by, "reason": reason})
 
+    def decide(self, kind: str, run_id: str) -> None:
+        """Record an approver's decision without validation. An approval queues the run."""
+        (request,) = (item.request for item in self._list_approvals(None) if item.run_id == run_id)
+        body = PlanDecided(plan_checksum=request.plan_checksum, by="grace", token_id=uuid.uuid4().hex, reason="seen")
+        self._store(new_event(kind, body, url=self.url, branch=self.branch, run_id=run_id, n=0))
+        if kind == "plan.approved":
+            self.resume(run_id, request.policy, by=body.by, reason=body.reason)
+
     def _add_command(self, kind: CommandKind, run_id: str, body: dict[str, Any]) -> RunCommand:
         command = RunCommand(
             inbox_id=len(self.commands) + 1,
@@ -197,6 +215,23 @@ class MemoryLedger:
             if event.kind == "policy.changed":
                 return event.position, PolicyChanged.model_validate_json(event.body)
         return 0, PolicyChanged(precedence=Precedence())
+
+    async def get_approval(self, binding_id: int, run_id: str) -> Approval | None:
+        return fold_approval(run_id, self.list_run_events(run_id))
+
+    def _list_approvals(self, source: str | None) -> list[Approval]:
+        run_ids = (str(event.run_id) for event in self.log if event.kind == "approval.requested")
+        approvals = (fold_approval(run_id, self.list_run_events(run_id)) for run_id in run_ids)
+        return [item for item in approvals if item and source in (None, item.request.source)]
+
+    async def list_pending_approvals(self, binding_id: int, source: str | None = None) -> list[Approval]:
+        return [item for item in self._list_approvals(source) if item.is_pending]
+
+    async def list_rejections(self, binding_id: int, source: str | None = None) -> list[Approval]:
+        return [item for item in self._list_approvals(source) if item.state == "rejected"]
+
+    async def read_rejected_operations(self, binding_id: int, source: str) -> dict[str, Approval]:
+        return await ApprovalQueries.read_rejected_operations(cast("ApprovalQueries", self), binding_id, source)
 
     async def find_last_transfer(self, binding_id: int, source: str) -> int | None:
         transfers = (

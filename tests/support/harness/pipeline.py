@@ -22,6 +22,7 @@ from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
+from ledger.events.approval_policy import ApprovalPolicy
 from ledger.events.commit import PlanCommit, Policy, commit_id
 from ledger.events.precedence import Precedence
 from ledger.plan.artifact.checksum import artifact_digest
@@ -53,7 +54,8 @@ class Pipeline:
     runs: int = 0
     freshness_batch_size: int = 100
     precedence: Precedence = field(default_factory=Precedence)
-    max_deletes: int = 100
+    max_deletes: int | None = None
+    require_approval: ApprovalPolicy | None = None
     replan: Replanner | None = None
     answered_by: ScriptedInfrahub | None = None
     """If set, receives the writes instead of the sandbox."""
@@ -183,6 +185,7 @@ class Pipeline:
             freshness_batch_size=self.freshness_batch_size,
             precedence=self.precedence,
             max_deletes=self.max_deletes,
+            require_approval=self.require_approval,
         )
         opener = InfrahubOpener(build_settings_lookup(self.settings()), factory=self._wire)
         return BindingWriter(

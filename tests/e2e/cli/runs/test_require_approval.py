@@ -1,0 +1,51 @@
+"""What the command line shows of a plan that waits for approval."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.harness.cli import CommandLine, InProcessCli
+
+pytestmark = pytest.mark.integration
+
+SYNC = ("sync", "--config-file", "config.yml", "--yes")
+
+
+def declare(cli: CommandLine, value: str) -> None:
+    text = f'[[destination]]\nurl = "{cli.sandbox.url}"\nbranch = "{cli.branch}"\nrequire_approval = {value}'
+    (cli.folder / "apply-ledger.toml").write_text(text, encoding="utf-8")
+
+
+def test_waiting_plan_exits_7_with_its_link(cli: CommandLine, here: InProcessCli) -> None:
+    declare(cli, '{ kinds = ["BuiltinTag"] }')
+    cli.source({"name": "edge", "description": "a"})
+    run = cli.summary(here.run(*SYNC, "--output", "json"), 7)["run"]
+    name, link = run["run_id"], run["review_url"]
+    assert link == f"http://127.0.0.1:8400/bindings/{run['binding_id']}/runs/{name}/review"
+    assert link in here.run("runs").stderr
+    assert link in here.run("runs", "show", name).stdout
+    assert [here.run(command, name, "--reason", "now").returncode for command in ("resume", "stop")] == [7, 7]
+
+    (cli.folder / "apply-ledger.toml").unlink()
+    plan = cli.summary(here.run("plan", "--config-file", "config.yml", "--output", "json"), 0)
+    assert plan["approval_reasons"] == ["it changes BuiltinTag"]
+    assert "will wait for approval" in here.run("apply", plan["run"], "--dry-run").stdout
+    again = here.run("apply", plan["run"], "--expected-checksum", plan["plan_checksum"])
+    assert (again.returncode, link in again.stdout) == (7, True)
+
+    cli.source({"name": "edge", "description": "b"})
+    assert here.run(*SYNC).returncode == 7
+    assert cli.summary(here.run("runs", "show", name, "--output", "json"), 0)["approval"]["state"] == "superseded"
+    assert cli.mutations() == 0
+    verified = here.run("verify", "--branch", cli.branch)
+    assert verified.returncode == 0, verified.stdout + verified.stderr
+
+
+@pytest.mark.parametrize(
+    ("value", "problem"),
+    [("true", "'never' or 'always'"), ("{}", "at least one rule"), ("{ delete = true }", "did you mean deletes?")],
+)
+def test_invalid_setting_is_explained(here: InProcessCli, value: str, problem: str) -> None:
+    declare(here.cli, value)
+    result = here.run("runs")
+    assert (result.returncode, problem in result.stderr) == (1, True), result.stderr
