@@ -163,7 +163,8 @@ class _Builder:
             words = [*(peer.slug for peer in peers), *(str(node.attributes.get(name) or "") for name in key)]
             slug = "-".join(re.findall(r"[a-z0-9]+", " ".join(words).lower()))[-_MAX_SLUG_LENGTH:].strip("-")
             digest = hashlib.sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()[:10]
-            self._names[node.id] = _Name(peers[-1].depth + 1 if peers else 0, f"{node.kind}-{slug}-{digest}", slug)
+            client_id = "-".join(filter(None, (node.kind, slug, digest)))
+            self._names[node.id] = _Name(peers[-1].depth + 1 if peers else 0, client_id, slug)
             self._entries.append(node)
         return self._names[node.id]
 

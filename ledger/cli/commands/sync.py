@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import shlex
 import signal
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
@@ -73,24 +74,11 @@ def sync(
         require_terminal("the plan", "add --yes to apply without asking, or review first with `apply-ledger plan`")
     stop, detach = asyncio.Event(), asyncio.Event()
 
-    def confirm(review: Review) -> bool:
-        if output is OutputFormat.TABLE or detail or not yes:
-            console = get_stdout_console() if output is OutputFormat.TABLE else stderr
-            counts = review.plan.summary.counts
-            print_summary(review, console, detail=detail, listed=counts["create"] + counts["update"] <= MAX_LISTED)
-        if not (yes or ask(f"Apply this plan to {review.plan.manifest.destination_binding}?")):
-            return False
-        stderr.print(f"Using {describe_ledger(get_settings(context))}", style="dim")
-        # From here on, signals act as they do for `apply`.
-        asyncio.get_running_loop().add_signal_handler(signal.SIGINT, stop.set)
-        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, detach.set)
-        return True
-
     async def run(app: Application) -> int:
         result = await app.syncs.run(
             options.select_document(context, document, name, url)
             or options.select_config(app, name, config_file, directory),
-            confirm=confirm,
+            confirm=partial(_confirm, context, stop, detach, yes=yes, detail=detail, output=output),
             branch=branch,
             source_settings=options.parse_source_settings(source_setting or []),
             continue_on_error=continue_on_error,
@@ -127,6 +115,30 @@ def init(
     call_app(context, lambda app: asyncio.to_thread(app.syncs.init, config_file, source=source))
     print_line(f"Created {config_file}. Edit its URLs, and set {source.upper()}_TOKEN and INFRAHUB_API_TOKEN.")
     print_next(f"apply-ledger sync --config-file {shlex.quote(str(config_file))}")
+
+
+def _confirm(
+    context: typer.Context,
+    stop: asyncio.Event,
+    detach: asyncio.Event,
+    review: Review,
+    *,
+    yes: bool,
+    detail: bool,
+    output: OutputFormat,
+) -> bool:
+    """Show a plan and return whether to apply it."""
+    if output is OutputFormat.TABLE or detail or not yes:
+        console = get_stdout_console() if output is OutputFormat.TABLE else stderr
+        counts = review.plan.summary.counts
+        print_summary(review, console, detail=detail, listed=counts["create"] + counts["update"] <= MAX_LISTED)
+    if not (yes or ask(f"Apply this plan to {review.plan.manifest.destination_binding}?")):
+        return False
+    stderr.print(f"Using {describe_ledger(get_settings(context))}", style="dim")
+    # From here on, signals act as they do for `apply`.
+    asyncio.get_running_loop().add_signal_handler(signal.SIGINT, stop.set)
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, detach.set)
+    return True
 
 
 def _print_result(app: Application, result: SyncResult, output: OutputFormat) -> int:
