@@ -601,6 +601,14 @@ begin
         raise exception using errcode = 'LG015', message = 'no such run was committed on this binding',
             detail = json_build_object('run_id', p_run_id)::text;
     end if;
+    if v_last_event = 'approval.requested' then
+        raise exception using errcode = 'LG040', message = 'the run is waiting for approval',
+            detail = json_build_object('run_id', p_run_id, 'command', p_kind)::text;
+    end if;
+    if v_last_event in ('plan.rejected', 'plan.reopened', 'plan.superseded') then
+        raise exception using errcode = 'LG041', message = 'the plan was rejected or superseded',
+            detail = json_build_object('run_id', p_run_id, 'state', v_last_event, 'command', p_kind)::text;
+    end if;
     if v_last_event = 'run.applied' or (p_kind = 'stop' and not v_is_open) then
         raise exception using errcode = 'LG016', message = 'this run has ended',
             detail = json_build_object('run_id', p_run_id, 'state', v_last_event, 'command', p_kind)::text;
@@ -948,7 +956,7 @@ CREATE FUNCTION ledger.last_lifecycle_event(p_binding_id bigint, p_run_id text) 
     BEGIN ATOMIC
  SELECT e.kind
     FROM ledger.event e
-   WHERE ((e.binding_id = last_lifecycle_event.p_binding_id) AND ((e.run_id >= last_lifecycle_event.p_run_id) AND (e.run_id <= last_lifecycle_event.p_run_id)) AND (e.kind = ANY (ARRAY['plan.committed'::text, 'plan.refused'::text, 'run.started'::text, 'run.resumed'::text, 'run.stopped'::text, 'run.applied'::text, 'run.failed'::text, 'run.interrupted'::text])))
+   WHERE ((e.binding_id = last_lifecycle_event.p_binding_id) AND ((e.run_id >= last_lifecycle_event.p_run_id) AND (e.run_id <= last_lifecycle_event.p_run_id)) AND (e.kind = ANY (ARRAY['plan.committed'::text, 'plan.refused'::text, 'run.started'::text, 'run.resumed'::text, 'run.stopped'::text, 'run.applied'::text, 'run.failed'::text, 'run.interrupted'::text, 'approval.requested'::text, 'plan.approved'::text, 'plan.rejected'::text, 'plan.reopened'::text, 'plan.superseded'::text])))
    ORDER BY e.run_id DESC, e."position" DESC
   LIMIT 1;
 END;
@@ -2198,7 +2206,7 @@ CREATE INDEX event_refusal_by_time ON ledger.event USING btree (recorded_at, ((b
 
 -- Name: event_run_lifecycle; Type: INDEX; Schema: ledger; Owner: ledger_owner
 
-CREATE INDEX event_run_lifecycle ON ledger.event USING btree (binding_id, run_id, "position") WHERE (kind = ANY (ARRAY['plan.committed'::text, 'plan.refused'::text, 'run.started'::text, 'run.resumed'::text, 'run.stopped'::text, 'run.applied'::text, 'run.failed'::text, 'run.interrupted'::text]));
+CREATE INDEX event_run_lifecycle ON ledger.event USING btree (binding_id, run_id, "position") WHERE (kind = ANY (ARRAY['plan.committed'::text, 'plan.refused'::text, 'run.started'::text, 'run.resumed'::text, 'run.stopped'::text, 'run.applied'::text, 'run.failed'::text, 'run.interrupted'::text, 'approval.requested'::text, 'plan.approved'::text, 'plan.rejected'::text, 'plan.reopened'::text, 'plan.superseded'::text]));
 
 -- Name: inbox_by_time; Type: INDEX; Schema: ledger; Owner: ledger_owner
 
