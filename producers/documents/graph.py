@@ -64,7 +64,8 @@ class Graph:
 
     def find(self, kinds: Iterable[str], fields: Fields) -> list[str]:
         """Return the objects of the given kinds that equal all fields."""
-        names, found = tuple(sorted(fields)), []
+        names = tuple(sorted(fields))
+        found: list[str] = []
         for kind in kinds:
             if names not in self._indexes[kind]:
                 index = self._indexes[kind][names] = {}

@@ -100,7 +100,7 @@ class _Parser:
             self._check_keys(operation, value, table.get("scope"))
 
     def _parse_header(self, table: Table) -> Operation | None:
-        action = kind = None
+        action = kind = ""
         with self.report.catch(table.locate("@type")):
             action = require_name(table.get("@type"), OPERATION_KEYS, "@type of the operation")
         with self.report.catch(table.locate("object")):
@@ -109,7 +109,7 @@ class _Parser:
         for key in (key for key in table if key not in known):
             with self.report.catch(table.locate(key)):
                 require_name(key, known, f"key of {action or 'an operation'}")
-        if action is None or kind is None:
+        if not action or not kind:
             return None
         selector = Selector(self.get_variants(kind))
         operation = Operation(table.location, self.count, cast("Action", action), kind, selector)

@@ -64,14 +64,7 @@ def build_commit(
     require_applicable(artifact)
     manifest = artifact.manifest
     _require_unaltered(artifact)
-    if expected_checksum is not None and expected_checksum != manifest.plan_checksum:
-        raise UnexpectedChecksumError(
-            f"The plan of run {manifest.run_id} does not have the expected checksum.",
-            checked=f"the plan of run {manifest.run_id}",
-            expected=f"checksum {expected_checksum}, which was reviewed",
-            found=manifest.plan_checksum,
-            next_action="review this plan, or commit the run that was reviewed",
-        )
+    _require_checksum(manifest, expected_checksum)
     if not policy.allow_deletes and (removed := collect_removed(artifact.operations)):
         raise DeletesNotAllowedError(manifest.run_id, len(removed))
     record = _load_run_record(run_dir, configuration)
@@ -96,6 +89,17 @@ def build_commit(
             policy=policy,
             committed_at=format_utc(clock().astimezone(UTC)),
             traceparent=traceparent,
+        )
+
+
+def _require_checksum(manifest: PlanManifest, expected_checksum: str | None) -> None:
+    if expected_checksum is not None and expected_checksum != manifest.plan_checksum:
+        raise UnexpectedChecksumError(
+            f"The plan of run {manifest.run_id} does not have the expected checksum.",
+            checked=f"the plan of run {manifest.run_id}",
+            expected=f"checksum {expected_checksum}, which was reviewed",
+            found=manifest.plan_checksum,
+            next_action="review this plan, or commit the run that was reviewed",
         )
 
 

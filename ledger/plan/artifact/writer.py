@@ -75,24 +75,14 @@ def write_plan_artifact(
 ) -> PlanManifest:
     """Write the ``plan/`` directory of a run and return its manifest. The format is 3 unless an operation needs 4.
 
+    Operations may be in any order. Arguments that are not listed here are fields of :class:`PlanManifest`.
+
     Args:
         run_dir: The run directory, named after the run. It already contains the snapshots.
-        operations: The operations, in any order.
         coverage_lines: Canonical lines with newlines in stored order, or None to write no coverage report.
         coverage_counts: The count of each action. Required with ``coverage_lines``.
-        run_id: The id of the run.
-        created_at: An aware datetime, stored in UTC.
-        config_version: The version of the configuration.
-        source: The name of the sync.
-        binding: The destination, without credentials.
         source_snapshot: One record per source snapshot, in any order.
         delete_operations_computed: False if the destination was not read completely (A63, C37).
-        partial_updates: True if the coverage lines list every field that an update changes, identity fields included.
-        rebind_rows: True if rows were matched by key in spite of their tracked ids.
-        prune: The objects that the plan was allowed to prune.
-        source_view: The fingerprints of the settings that decide which rows the source returns.
-        lineage: The source and owner to record on written values.
-        reverts: The id of the run that the plan undoes.
         claims: The changed claims in any order, or None if the plan was made without knowledge of ownership.
         extra: Additional manifest keys. The checksum covers them, so they must be equal for equal plans.
 

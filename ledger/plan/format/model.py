@@ -440,8 +440,12 @@ def _require_no_credentials(binding: DestinationBinding) -> DestinationBinding:
 class PlanManifest(BaseModel):
     """The manifest of a plan. Unknown keys are kept and covered by the checksum (A67).
 
-    ``partial_updates`` states that an identity field of an update changes only if the coverage report says so.
-    ``reverts`` is the id of the run that the plan undoes.
+    Attributes:
+        partial_updates: An identity field of an update changes only if the coverage report says so.
+        rebind_rows: Rows were matched by key in spite of their tracked ids.
+        prune: The objects that the plan was allowed to prune.
+        source_view: The fingerprints of the settings that decide which rows the source returns.
+        reverts: The id of the run that the plan undoes.
     """
 
     model_config = ConfigDict(extra="allow", strict=True, frozen=True, hide_input_in_errors=True)
