@@ -41,6 +41,22 @@ def test_waiting_plan_exits_7_with_its_link(cli: CommandLine, here: InProcessCli
     assert verified.returncode == 0, verified.stdout + verified.stderr
 
 
+def test_idle_pass_records_the_policy_and_keeps_a_waiting_revert(cli: CommandLine, here: InProcessCli) -> None:
+    def apply(*command: str) -> tuple[str, int]:
+        plan = cli.summary(here.run(*command, "--output", "json"), 0)
+        options = ("--expected-checksum", plan["plan_checksum"], "--allow-deletes")
+        return plan["run"], here.run("apply", plan["run"], *options).returncode
+
+    cli.source({"name": "edge", "description": "a"})
+    run, _ = apply("plan", "--config-file", "config.yml")
+    declare(cli, '"always"')
+    assert here.run(*SYNC).returncode == 0
+    (cli.folder / "apply-ledger.toml").unlink()
+    revert, code = apply("revert", run)
+    assert (code, apply("plan", "--config-file", "config.yml")[1]) == (7, 0)
+    assert cli.summary(here.run("runs", "show", revert, "--output", "json"), 0)["state"] == "waiting"
+
+
 @pytest.mark.parametrize(
     ("value", "problem"),
     [("true", "'never' or 'always'"), ("{}", "at least one rule"), ("{ delete = true }", "did you mean deletes?")],
