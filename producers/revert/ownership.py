@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import pairwise
 from typing import Any
 
 from ledger.destination import PeerPointer
@@ -25,9 +26,9 @@ class OwnershipHistory:
 
     async def load(self, log: Log, binding_id: int, run_id: str) -> None:
         """Fold the log up to the end of a run, because the projection has only the present."""
-        ends = [
-            event.position async for event in log.iter_events(binding_id, run_id=run_id) if event.kind in RUN_END_KINDS
-        ]
+        kinds = RUN_END_KINDS | {"run.started", "run.resumed"}
+        steps = [event async for event in log.iter_events(binding_id, run_id=run_id) if event.kind in kinds]
+        ends = [end.position for start, end in pairwise(steps) if start.kind not in RUN_END_KINDS]
         store = MemoryStore()
         async for event in log.iter_events(binding_id, until=ends[-1]):
             if event.position == ends[0]:

@@ -76,7 +76,7 @@ async def fold_event(log: Log, binding_id: int, event: StoredEvent, store: Docum
         async for nodes in iter_batches(mentioned):
             async with _edit(store, nodes, ()) as batch:
                 await asyncio.to_thread(_transfer, batch, body, precedence)
-    elif run := await read_progress(log, binding_id, event):
+    elif event.run_id and (run := await read_progress(log, binding_id, event)):
         sources = await load_documents(store, SOURCES, [run.source])
         previous = sources.get(run.source)
         await _RunFold(log, store, run, precedence, previous.started_at if previous else 0).fold()

@@ -17,7 +17,8 @@ from ledger.plan.format.model import RemovedObject
 from ledger.projections.fold import is_recognised, parse_body
 
 BATCH_SIZE = 1000
-RUN_END_KINDS = TERMINAL_KINDS - UNAPPROVED_KINDS - {"plan.refused"}
+RUN_END_KINDS = TERMINAL_KINDS - UNAPPROVED_KINDS
+"""The events that end a run in progress. ``plan.refused`` also occurs while none is, and then has no effect."""
 
 T = TypeVar("T")
 M = TypeVar("M", bound=BaseModel)
@@ -183,11 +184,12 @@ class RunProgress:
 
 
 async def read_progress(log: Log, binding_id: int, end: StoredEvent) -> RunProgress | None:
-    """Return the progress of a run at its terminal event ``end``, or None if it never started or has no plan."""
-    run = None
+    """Return the progress of a run at its terminal event ``end``, or None if it was not running or has no plan."""
+    run, is_running = None, False
     async for events in iter_batches(log.iter_events(binding_id, until=end.position - 1, run_id=end.run_id)):
         for event in filter(is_recognised, events):
             body = parse_body(event) if event.kind in ("run.started", "operation.applied") else None
+            is_running |= event.kind in ("run.started", "run.resumed")
             if isinstance(body, RunStarted):
                 run = RunProgress(str(end.run_id), body.source, body.plan_checksum, event.position)
             elif run and isinstance(body, OperationApplied):
@@ -195,7 +197,9 @@ async def read_progress(log: Log, binding_id: int, end: StoredEvent) -> RunProgr
             elif run and event.kind in ("operation.failed", "operation.unknown"):
                 run.unsuccessful.add(str(event.operation_id))
             elif run and event.kind in RUN_END_KINDS:
-                run.folded_to = event.position
+                run.folded_to, is_running = event.position, False
+    if end.kind == "plan.refused" and not is_running:
+        return None
     if run is None or (plan := await log.get_plan(run.checksum)) is None:
         return None
     with suppress(ValidationError):

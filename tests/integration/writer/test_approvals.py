@@ -5,9 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
+from consumers.freshness.errors import FieldChangedError
+from consumers.freshness.monitor import FreshnessMonitor
 from consumers.writer.state.errors import WriterConfigurationError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.approval_policy import ApprovalRules
@@ -238,3 +241,14 @@ async def test_approval_does_not_cover_a_field_that_the_coverage_hides(lab: Lab)
     run_dir = save(lab.pipeline.root, "forged", changes, source="netbox", binding=None, coverage=coverage)
     await lab.pipeline.apply(run_dir, policy=Policy(freshness="none"))
     assert (await approve(lab, "forged"), get_note(lab)) == (ExitCode.STALE, "1")
+
+
+async def test_run_refused_midway_owns_its_writes_and_keeps_its_approval(lab: Lab) -> None:
+    lab.pipeline.freshness_batch_size = 1
+    run = await submit(lab, hosts(a="1", b="1", c="1", d="1"))
+    stale = FieldChangedError(checked="note", expected="1", found="2").findings
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(FreshnessMonitor, "check_batch", AsyncMock(return_value=stale))
+        assert await approve(lab, run) is ExitCode.STALE
+    assert [item.created_by for item in (await lab.read_ownership()).objects.values()] == ["netbox"] * 3
+    assert (await resume(lab, run), len((await lab.read_ownership()).objects)) == (ExitCode.DONE, 4)
