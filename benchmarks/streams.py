@@ -22,7 +22,7 @@ def main() -> int:
     server = PostgresServer.start("18")
     try:
         name = server.create_database(server.template("newest", migrate_fully))
-        dsns = {key: server.dsn(name, user=role) for key, role in ROLES.items()}
+        dsns = {"admin": server.dsn(name)} | {key: server.dsn(name, user=role) for key, role in ROLES.items()}
         started = time.monotonic()
         result = asyncio.run(_follow(dsns, options.readers, options.operations, options.restarts))
         seconds = time.monotonic() - started

@@ -13,6 +13,7 @@ from ledger.app.context import Context, Reporter
 from ledger.settings.installation import Settings, load_settings
 
 if TYPE_CHECKING:
+    from ledger.app.approvals import Approvals
     from ledger.app.audit.service import Audit
     from ledger.app.database import Database
     from ledger.app.doctor import Doctor
@@ -75,6 +76,13 @@ class Application:
         from ledger.app.runs import Runs
 
         return Runs(self.context)
+
+    @cached_property
+    def approvals(self) -> Approvals:
+        """Approve, reject and reopen plans."""
+        from ledger.app.approvals import Approvals
+
+        return Approvals(self.context)
 
     @cached_property
     def ownership(self) -> OwnershipService:

@@ -71,14 +71,17 @@ class RunWaiter:
             phase = "applying" if progress.run_id == self.run_id else f"applying run {progress.run_id} first"
             self.report_progress(phase, progress.done, progress.total)
 
-    async def wait(self, writer: BindingWriter, *, actor: str, stop: asyncio.Event, detach: asyncio.Event) -> None:
-        """Write the run, or follow it while another writer holds the lease. If that writer dies, take over."""
+    async def wait(
+        self, writer: BindingWriter | None, *, actor: str, stop: asyncio.Event, detach: asyncio.Event
+    ) -> None:
+        """Write the run, or follow it until the lease is free. Without a ``writer``, only follow it."""
         last_notice, position = "", 0
         operations: set[str] = set()
         while not (stop.is_set() or detach.is_set()):
             try:
-                await writer.drain(self.run_id, by=actor, interrupted=stop, shutdown=detach)
-                return
+                if writer is not None:
+                    await writer.drain(self.run_id, by=actor, interrupted=stop, shutdown=detach)
+                    return
             except (LeaseHeldError, EpochMovedError, FencedWriterError, LeaseLostError, DispatchRefusedError) as exc:
                 notice, countdown = _describe_wait(exc)
                 if notice != last_notice:

@@ -25,6 +25,8 @@ from ledger.settings.installation import Settings
 from producers.config.loader import load_configuration
 from producers.config.settings import expand_variables, list_secrets
 
+MAX_DECISION_REASON = 4096
+
 
 class _Request(BaseModel):
     model_config = ConfigDict(extra="forbid", frozen=True)
@@ -69,6 +71,13 @@ class ResumeRequest(_Request):
 
 class StopRequest(_Request):
     """Stop a run after the operation in flight."""
+
+
+class DecisionRequest(_Request):
+    """Approve, reject or reopen a reviewed plan."""
+
+    reason: str = Field(min_length=1, max_length=MAX_DECISION_REASON, examples=["CHG-4711"])
+    expected_checksum: str = Field(pattern=r"^[0-9a-f]{64}$", examples=["ab" * 32])
 
 
 def derive_command_id(token_id: str | None, key: str | None) -> uuid.UUID | None:

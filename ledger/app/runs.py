@@ -13,11 +13,11 @@ from ledger.app.lookup import RunNotFoundError, find_run_binding, parse_run_id
 from ledger.app.queries.errors import build_not_found_error
 from ledger.app.queries.models import BindingHead, Receipt
 from ledger.app.queries.run_models import Run, RunView
-from ledger.app.queries.runs import add_operation_ids, load_run_detail, load_run_views
+from ledger.app.queries.runs import add_operation_ids, is_served, load_run_detail, load_run_views
 from ledger.app.queries.views import build_binding_head
 from ledger.app.submit import Submitter, get_current_user
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ApplyLedgerError
+from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.store.db.errors import LedgerPermissionError
@@ -139,7 +139,7 @@ class Runs(Submitter):
         try:
             if isinstance(run, str):
                 run_id, is_new = parse_run_id(run), False
-                row = await self._find_binding(run_id, None, None)
+                row = await self.find_binding(run_id, None, None)
                 self.get_destination(row.binding, run)  # The sync's file may be what declares it.
             else:
                 run_id, is_new = run.run_id, run.first is not False
@@ -158,6 +158,19 @@ class Runs(Submitter):
             )
         return result
 
+    async def prepare_wait(self, run: str, *, url: str | None = None, branch: str | None = None) -> Receipt | None:
+        """Return a queued run's receipt for :meth:`wait`, or None if this process can neither write nor follow it."""
+        ledger, run_id = await self._context.get_ledger(), parse_run_id(run)
+        row = await self.find_binding(run_id, url, branch)
+        receipt = await self._build_receipt(row, run_id, None)
+        if ledger.is_committer:
+            return receipt if receipt.served else None
+        try:
+            self.get_destination(row.binding, run).read_token(self._environ)
+        except ConfigurationError:
+            return None
+        return receipt
+
     async def _finish(
         self, row: BindingRow, run_id: str, actor: str, stop: asyncio.Event, detach: asyncio.Event, *, is_new: bool
     ) -> Run:
@@ -170,7 +183,11 @@ class Runs(Submitter):
             if was_pending := await waiter.is_pending():
                 await waiter.report_queue()
             replan = SourceReplanner(self._context, row.binding, run_id, self._moved_configs.get(run_id))
-            writer = create_writer(self._context, dsns.writer, row.binding, observe=waiter.observe, replan=replan)
+            writer = None
+            if not ledger.is_committer:
+                writer = create_writer(self._context, dsns.writer, row.binding, observe=waiter.observe, replan=replan)
+            elif was_pending and not await is_served(ledger, row):
+                self._reporter.warning(f"This login cannot write. Waiting for `apply-ledger work` on {row.binding}.")
             await waiter.wait(writer, actor=actor, stop=stop, detach=detach)
         run = await load_run(dsns, ledger, row.binding, run_id)
         commit = await ledger.get_run_commit(row.id, run_id)

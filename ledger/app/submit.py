@@ -58,6 +58,11 @@ class Submitter:
         self._reporter = LogReporter() if remote else context.reporter
         self._environ: Mapping[str, str] = {} if remote else os.environ
 
+    @property
+    def context(self) -> Context:
+        """The settings and connections that commands use."""
+        return self._context
+
     async def commit(
         self,
         run: str,
@@ -70,6 +75,7 @@ class Submitter:
         branch: str | None = None,
         config_file: Path | None = None,
         traceparent: str | None = None,
+        authenticated: bool = False,
     ) -> Receipt:
         """Queue a saved plan for the writer of its destination.
 
@@ -83,6 +89,7 @@ class Submitter:
             branch: The branch to write to. Defaults to the plan's branch.
             config_file: The sync's configuration file, if it has moved since planning.
             traceparent: The W3C trace context to continue. Defaults to ``TRACEPARENT``.
+            authenticated: The caller has verified the actor. The commit then bypasses Kafka, which cannot vouch for it.
 
         Raises:
             DestinationBindingMismatchError: The plan is for another destination, and the policy does not allow that.
@@ -99,14 +106,14 @@ class Submitter:
                 reason=reason,
                 policy=policy,
                 clock=lambda: datetime.now(UTC),
-                expected_checksum=None if expected_checksum is None else _parse_checksum(expected_checksum),
+                expected_checksum=None if expected_checksum is None else parse_checksum(expected_checksum),
                 configuration=config_file,
                 select_binding=lambda planned: self.select_destination(planned, url, branch, policy),
                 traceparent=span.traceparent or traceparent,
             )
             span.set_attribute("apply_ledger.run_id", commit.run_id)
             declared = self.get_destination(commit.binding, run, config_file).binding
-            return await self._deliver(commit.model_copy(update={"binding": declared}))
+            return await self._deliver(commit.model_copy(update={"binding": declared, "authenticated": authenticated}))
 
     async def resume(
         self,
@@ -134,7 +141,7 @@ class Submitter:
         """
         await asyncio.to_thread(self._validate, run, reason, actor)
         run_id, actor = parse_run_id(run), actor or get_current_user()
-        row = await self._find_binding(run_id, url or self._get_address(), branch, binding_id)
+        row = await self.find_binding(run_id, url or self._get_address(), branch, binding_id)
         await self._require_single_binding(self.get_destination(row.binding, run))
         ledger = await self._context.get_ledger()
         commit = await ledger.get_run_commit(row.id, run_id)  # If there is none, the inbox rejects the command.
@@ -163,7 +170,7 @@ class Submitter:
         """
         await asyncio.to_thread(self._validate, run, reason, actor)
         run_id, actor = parse_run_id(run), actor or get_current_user()
-        row = await self._find_binding(run_id, url, branch, binding_id)
+        row = await self.find_binding(run_id, url, branch, binding_id)
         ledger = await self._context.get_ledger()
         stored = await ledger.submit_stop(row.id, run_id=run_id, by=actor, reason=reason, command_id=command_id)
         await self._check_duplicate(row, stored, command_id, {"by": actor, "reason": reason})
@@ -255,7 +262,7 @@ class Submitter:
             raise build_not_found_error(f"binding {binding_id}", "list the bindings: GET /api/v1/bindings")
         return row
 
-    async def _find_binding(
+    async def find_binding(
         self, run_id: str, url: str | None, branch: str | None, binding_id: int | None = None
     ) -> records.BindingRow:
         """Return the one binding of a committed run that matches the arguments."""
@@ -290,7 +297,7 @@ class Submitter:
 
     async def _deliver(self, commit: PlanCommit) -> Receipt:
         """Publish a commit if Kafka is configured and the inbox does not have it yet. Otherwise submit it directly."""
-        use_kafka = self._settings.kafka.is_configured
+        use_kafka = self._settings.kafka.is_configured and not commit.authenticated
         if use_kafka and not ledger_exists(self._settings):
             return await self._publish(commit, None)
         await self._require_single_binding(self._context.get_destination(commit.binding))
@@ -301,6 +308,16 @@ class Submitter:
             await self._upload(commit)
         elif earlier is None:
             return await self._publish(commit, row)
+        if row is None and ledger.is_committer:  # Registering an alias would lock the destination's writer out.
+            raise ConfigurationError(
+                f"No writer has served {commit.binding} yet, and this login cannot add a destination.",
+                checked="the destinations in the ledger",
+                expected=str(commit.binding),
+                found="no match",
+                next_action="use the URL and branch that the worker declares, and start `apply-ledger work` first",
+            )
+        if earlier is not None:  # A repeat keeps the first actor.
+            commit = commit.model_copy(update={"authenticated": earlier.authenticated})
         row = row or await self._get_binding(await ledger.register_binding(commit.binding))
         if earlier is not None and commit.policy == earlier.policy.model_copy(update={"on_overlap": None}):
             commit = commit.model_copy(update={"policy": earlier.policy})  # The first commit may be from 0.1.0.
@@ -366,7 +383,7 @@ class Submitter:
             f" ({build_open_command(earlier).describe()}). This request was not recorded."
         )
 
-    async def _build_receipt(self, row: records.BindingRow, run_id: str, stored: records.Receipt) -> Receipt:
+    async def _build_receipt(self, row: records.BindingRow, run_id: str, stored: records.Receipt | None) -> Receipt:
         ledger = await self._context.get_ledger()
         commit = await ledger.get_run_commit(row.id, run_id)
         return Receipt(
@@ -375,15 +392,15 @@ class Submitter:
             plan_checksum=None if commit is None else commit.plan_checksum,
             binding=row.binding,
             binding_id=row.id,
-            command_id=str(stored.command_id),
-            first=stored.first,
-            position=stored.position,
+            command_id=str(stored.command_id) if stored else None,
+            first=stored.first if stored else None,
+            position=stored.position if stored else None,
             message=None,
             served=await is_served(ledger, row),
         )
 
 
-def _parse_checksum(text: str) -> str:
+def parse_checksum(text: str) -> str:
     """Normalise a pasted checksum, which may contain capitals and line breaks."""
     if not text.strip():
         raise UsageError(

@@ -10,18 +10,22 @@ import hashlib
 import hmac
 import re
 import secrets
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from enum import StrEnum
 from typing import TYPE_CHECKING, Literal
 
+from pydantic import SecretStr
+
 from ledger.app.queries.errors import NotFoundError
 from ledger.core.errors import UsageError
 from ledger.store.db.errors import LedgerPermissionError
+from ledger.store.ledger import ApiLedger
 
 if TYPE_CHECKING:
     from ledger.app.context import Context
+    from ledger.events.commit import PlanCommit
     from ledger.store.queries.tokens import StoredToken, TokenQueries
 
 PREFIX = "alt_"
@@ -30,11 +34,12 @@ TOKEN_PATTERN = re.compile(r"alt_([0-9a-f]{16})_([A-Za-z0-9_-]{43})", re.ASCII)
 
 
 class Role(StrEnum):
-    """The role of a token. Each role includes the permissions of the previous one."""
+    """The role of a token. Operators and approvers can do what auditors can, but not each other's work."""
 
     READER = "reader"
     AUDITOR = "auditor"
     OPERATOR = "operator"
+    APPROVER = "approver"
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,11 +54,16 @@ class NewToken:
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """An authenticated client. ``token_id`` is None in local mode."""
+    """An authenticated client. ``token_id`` is None in local mode. Only an approver keeps the token as ``secret``."""
 
     name: str
     role: Role
     token_id: str | None
+    secret: SecretStr | None = None
+
+    def can_decide(self, commit: PlanCommit) -> bool:
+        """Return whether to offer this caller the approval of a commit. The database enforces the rule."""
+        return self.role is Role.APPROVER and commit.actor.partition(" (token ")[0].lower() != self.name.lower()
 
     @property
     def can_read_events(self) -> bool:
@@ -105,7 +115,9 @@ class TokenVerifier:
         """Return the owner of a token, or None if it is invalid, expired or revoked."""
         token_id = parse_token_id(token)
         stored = None if token_id is None else await self._store.get_token(token_id)
-        return _build_caller(stored) if stored is not None and is_valid_token(token, stored) else None
+        if stored is None or not is_valid_token(token, stored):
+            return None
+        return replace(_build_caller(stored), secret=SecretStr(token) if stored.role == Role.APPROVER else None)
 
     async def get_caller(self, token_id: str | None) -> Caller | None:
         """Return the owner of a previously verified token, or None if it is no longer active."""
@@ -144,6 +156,7 @@ class Tokens:
         Raises:
             UsageError: The name is invalid.
             TokenNameTakenError: An active token has this name.
+            LedgerPermissionError: The role is approver, and the login is not the database administrator's.
         """
         if not name.strip() or not name.isprintable() or len(name.encode()) > 128:
             raise UsageError(
@@ -154,14 +167,15 @@ class Tokens:
                 next_action="choose a different name",
             )
         token, seconds = generate_token(), None if days is None else days * 86400
-        ledger = await self._context.get_ledger()
-        expires_at = await ledger.create_token(
-            token.token_id, name=name, role=role.value, digest=token.digest, seconds=seconds
-        )
+        admin = role is Role.APPROVER and (await self._context.get_dsns()).admin
+        async with await ApiLedger.open(admin) if admin else nullcontext(await self._context.get_ledger()) as ledger:
+            expires_at = await ledger.create_token(
+                token.token_id, name=name, role=role.value, digest=token.digest, seconds=seconds
+            )
         return replace(token, expires_at=expires_at)
 
     async def revoke(self, id_or_name: str) -> TokenInfo:
-        """Revoke a token, or raise ``NotFoundError``. If a name was reused, it refers to the active token."""
+        """Revoke a token, or raise ``NotFoundError``. A name refers to all of its active tokens."""
         matches = [token for token in await self.list() if id_or_name in (token.token_id, token.name)]
         if not matches:
             # The argument is not quoted, because it may be the token itself.
@@ -172,8 +186,11 @@ class Tokens:
                 found="no match",
                 next_action="list the tokens with `apply-ledger token list`",
             )
-        token = next((token for token in matches if token.state == "active"), matches[-1])
+        *others, token = [token for token in matches if token.state == "active"] or matches[-1:]
         ledger = await self._context.get_ledger()
+        for other in others:
+            await ledger.revoke_token(other.token_id)
+            self._context.reporter.info(f"Revoked token {other.token_id} ({other.name}).")
         await ledger.revoke_token(token.token_id)
         return replace(token, state="revoked")
 

@@ -90,6 +90,9 @@ class PlanCommit(BaseModel):
     artifact: str
     ledger_position: LedgerPosition | None = None
     actor: str
+    authenticated: bool = Field(
+        default=False, exclude_if=lambda value: not value, description="The API or the scheduler vouches for the actor."
+    )
     reason: str = ""
     policy: Policy = Policy()
     committed_at: str

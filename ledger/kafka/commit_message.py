@@ -133,7 +133,7 @@ def decode_commit(key: bytes | None, value: bytes | None, headers: Headers) -> P
     _check_text_lengths(commit)
     _check_consistency(commit, key, headers)
     _check_location(commit.artifact)
-    return commit
+    return commit.model_copy(update={"authenticated": False})  # A publisher can claim any name.
 
 
 def _check_size(value: bytes) -> None:

@@ -155,6 +155,8 @@ def _evaluate_privileges(privileges: Any, required_role: str, purpose: str) -> D
     login = str(privileges["login"])
     facts = {name: privileges[name] for name in ("login", "writer", "projector", "reader", "owner", "superuser")}
     granted = [name for name in ("writer", "projector", "reader") if privileges[name]]
+    if privileges["committer"] and not (privileges["writer"] or privileges["projector"] or privileges["owner"]):
+        return good(f"the login {login} has only ledger_committer, so a worker must apply its plans", **facts)
     if not privileges[required_role]:
         message = f"the login {login} is not a member of ledger_{required_role}, so it cannot {purpose}"
         return failure(message, f"as an administrator: GRANT ledger_{required_role} TO {login}", **facts)

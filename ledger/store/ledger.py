@@ -76,7 +76,13 @@ class Ledger(
             retry_for=retry_for,
             allow_unsafe_fsync=allow_unsafe_fsync,
         )
-        return cls(session)
+        ledger = cls(session)
+        try:
+            ledger.is_committer = await session.fetch_value("is_committer")
+        except BaseException:  # Close the pool on cancellation too.
+            await session.close()
+            raise
+        return ledger
 
     async def find_unguarded_tables(self) -> list[str]:
         """Return the tables whose triggers or foreign keys were disabled or altered (G8)."""

@@ -33,3 +33,7 @@ cross join lateral (
     order by e.run_id, e.position offset 0
 ) e
 order by r.place, e.position;
+
+-- name: decide_plan
+-- Record an approver's decision. $6 is the whole token.
+select ledger.decide_plan_v1($1, $2, $3, $4, $5, $6);

@@ -109,7 +109,7 @@ from (values
     ('projection_document', '(projection, version, slot, binding_id, subject, item)'),
     ('api_token', '(token_id)'),
     ('api_token', '(digest)'),
-    ('api_token', '(name) WHERE (revoked_at IS NULL)'),
+    ('api_token', '(name, ((role = ''approver''::text))) WHERE (revoked_at IS NULL)'),
     ('worker', '(worker_id)'),
     ('schema_migration', '(version)')
 ) as k (name, columns)

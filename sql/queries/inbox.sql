@@ -52,3 +52,11 @@ from ledger.inbox where binding_id = $1 and run_id = $2 and kind = 'commit';
 select pg_catalog.set_config('synchronous_commit', 'off', true),
     pg_catalog.count(pg_catalog.pg_notify('apply_ledger_commands', id::text))
 from pg_catalog.unnest($1::bigint[]) as id;
+
+-- name: submit_checked
+-- Put a committer's commit, resume or stop into the inbox.
+select command_id, inbox_id, first, "position" from ledger.submit_checked_v1($1, $2, $3, $4, $5);
+
+-- name: is_committer
+-- Whether this login can submit commands but cannot be a writer.
+select pg_has_role('ledger_committer', 'usage') and not pg_has_role('ledger_writer', 'usage');

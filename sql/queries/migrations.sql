@@ -40,19 +40,19 @@ $$;
 -- Repeat the grants of the migrations, which a role can drop from itself with DROP OWNED BY.
 do $$
 declare
+    v_readers text := concat_ws(', ', 'ledger_writer, ledger_projector, ledger_reader', to_regrole('ledger_committer'));
     v_table regclass;
     v_function regprocedure;
 begin
     set local role ledger_owner;
-    grant usage on schema ledger to ledger_writer, ledger_projector, ledger_reader;
+    execute 'grant usage on schema ledger to ' || v_readers;
     for v_table in
         select c.oid from pg_class c
         where c.relnamespace = 'ledger'::regnamespace and c.relkind in ('r', 'p') and c.relowner = 'ledger_owner'::regrole
     loop
-        execute format('grant select on %s to ledger_writer, ledger_projector, ledger_reader', v_table);
+        execute format('grant select on %s to %s', v_table, v_readers);
     end loop;
-    alter default privileges for role ledger_owner in schema ledger
-        grant select on tables to ledger_writer, ledger_projector, ledger_reader;
+    execute 'alter default privileges for role ledger_owner in schema ledger grant select on tables to ' || v_readers;
     if to_regclass('ledger.projection_document') is not null then
         grant insert, update, delete on ledger.projection_cursor, ledger.projection_document to ledger_projector;
     end if;
@@ -61,6 +61,9 @@ begin
         where p.pronamespace = 'ledger'::regnamespace and p.prosecdef and p.proowner = 'ledger_owner'::regrole
     loop
         execute format('grant execute on function %s to ledger_writer', v_function);
+        if (select proname from pg_proc where oid = v_function) in ('submit_checked_v1', 'decide_plan_v1') then
+            execute format('grant execute on function %s to ledger_committer', v_function);
+        end if;
     end loop;
 end
 $$;

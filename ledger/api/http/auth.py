@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from starlette.datastructures import Headers
 from starlette.types import Scope
@@ -65,7 +65,7 @@ class Authenticator:
         caller = None if session is None else await self.tokens.get_caller(session.token_id)
         if session is None or caller is None:
             raise _build_authentication_error(provided=session is not None)
-        return await self._admit(caller), session
+        return await self._admit(replace(caller, secret=session.secret)), session
 
     async def authenticate_token(self, token: str, address: str, *, provided: bool = True) -> Caller:
         """Authenticate a token. ``provided`` is False if the client sent no credentials at all.

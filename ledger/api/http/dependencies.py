@@ -18,6 +18,7 @@ from ledger.api.http.limits import MAX_PAGE, StreamSlots
 from ledger.api.http.metrics import ApiMetrics
 from ledger.api.http.permissions import PUBLIC_PATHS, require_permission
 from ledger.api.http.streaming import CredentialCheck, HeadWatcher
+from ledger.app.approvals import Approvals
 from ledger.app.ownership.reports import DriftChecker
 from ledger.app.queries.cursors import MAX_LENGTH
 from ledger.app.queries.objects import ObjectReader
@@ -46,6 +47,11 @@ class ApiService:
     def objects(self) -> ObjectReader:
         """The reader for object search, history and blame."""
         return ObjectReader(self.reader)
+
+    @property
+    def approvals(self) -> Approvals:
+        """The decisions of approvers. A read-only server raises ``ReadOnlyServerError``."""
+        return Approvals(self.require_submitter().context, remote=True)
 
     def require_submitter(self) -> Submitter:
         """Return the submitter, or raise ``ReadOnlyServerError``."""

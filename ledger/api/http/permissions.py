@@ -12,8 +12,9 @@ PUBLIC_PATHS = frozenset({"/healthz", "/readyz"})
 """Paths that need no token."""
 
 _ALL = frozenset(Role)
-_AUDITOR = frozenset({Role.AUDITOR, Role.OPERATOR})
+_AUDITOR = frozenset({Role.AUDITOR, Role.OPERATOR, Role.APPROVER})
 _OPERATOR = frozenset({Role.OPERATOR})
+_APPROVER = frozenset({Role.APPROVER})
 
 Endpoint = tuple[str, str]
 """An HTTP method and a route's path template."""
@@ -61,6 +62,9 @@ PERMISSIONS: Permissions = {
     ("POST", f"{BASE}/commits"): _OPERATOR,
     ("POST", f"{BASE}/bindings/{{binding_id}}/runs/{{run_id}}/resume"): _OPERATOR,
     ("POST", f"{BASE}/bindings/{{binding_id}}/runs/{{run_id}}/stop"): _OPERATOR,
+    ("POST", f"{BASE}/bindings/{{binding_id}}/runs/{{run_id}}/approve"): _APPROVER,
+    ("POST", f"{BASE}/bindings/{{binding_id}}/runs/{{run_id}}/reject"): _APPROVER,
+    ("POST", f"{BASE}/bindings/{{binding_id}}/runs/{{run_id}}/reopen"): _APPROVER,
 }
 
 

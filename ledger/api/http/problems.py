@@ -26,6 +26,7 @@ MEDIA_TYPE = "application/problem+json"
 
 _STATUSES = {
     ErrorKind.MALFORMED: 400,
+    ErrorKind.FORBIDDEN: 403,
     ErrorKind.NOT_FOUND: 404,
     ErrorKind.CONFLICT: 409,
     ErrorKind.TOO_LARGE: 413,

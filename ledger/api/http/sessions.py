@@ -15,6 +15,7 @@ from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from pydantic import SecretStr
 from starlette.requests import cookie_parser
 
 MAX_SESSIONS = 10_000
@@ -29,6 +30,8 @@ class Session:
     token_id: str | None
     form_key: str
     expires_at: float
+    secret: SecretStr | None = None
+    """An approver's token, which the database requires for each decision."""
 
     def has_key(self, key: str) -> bool:
         """Return whether ``key`` is this session's CSRF token."""
@@ -43,10 +46,10 @@ class Sessions:
         self._clock = clock
         self._sessions: OrderedDict[bytes, Session] = OrderedDict()
 
-    def begin(self, token_id: str) -> tuple[str, Session]:
+    def begin(self, token_id: str, secret: SecretStr | None = None) -> tuple[str, Session]:
         """Start a session. Return the cookie value and the session."""
         cookie = secrets.token_urlsafe(32)
-        session = Session(token_id, secrets.token_urlsafe(32), self._clock() + self.seconds)
+        session = Session(token_id, secrets.token_urlsafe(32), self._clock() + self.seconds, secret)
         self._evict(token_id)
         self._sessions[_hash_cookie(cookie)] = session
         return cookie, session

@@ -1,4 +1,4 @@
-"""Routes that commit, resume and stop runs. All of them are safe to retry."""
+"""Routes that commit, resume, stop and decide on runs. All of them are safe to retry."""
 
 from __future__ import annotations
 
@@ -10,8 +10,10 @@ from starlette.responses import Response
 
 from ledger.api.http.dependencies import BindingId, CurrentCaller, RunIdPath, Service
 from ledger.api.http.permissions import BASE
-from ledger.app.commands import CommitRequest, ResumeRequest, StopRequest, derive_command_id
+from ledger.app.approvals import Action
+from ledger.app.commands import CommitRequest, DecisionRequest, ResumeRequest, StopRequest, derive_command_id
 from ledger.app.queries.models import Receipt
+from ledger.approvals.model import Approval
 
 router = APIRouter(prefix=BASE, tags=["commands"])
 
@@ -35,7 +37,9 @@ async def commit(
     """Queue a reviewed plan, like `apply-ledger commit`. Committing the same run again has no effect."""
     trace_context = traceparent if traceparent and _TRACEPARENT.fullmatch(traceparent) else None
     return _respond_accepted(
-        await service.require_submitter().commit(**dict(body), actor=caller.actor, traceparent=trace_context)
+        await service.require_submitter().commit(
+            **dict(body), actor=caller.actor, traceparent=trace_context, authenticated=caller.token_id is not None
+        )
     )
 
 
@@ -75,6 +79,22 @@ async def stop(
             run_id, **dict(body), binding_id=binding_id, actor=caller.actor, command_id=command_id
         )
     )
+
+
+def _add_decision_route(action: Action) -> None:
+    path = f"/bindings/{{binding_id}}/runs/{{run_id}}/{action}"
+
+    @router.post(path, name=action, summary=f"{action.capitalize()} a plan")
+    async def decide(
+        service: Service, caller: CurrentCaller, binding_id: BindingId, run_id: RunIdPath, body: DecisionRequest
+    ) -> Approval:
+        """Record the decision in the token's name. Approving queues the run, and is forbidden for its committer."""
+        return await service.approvals.decide(action, run_id, **dict(body), token=caller.secret, binding_id=binding_id)
+
+
+_add_decision_route("approve")
+_add_decision_route("reject")
+_add_decision_route("reopen")
 
 
 def _respond_accepted(receipt: Receipt) -> Response:

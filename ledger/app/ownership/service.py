@@ -45,7 +45,8 @@ class OwnershipService(OwnershipReports):
             if row is not None:
                 await update_ownership((await self._context.get_dsns()).projector)
             ownership = Ownership({}, Precedence(), 0) if row is None else await ledger.read_ownership(row.id)
-            apply_here = apply_here and self._settings.restricts_destinations and not (row and row.has_live_lease)
+            can_write = not ledger.is_committer and not (row and row.has_live_lease)
+            apply_here = apply_here and self._settings.restricts_destinations and can_write
         declared = self._settings.get_precedence(binding)
         if apply_here and ownership.precedence.source_names and not declared.source_names:
             self._context.reporter.warning(
@@ -60,7 +61,7 @@ class OwnershipService(OwnershipReports):
 
         ledger = await self._context.get_ledger()
         row = await ledger.get_binding(binding)
-        if row is None or row.has_live_lease:
+        if row is None or row.has_live_lease or ledger.is_committer:
             return False
         _, recorded = await ledger.get_last_policy(row.id)
         declared = recorded.model_copy(update=self._settings.get_declared_policy(binding))

@@ -17,7 +17,10 @@ async def predict_policy(context: Context, binding: DestinationBinding) -> Polic
     """Return the recorded policy, with this process's settings applied unless another process is the writer."""
     recorded = PolicyChanged(precedence=Precedence())
     if row := await _find_binding(context, binding):
-        _, recorded = await (await context.get_ledger()).get_last_policy(row.id)
+        ledger = await context.get_ledger()
+        _, recorded = await ledger.get_last_policy(row.id)
+        if ledger.is_committer:
+            return recorded
     declared = recorded.model_copy(update=context.settings.get_declared_policy(binding))
     if row is None or not row.has_live_lease:
         return declared

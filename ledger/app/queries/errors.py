@@ -42,6 +42,7 @@ class ErrorKind(Enum):
     """The broad cause of an error."""
 
     MALFORMED = auto()
+    FORBIDDEN = auto()
     NOT_FOUND = auto()
     CONFLICT = auto()
     TOO_LARGE = auto()
@@ -60,6 +61,7 @@ _BY_CLASS: Mapping[type[ApplyLedgerError], ErrorKind] = {
     store.UnknownBindingError: ErrorKind.NOT_FOUND,
     store.UnknownRunError: ErrorKind.NOT_FOUND,
     store.PlanNotStoredError: ErrorKind.NOT_FOUND,
+    store.DecisionForbiddenError: ErrorKind.FORBIDDEN,
     store.BodyTooLargeError: ErrorKind.TOO_LARGE,
     store.LedgerUnavailableError: ErrorKind.UNAVAILABLE,
     store.LedgerBusyError: ErrorKind.UNAVAILABLE,

@@ -25,6 +25,9 @@ SECTIONS = {
     ),
     "Manage runs": (
         ("runs", "runs", "List runs, or show one."),
+        ("approve", "approvals", "Approve a waiting plan."),
+        ("reject", "approvals", "Reject a waiting plan."),
+        ("reopen", "approvals", "Allow a rejected plan's changes to be proposed again."),
         ("stop", "commit", "Stop a run after the current operation."),
         ("resume", "commit", "Continue a run that stopped, failed or was refused."),
         ("revert", "plan", "Save the plan that undoes a run."),

@@ -106,7 +106,8 @@ def create_token(
     context: typer.Context,
     name: Annotated[str, typer.Argument(help="The person or program that will use the token.")],
     role: Annotated[
-        Role, typer.Option("--role", help="reader: view runs; auditor: also events; operator: also submit commands.")
+        Role,
+        typer.Option("--role", help="reader: view runs; auditor: also events; operator: commit; approver: approve."),
     ],
     days: Annotated[
         float | None,

@@ -111,8 +111,9 @@ async def commit(request: Request, renderer: Renderer, form: Annotated[CommitFor
             reason=form.reason,
             policy=form.to_policy_fields(),
         )
+        caller = get_caller(request)
         receipt = await renderer.service.require_submitter().commit(
-            **dict(body), actor=get_caller(request).actor, traceparent=None
+            **dict(body), actor=caller.actor, authenticated=caller.token_id is not None
         )
     except ApplyLedgerError as exc:
         return _render_commit_form(renderer, request, form.model_dump(), exc)

@@ -55,7 +55,7 @@ async def login(
     except UnauthenticatedError:
         return _render_form(renderer, request, next_url=next_url, invalid_token=True)
     _end_session(renderer, request)
-    cookie, _ = renderer.authenticator.sessions.begin(caller.token_id or "")
+    cookie, _ = renderer.authenticator.sessions.begin(caller.token_id or "", caller.secret)
     response = RedirectResponse(next_url, status_code=303)
     _set_cookie(renderer, request, response, cookie, int(renderer.authenticator.sessions.seconds))
     return response

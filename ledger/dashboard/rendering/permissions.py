@@ -9,7 +9,7 @@ PUBLIC_PAGES = frozenset({"/login", "/static/{version}/{name:path}"})
 """Paths that need no login."""
 
 _ALL = frozenset(Role)
-_AUDITOR = frozenset({Role.AUDITOR, Role.OPERATOR})
+_AUDITOR = frozenset({Role.AUDITOR, Role.OPERATOR, Role.APPROVER})
 _OPERATOR = frozenset({Role.OPERATOR})
 _RUN = "/bindings/{binding_id}/runs/{run_id}"
 

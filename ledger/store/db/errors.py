@@ -174,6 +174,12 @@ class TokenNameTakenError(StoreError):
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
 
 
+class DecisionForbiddenError(StoreError):
+    """The token is not an approver's, or its owner committed the plan."""
+
+    exit_code = ExitCode.REFUSED
+
+
 # Plans
 
 

@@ -25,7 +25,7 @@ from ledger.store.db.pool import transaction, translate_errors
 from ledger.store.db.sql_files import Migration, get_query, load_migrations
 from ledger.store.db.sqlstates import DRIVER_ERRORS
 
-ROLES = ("ledger_owner", "ledger_writer", "ledger_projector", "ledger_reader")
+ROLES = ("ledger_owner", "ledger_writer", "ledger_projector", "ledger_reader", "ledger_committer")
 LOGIN_ROLES = ROLES[1:]
 _TIMEOUTS = Timeouts(lock=60.0, statement=600.0, idle_in_transaction=600.0)
 _SCRAM_ITERATIONS = 4096

@@ -80,6 +80,14 @@ CUSTOM_STATES: Mapping[str, ErrorSpec] = {
         "an unused name",
         "choose another name, or find the token with `apply-ledger token list` and revoke it",
     ),
+    "LG031": ErrorSpec(errors.LedgerPermissionError, "an administrator", "set APPLY_LEDGER_ADMIN_DSN for this command"),
+    "LG032": ErrorSpec(
+        errors.DecisionForbiddenError, "an approver", "check its role and state with `apply-ledger token list`"
+    ),
+    "LG033": ErrorSpec(errors.DecisionForbiddenError, "a second person", "ask another approver"),
+    "LG034": ErrorSpec(
+        errors.CommandConflictError, "a plan that awaits this decision", "check it with `apply-ledger runs show RUN`"
+    ),
     "LG040": ErrorSpec(
         errors.ApprovalMissingError,
         "an approved plan",

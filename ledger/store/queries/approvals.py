@@ -15,6 +15,14 @@ from ledger.store.queries.plans import PlanQueries
 class ApprovalQueries(PlanQueries):
     """The approval methods of ``Ledger``."""
 
+    async def decide_plan(
+        self, binding_id: int, run_id: str, kind: str, checksum: str, *, reason: str, token: str
+    ) -> None:
+        """Append a decision of this event kind in the name of the token's owner. An approval also queues the run."""
+        action = f"decide on run {run_id}"
+        await self._session.fetch_one("decide_plan", binding_id, run_id, kind, checksum, reason, token, action=action)
+        self._session.notifier.notify(binding_id)
+
     async def get_approval(self, binding_id: int, run_id: str) -> Approval | None:
         """Return a run's request for approval, or None if it has none."""
         return next(iter(await self._read_approvals(binding_id, [run_id])), None)

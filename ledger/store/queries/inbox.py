@@ -73,6 +73,9 @@ class UnmatchedEvent:
 class InboxQueries(BindingQueries):
     """The command methods of ``Ledger``."""
 
+    is_committer = False
+    """Whether the login has ``ledger_committer`` and cannot be a writer."""
+
     async def submit_commit(self, binding_id: int, commit: PlanCommit) -> Receipt:
         """Add a commit to the inbox and append ``plan.committed``, in one transaction.
 
@@ -87,6 +90,8 @@ class InboxQueries(BindingQueries):
             BodyTooLargeError: The commit, its reason or its actor is too large.
         """
         row = await self._validate_commits(binding_id, [commit])
+        if self.is_committer:
+            return await self._submit(binding_id, None, "commit", commit.run_id, commit.model_dump(mode="json"))
         receipt = await self._session.fetch_one(
             "submit_commit", *_build_commit_arguments(row, commit), action=f"commit run {commit.run_id}"
         )
@@ -256,10 +261,10 @@ class InboxQueries(BindingQueries):
     async def _submit(
         self, binding_id: int, command_id: uuid.UUID | None, kind: CommandKind, run_id: str, body: dict[str, Any]
     ) -> Receipt:
-        _check_text_sizes(body["by"], body["reason"])
+        _check_text_sizes(body["actor" if kind == "commit" else "by"], body["reason"])
         text = canonical_json_bytes(body).decode()
         receipt = await self._session.fetch_one(
-            "submit_command",
+            "submit_checked" if self.is_committer else "submit_command",
             *(binding_id, command_id or uuid.uuid4(), kind, run_id, text),
             action=f"{kind} run {run_id}",
         )

@@ -8,7 +8,7 @@ from typing import Literal
 
 from ledger.store.db.pool import Session
 
-TokenRole = Literal["reader", "auditor", "operator"]
+TokenRole = Literal["reader", "auditor", "operator", "approver"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +39,7 @@ class TokenQueries:
 
         Args:
             token_id: The public part of the token, 16 hex digits.
-            name: A label of 1 to 128 bytes, unique among active tokens.
+            name: A label of 1 to 128 bytes, shared at most by an approver's token and one other active token.
             role: The role that the token grants.
             digest: The SHA-256 of the token.
             seconds: A lifetime of at most ten years, or None.

@@ -178,7 +178,7 @@ async def test_g08_service_roles_can_only_select(admin: Any) -> None:
     rows = await admin.fetch(
         "select c.relname, r.role, p.privilege, has_table_privilege(r.role, c.oid, p.privilege) as granted"
         " from pg_class c,"
-        " unnest(array['ledger_writer', 'ledger_projector', 'ledger_reader', 'public']) r (role),"
+        " unnest(array['ledger_writer', 'ledger_projector', 'ledger_reader', 'ledger_committer', 'public']) r (role),"
         " unnest(array['SELECT', 'INSERT', 'UPDATE', 'DELETE', 'TRUNCATE', 'REFERENCES', 'TRIGGER']) p (privilege)"
         " where c.relnamespace = 'ledger'::regnamespace and c.relkind in ('r', 'p') and c.relname = any ($1)",
         [*GUARDED, "event_kind", "schema_migration"],

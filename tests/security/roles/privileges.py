@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+COMMITTER_FUNCTIONS = ("decide_plan_v1", "submit_checked_v1")
+
 EXPECTED: dict[str, str] = {
     **dict.fromkeys(
         (
@@ -26,10 +28,11 @@ EXPECTED: dict[str, str] = {
             "schema_migration",
             "worker",
         ),
-        "ledger_projector: SELECT; ledger_reader: SELECT; ledger_writer: SELECT",
+        "ledger_committer: SELECT; ledger_projector: SELECT; ledger_reader: SELECT; ledger_writer: SELECT",
     ),
     **dict.fromkeys(
         ("projection_cursor", "projection_document"),
+        "ledger_committer: SELECT; "
         "ledger_projector: DELETE, INSERT, SELECT, UPDATE; ledger_reader: SELECT; ledger_writer: SELECT",
     ),
     **dict.fromkeys(
@@ -66,7 +69,8 @@ EXPECTED: dict[str, str] = {
         ),
         "ledger_writer: EXECUTE",
     ),
-    "schema ledger": "ledger_projector: USAGE; ledger_reader: USAGE; ledger_writer: USAGE",
+    **dict.fromkeys(COMMITTER_FUNCTIONS, "ledger_committer: EXECUTE; ledger_writer: EXECUTE"),
+    "schema ledger": "ledger_committer: USAGE; ledger_projector: USAGE; ledger_reader: USAGE; ledger_writer: USAGE",
 }
 """All privileges in the schema, except the owner's."""
 

@@ -11,6 +11,7 @@ import pytest
 from tests.security.roles.attacks import ATTACKS, NOTHING, POSSIBLE, Attack
 from tests.security.roles.conftest import rolled_back
 from tests.security.roles.fingerprint import find_changes, fingerprint
+from tests.security.roles.privileges import COMMITTER_FUNCTIONS
 from tests.support.ledgers.store import connection_to
 from tests.support.servers.postgres import ROLES, PostgresServer
 
@@ -103,7 +104,9 @@ async def test_g08_functions_enforce_grants(populated_dsns: dict[str, str], role
             state = await try_statement(connection, f"select ledger.{row['proname']}({', '.join(row['nulls'])})")
             if row["trigger"]:
                 assert state in ("0A000", "42501"), row["name"]
-            elif role == "writer" and row["prosecdef"]:
+            elif (role == "writer" and row["prosecdef"]) or (
+                role == "committer" and row["proname"] in COMMITTER_FUNCTIONS
+            ):
                 assert state != "42501", row["name"]
                 assert state[:2] in ("LG", "22", "23"), f"{row['name']}: {state}"
             else:

@@ -59,7 +59,7 @@ async def test_g08_public_can_only_connect(populated_dsns: dict[str, str]) -> No
 async def test_g08_migrate_restores_dropped_grants(populated_dsns: dict[str, str]) -> None:
     async with connection_to(populated_dsns["admin"]) as admin:
         before = await admin.fetch("select defaclacl::text from pg_default_acl order by 1")
-        for role in ("ledger_writer", "ledger_projector", "ledger_reader"):
+        for role in ("ledger_writer", "ledger_projector", "ledger_reader", "ledger_committer"):
             await admin.execute(f"drop owned by {role}")
         assert await read_grants(admin) == {}
         async with connection_to(populated_dsns["reader"]) as reader:

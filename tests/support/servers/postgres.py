@@ -34,7 +34,7 @@ Version = Literal["15", "18"]
 VERSIONS: tuple[Version, ...] = ("15", "18")
 VERSION_PARAMS = (pytest.param("15", id="pg15", marks=pytest.mark.postgres15), pytest.param("18", id="pg18"))
 PASSWORD = "test-only"
-ROLES = {"writer": "ledger_writer", "projector": "ledger_projector", "reader": "ledger_reader"}
+ROLES = {name: f"ledger_{name}" for name in ("writer", "projector", "reader", "committer")}
 _FAST = {"fsync": "off", "full_page_writes": "off", "autovacuum": "off"}
 _DURABLE = {"recovery_init_sync_method": "syncfs"}
 """Production settings, with a faster file sync during crash recovery."""

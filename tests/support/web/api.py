@@ -52,7 +52,7 @@ def connections(dsns: Mapping[str, str]) -> Connections:
 async def make_tokens(dsns: Mapping[str, str]) -> dict[Role, str]:
     """Create a token for each role."""
     tokens = {}
-    async with await ApiLedger.open(dsns["writer"], allow_unsafe_fsync=True) as ledger:
+    async with await ApiLedger.open(dsns["admin"], allow_unsafe_fsync=True) as ledger:
         for role in Role:
             token = generate_token()
             await ledger.create_token(
