@@ -257,6 +257,13 @@ MUTANTS = (
         "tests/unit/consumers/writer/test_apply.py::test_g03_deletes_are_recorded_and_never_dispatched",
     ),
     Mutant(
+        "only an approver's token decides",
+        "sql/migrations/0029_approvers_and_committers.sql",
+        "and t.role = 'approver' and",
+        "and",
+        "tests/security/test_approval_bypass.py::test_only_the_secret_of_an_active_approver_decides",
+    ),
+    Mutant(
         "a plan that needs approval waits",
         "consumers/writer/runs.py",
         "if verdict.hold is not None:",

@@ -167,7 +167,9 @@ class Runs(Submitter):
             return receipt if receipt.served else None
         try:
             self.get_destination(row.binding, run).read_token(self._environ)
-        except ConfigurationError:
+            if isinstance(self._settings.artifact_root, Path):
+                self._find_plan(run)
+        except (ConfigurationError, RunNotFoundError):
             return None
         return receipt
 
@@ -182,7 +184,9 @@ class Runs(Submitter):
             waiter = RunWaiter(ledger, self._reporter, row.id, run_id, report_progress)
             if was_pending := await waiter.is_pending():
                 await waiter.report_queue()
-            replan = SourceReplanner(self._context, row.binding, run_id, self._moved_configs.get(run_id))
+            # A committer's configuration could send the approver's token anywhere.
+            own_run = None if self._settings.ledger_token and await ledger.get_approval(row.id, run_id) else run_id
+            replan = SourceReplanner(self._context, row.binding, own_run, self._moved_configs.get(run_id))
             writer = None
             if not ledger.is_committer:
                 writer = create_writer(self._context, dsns.writer, row.binding, observe=waiter.observe, replan=replan)
