@@ -285,6 +285,10 @@ class _Execution:
         if isinstance(verdict.hold, PlanSuperseded):
             return await self._hold("plan.superseded", verdict.hold)
         await self._store_plan(admitted)
+        if reverted := admitted.artifact.manifest.reverts:  # The next scheduled pass would undo the revert.
+            binding_id, run_id = self._executor.keeper.lease.binding_id, self._command.run_id
+            reason = f"Run {run_id} reverts {reverted}."
+            await self._executor.ledger.pause_source(binding_id, run_id, by=self._commit.actor, reason=reason)
         for approval in verdict.supersedes:
             await self._supersede(approval)
         if verdict.hold is not None:

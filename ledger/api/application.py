@@ -30,6 +30,7 @@ from ledger.api.routes import events as event_routes
 from ledger.api.routes import objects as object_routes
 from ledger.api.routes import runs as run_routes
 from ledger.api.routes import status as status_routes
+from ledger.api.routes import syncs as sync_routes
 from ledger.app.tokens import TokenVerifier
 
 _PROBLEMS = {
@@ -104,6 +105,7 @@ def _create_api(service: ApiService) -> FastAPI:
         event_routes.router,
         audit_routes.router,
         command_routes.router,
+        sync_routes.router,
         status_routes.router,
         _create_openapi_router(app),
     )

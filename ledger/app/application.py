@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from ledger.app.planning.plans import Plans
     from ledger.app.planning.sync import Syncs
     from ledger.app.runs import Runs
+    from ledger.app.schedules.service import Schedules
     from ledger.app.service import ServiceRunner
     from ledger.app.simulation import Simulation
     from ledger.app.tokens import Tokens
@@ -62,6 +63,13 @@ class Application:
         from ledger.app.planning.sync import Syncs
 
         return Syncs(self.context)
+
+    @cached_property
+    def schedules(self) -> Schedules:
+        """Show the status of syncs, and trigger or pause them."""
+        from ledger.app.schedules.service import Schedules
+
+        return Schedules(self.context)
 
     @cached_property
     def plans(self) -> Plans:

@@ -1,29 +1,36 @@
 """Commands as the front ends receive them, and the validation of their actor and reason."""
 
 from __future__ import annotations
-
 import configparser
 import json
 import os
 import re
 import uuid
-from collections.abc import Iterator, Mapping
-from contextlib import suppress
-from pathlib import Path
-from typing import Annotated
-from urllib.parse import unquote, unquote_plus
-
-from pydantic import BaseModel, ConfigDict, Field, SecretStr
-
+from collections.abc import Iterator
+from collections.abc import Mapping
 from consumers.infrahub.client.redaction import Redactor
+from contextlib import suppress
 from ledger.app.context import get_embedded_server
 from ledger.app.tokens import TOKEN_PATTERN
-from ledger.core.errors import ApplyLedgerError, SecretInTextError, UsageError
-from ledger.events.commit import NAMESPACE, Policy, PolicyChanges
+from ledger.core.errors import ApplyLedgerError
+from ledger.core.errors import SecretInTextError
+from ledger.core.errors import UsageError
+from ledger.events.commit import NAMESPACE
+from ledger.events.commit import Policy
+from ledger.events.commit import PolicyChanges
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.settings.installation import Settings
+from pathlib import Path
 from producers.config.loader import load_configuration
-from producers.config.settings import expand_variables, list_secrets
+from producers.config.settings import expand_variables
+from producers.config.settings import list_secrets
+from pydantic import BaseModel
+from pydantic import ConfigDict
+from pydantic import Field
+from pydantic import SecretStr
+from typing import Annotated
+from urllib.parse import unquote
+from urllib.parse import unquote_plus
 
 MAX_DECISION_REASON = 4096
 
@@ -78,6 +85,10 @@ class DecisionRequest(_Request):
 
     reason: str = Field(min_length=1, max_length=MAX_DECISION_REASON, examples=["CHG-4711"])
     expected_checksum: str = Field(pattern=r"^[0-9a-f]{64}$", examples=["ab" * 32])
+
+
+class PauseRequest(_Request):
+    """Stop scheduling a sync. The reason is kept until it is unpaused."""
 
 
 def derive_command_id(token_id: str | None, key: str | None) -> uuid.UUID | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
@@ -11,7 +12,7 @@ from consumers.service.metrics import ServiceMetrics
 from consumers.service.sampler import LedgerSampler
 from consumers.service.service import Service
 from consumers.service.status import StatusServer
-from consumers.service.supervisor import Component
+from consumers.service.supervisor import Component, Run
 from consumers.service.topics import TopicState, create_topics
 from consumers.writer.balancing import LoadBalancer
 from ledger.app.apply import create_writer
@@ -40,6 +41,7 @@ class ServiceRunner:
         relay: bool = True,
         metrics_port: int | None = None,
         metrics_host: str = "127.0.0.1",
+        components: Mapping[str, Run] | None = None,
     ) -> None:
         """Serve every declared destination until ``stop`` is set. Unfinished runs stay open for the next writer.
 
@@ -50,6 +52,7 @@ class ServiceRunner:
             relay: Publish events to Kafka, if it is configured.
             metrics_port: Serve metrics and health checks on this port. 0 picks a free one.
             metrics_host: The address for ``metrics_port``.
+            components: Further tasks by name, such as those of ``Scheduler.build_components``. Each receives ``stop``.
 
         Raises:
             ApplyLedgerError: The settings are incomplete, or a component failed for a reason that a restart cannot fix.
@@ -60,7 +63,7 @@ class ServiceRunner:
             await asyncio.to_thread(remove_abandoned, get_temp_folder())
         projector = OwnershipProjector()
         service = await self._build_service(projector, intake=intake, writers=writers, relay=relay)
-        components = service.build_components()
+        parts = service.build_components() + [Component(*item) for item in (components or {}).items()]
         auxiliary = []
         if writers:
             dsns = await self._context.get_dsns()
@@ -73,15 +76,15 @@ class ServiceRunner:
                     metrics_host,
                     metrics_port,
                     service.metrics,
-                    components,
+                    parts,
                     liveness=service.check_liveness,
-                    readiness=lambda: service.check_readiness(components),
+                    readiness=lambda: service.check_readiness(parts),
                     refresh=partial(service.refresh_metrics, sampler),
                 )
                 auxiliary.append(Component("status", status.run_until))
                 self._context.reporter.info(f"Exposing metrics and health at {status.address}")
             self._report_startup(service)
-            await service.run_until(stop, components, *auxiliary)
+            await service.run_until(stop, parts, *auxiliary)
 
     async def create_topics(
         self, *, partitions: int | None = None, replication: int | None = None, commit_retention_days: int | None = None

@@ -172,6 +172,9 @@ class Submitter:
         run_id, actor = parse_run_id(run), actor or get_current_user()
         row = await self.find_binding(run_id, url, branch, binding_id)
         ledger = await self._context.get_ledger()
+        if command_id is None or await ledger.get_command(row.id, command_id) is None:
+            # Otherwise the next scheduled pass would write the rest.
+            await ledger.pause_source(row.id, run_id, by=actor, reason=f"Run {run_id} was stopped.")
         stored = await ledger.submit_stop(row.id, run_id=run_id, by=actor, reason=reason, command_id=command_id)
         await self._check_duplicate(row, stored, command_id, {"by": actor, "reason": reason})
         return await self._build_receipt(row, run_id, stored)

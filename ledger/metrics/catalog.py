@@ -22,6 +22,8 @@ METHOD = Label("method", "the HTTP methods of the API, and `other`")
 ADDRESS = Label("address", "the routes of the API, with placeholders instead of values, and `none`")
 STATUS = Label("status", "HTTP status codes")
 AUDIT_RESULT = Label("how", "`done`, or the code of the error that ended the audit")
+SYNC = Label("sync", "the names of syncs")
+SYNC_STATE = Label("state", "the states that `apply-ledger syncs` shows")
 
 BINDING = (URL, BRANCH)
 
@@ -73,6 +75,16 @@ OPEN_CONFLICTS = Metric(
     "Values on which a source disagrees with the field's owner, and no precedence decides.",
     BOTH,
     BINDING,
+)
+SYNC_LAST_SUCCESS = Metric(
+    "apply_ledger_sync_last_success_timestamp_seconds",
+    Kind.GAUGE,
+    "Unix time of a sync's last successful pass, or 0 if there was none.",
+    BOTH,
+    (*BINDING, SYNC),
+)
+SYNC_STATES = Metric(
+    "apply_ledger_sync_state", Kind.GAUGE, "1 for the current state of a sync.", BOTH, (*BINDING, SYNC, SYNC_STATE)
 )
 PROJECTION_LAG = Metric(
     "apply_ledger_projection_lag_events",

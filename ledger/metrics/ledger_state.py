@@ -10,13 +10,14 @@ import asyncio
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Protocol
+from typing import Protocol, get_args
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.metrics import catalog
 from ledger.metrics.declarations import Meters
 from ledger.store.queries.bindings import BindingState, ProjectionLag
+from ledger.store.queries.syncs import SyncState, SyncStatus
 
 REFRESH_INTERVAL = 5.0
 """The minimum time between refreshes, in seconds."""
@@ -31,6 +32,8 @@ class StateReader(Protocol):
     async def list_binding_states(self) -> list[BindingState]: ...  # noqa: D102 - see the class
 
     async def list_projection_lags(self) -> list[ProjectionLag]: ...  # noqa: D102
+
+    async def list_syncs(self) -> list[SyncStatus]: ...  # noqa: D102
 
     async def count_open_conflicts(self) -> dict[DestinationBinding, int]: ...  # noqa: D102
 
@@ -56,6 +59,8 @@ class LedgerStateMetrics:
         self._checkpoint = meters.gauge(catalog.CHECKPOINT_POSITION)
         self._age = meters.gauge(catalog.CHECKPOINT_AGE)
         self._conflicts = meters.gauge(catalog.OPEN_CONFLICTS)
+        self._sync_success = meters.gauge(catalog.SYNC_LAST_SUCCESS)
+        self._sync_state = meters.gauge(catalog.SYNC_STATES)
         self._lag = meters.gauge(catalog.PROJECTION_LAG) if with_projections else None
 
     async def refresh(self, reader: StateReader) -> None:
@@ -66,6 +71,7 @@ class LedgerStateMetrics:
             try:
                 async with asyncio.timeout(REFRESH_TIMEOUT):
                     states = await reader.list_binding_states()
+                    syncs = await reader.list_syncs()
                     lags = [] if self._lag is None else await reader.list_projection_lags()
             except (ApplyLedgerError, TimeoutError):
                 self.set_unavailable()
@@ -73,6 +79,7 @@ class LedgerStateMetrics:
                 self._clear()
                 self._up.set(1)
                 self._set_gauges(states, lags)
+                self._set_sync_gauges(syncs)
                 await self._count_conflicts(reader)
             self._refreshed_at = self._clock()
 
@@ -101,6 +108,14 @@ class LedgerStateMetrics:
             if self._lag is not None:
                 self._lag.labels(lag.binding.url, lag.binding.branch, lag.projection).set(lag.events)
 
+    def _set_sync_gauges(self, syncs: Sequence[SyncStatus]) -> None:
+        for sync in syncs:
+            if sync.schedule or sync.last_check:
+                labels = (sync.url, sync.branch, sync.name)
+                self._sync_success.labels(*labels).set(sync.last_success.timestamp() if sync.last_success else 0)
+                for state in get_args(SyncState):
+                    self._sync_state.labels(*labels, state).set(state == sync.state)
+
     def _clear(self) -> None:
         for gauge in (
             self._head,
@@ -110,6 +125,8 @@ class LedgerStateMetrics:
             self._age,
             self._conflicts,
             self._lag,
+            self._sync_success,
+            self._sync_state,
         ):
             if gauge is not None:
                 gauge.clear()

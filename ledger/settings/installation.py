@@ -43,6 +43,7 @@ from ledger.plan.artifact.object_store import ObjectStore
 from ledger.settings.api import ApiLimits
 from ledger.settings.kafka import KafkaSettings
 from ledger.settings.secret_files import read_secret_file
+from ledger.settings.syncs import SyncSettings
 
 PREFIX = "APPLY_LEDGER_"
 FILE_NAME = "apply-ledger.toml"
@@ -157,6 +158,16 @@ class Settings(BaseSettings):
     require_reason: bool = False
     log_level: LogLevel = "warning"
     destination: tuple[DestinationSettings, ...] = ()
+    sync: tuple[SyncSettings, ...] = ()
+    retention_days: float = Field(default=30.0, ge=0)
+
+    @field_validator("sync")
+    @classmethod
+    def _reject_duplicate_syncs(cls, entries: tuple[SyncSettings, ...]) -> tuple[SyncSettings, ...]:
+        names = [entry.name for entry in entries]
+        if duplicates := [name for name in names if names.count(name) > 1]:
+            raise ValueError(f"the name '{duplicates[0]}' is used twice; give each [[sync]] its own")
+        return entries
 
     @field_validator("cache_dir")
     @classmethod
@@ -259,8 +270,9 @@ _TABLES: Mapping[str, type[BaseModel]] = {
     "kafka": KafkaSettings,
     "api": ApiLimits,
     "destination": DestinationSettings,
+    "sync": SyncSettings,
 }
-"""The tables of the settings file. The keys of ``destination`` have no environment variables."""
+"""The tables of the settings file. The keys of ``destination`` and ``sync`` have no environment variables."""
 
 
 def load_settings(*, config: Path | None = None) -> Settings:
@@ -293,19 +305,23 @@ def load_settings(*, config: Path | None = None) -> Settings:
             )
 
     try:
-        return FromFile()
+        settings = FromFile()
     except ValidationError as exc:
         # Pydantic's own text includes the input, which may be a secret.
         problems = "; ".join(_describe_problem(error["type"], error["loc"], error["msg"]) for error in exc.errors())
         raise _build_settings_error(path, problems) from None
     except (OSError, UnicodeDecodeError, tomllib.TOMLDecodeError, SettingsError) as exc:
         raise _build_settings_error(path, f"{type(exc).__name__}: {exc}") from exc
+    folder = path.absolute().parent if path else Path.cwd()
+    return settings.model_copy(update={"sync": tuple(entry.resolve_paths(folder) for entry in settings.sync)})
 
 
 def _describe_problem(error_type: str, location: tuple[int | str, ...], message: str) -> str:
     """Describe one validation error, with a close match for an unknown key."""
     if "require_approval" in location:  # Leave out the tag by which Pydantic names the member of a union.
         location = tuple(part for part in location if part not in ("value", "rules"))
+    if error_type == "tuple_type" and location in (("sync",), ("destination",)):
+        message = f"write [[{location[0]}]], with double brackets"
     if error_type != "extra_forbidden":
         return f"{'.'.join(map(str, location)) or 'settings'}: {message}"
     *tables, key = (str(part) for part in location)
@@ -320,7 +336,8 @@ def _describe_problem(error_type: str, location: tuple[int | str, ...], message:
 def _reject_unknown_variables() -> None:
     """Reject unknown variables with our prefix, so that a misspelt setting is not ignored."""
     keys = [*Settings.model_fields, "config", *(f"{key}_file" for key in _SECRET_KEYS)]
-    keys += [f"{table}__{key}" for table in _TABLES.keys() - {"destination"} for key in _TABLES[table].model_fields]
+    tables = _TABLES.keys() - {"destination", "sync"}
+    keys += [f"{table}__{key}" for table in tables for key in _TABLES[table].model_fields]
     known = sorted(f"{PREFIX}{key.upper()}" for key in keys if key != "cache_dir")
     unknown = []
     for name in sorted(name for name, value in os.environ.items() if value and name.upper().startswith(PREFIX)):

@@ -17,6 +17,7 @@ from ledger.store.queries.objects import ObjectHistoryQueries
 from ledger.store.queries.pages import PageQueries
 from ledger.store.queries.plans import PlanQueries
 from ledger.store.queries.relay import RelayQueries
+from ledger.store.queries.syncs import SyncQueries
 from ledger.store.queries.timeline import TimelineQueries
 from ledger.store.queries.tokens import TokenQueries
 from ledger.store.queries.workers import WorkerQueries
@@ -24,6 +25,7 @@ from ledger.store.queries.workers import WorkerQueries
 
 class Ledger(
     InboxQueries,
+    SyncQueries,
     ApprovalQueries,
     PlanQueries,
     ObjectHistoryQueries,

@@ -54,6 +54,7 @@ class RunRecord(BaseModel):
         document: The path of the document that replaces a configuration, or ``-`` for standard input.
         reverts: The id of the run that the plan undoes.
         prune: Which objects the plan was asked to prune, as in its manifest.
+        disposable: Whether a later pass may remove the directory, unless the plan has been committed.
         source_settings: Overrides of source settings, never credentials.
         source_location: Where the source was read from.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
@@ -70,6 +71,7 @@ class RunRecord(BaseModel):
     document: str | None = Field(default=None, exclude_if=lambda path: path is None)
     reverts: str | None = Field(default=None, exclude_if=lambda run_id: run_id is None)
     prune: str | None = Field(default=None, exclude_if=lambda mode: mode is None)
+    disposable: bool = Field(default=False, exclude_if=lambda value: not value)
     source_settings: dict[str, str] = {}
     source_location: str | None = None
     ledger_position: LedgerPosition | None = None

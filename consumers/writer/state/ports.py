@@ -63,6 +63,8 @@ class LedgerPort(Protocol):
         self, *, binding_id: int, run_id: str, checksum: str, source: str, manifest: bytes, digest: str
     ) -> None: ...
 
+    async def pause_source(self, binding_id: int, run_id: str, *, by: str, reason: str) -> None: ...  # noqa: D102
+
     async def pool_next_coverage(self, binding_id: int, run_id: str, checksum: str) -> None: ...  # noqa: D102
 
     def iter_plan_lines(self, checksum: str) -> AsyncIterator[bytes]: ...  # noqa: D102

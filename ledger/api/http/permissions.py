@@ -35,6 +35,7 @@ PERMISSIONS: Permissions = {
     ("GET", f"{BASE}/bindings/{{binding_id}}/inbox"): _ALL,
     ("GET", f"{BASE}/bindings/{{binding_id}}/conflicts"): _ALL,
     ("GET", f"{BASE}/bindings/{{binding_id}}/not-converging"): _ALL,
+    ("GET", f"{BASE}/syncs"): _ALL,
     ("GET", f"{BASE}/workers"): _ALL,
     ("GET", f"{BASE}/objects"): _ALL,
     # Raw events, including the destination's error messages.
@@ -59,6 +60,9 @@ PERMISSIONS: Permissions = {
     ("GET", f"{BASE}/bindings/{{binding_id}}/state/diff"): _AUDITOR,
     ("GET", f"{BASE}/bindings/{{binding_id}}/export"): _AUDITOR,
     ("GET", f"{BASE}/bindings/{{binding_id}}/runs/{{run_id}}/proofs/{{operation_id}}"): _AUDITOR,
+    ("POST", f"{BASE}/syncs/{{name}}/trigger"): _OPERATOR,
+    ("POST", f"{BASE}/syncs/{{name}}/pause"): _OPERATOR,
+    ("POST", f"{BASE}/syncs/{{name}}/unpause"): _OPERATOR,
     ("POST", f"{BASE}/commits"): _OPERATOR,
     ("POST", f"{BASE}/bindings/{{binding_id}}/runs/{{run_id}}/resume"): _OPERATOR,
     ("POST", f"{BASE}/bindings/{{binding_id}}/runs/{{run_id}}/stop"): _OPERATOR,

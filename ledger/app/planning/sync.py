@@ -17,6 +17,7 @@ from ledger.app.planning.documents import DocumentSource
 from ledger.app.planning.plans import Plan, PlanArguments, Plans, Review
 from ledger.app.queries.run_models import Run
 from ledger.app.runs import Runs
+from ledger.app.schedules.tracking import mark_disposable, resolve_target, track_pass
 from ledger.events.commit import Policy
 from ledger.plan import SavedPlan
 from ledger.plan.format.errors import DeletesNotAllowedError
@@ -83,22 +84,37 @@ class Syncs:
         """
         # Planning can take minutes, so report a missing reason first.
         await asyncio.to_thread(validate_command, self._context.settings, reason=reason, actor=actor)
-        plan = await self._plans.create(
-            source, branch=branch, source_settings=source_settings, apply_here=True, **arguments
-        )
-        review = await self._plans.review(plan.run)
-        if not plan.needs_apply and await self._is_recorded(review.plan):
-            write_rowcounts(plan.run_dir.parent, count_snapshot_rows(review.plan.manifest.source_snapshot))
-            return SyncResult(outcome="unchanged", plan=plan)
-        if plan.deletes_count and not (policy and policy.allow_deletes):
-            raise DeletesNotAllowedError(plan.run, plan.deletes_count)
-        if confirm is not None and not confirm(review):
-            return SyncResult(outcome="declined", plan=plan)
-        receipt = await self._runs.commit(
-            plan.run, expected_checksum=plan.plan_checksum, reason=reason, actor=actor, policy=policy, branch=branch
-        )
+        target = resolve_target(self._context, source, branch, source_settings)
+        async with track_pass(self._context, target) as tracker:
+            plan = await self._plans.create(
+                source, branch=branch, source_settings=source_settings, apply_here=True, **arguments
+            )
+            review = await self._plans.review(plan.run)
+            if not await self.needs_commit(plan, review, policy or Policy()):
+                mark_disposable(plan)
+                await tracker.record(plan, succeeded=True)
+                return SyncResult(outcome="unchanged", plan=plan)
+            if confirm is not None and not confirm(review):
+                return SyncResult(outcome="declined", plan=plan)
+            receipt = await self._runs.commit(
+                plan.run, expected_checksum=plan.plan_checksum, reason=reason, actor=actor, policy=policy, branch=branch
+            )
+            await tracker.record(plan)
         run = await self._runs.wait(receipt, wait_timeout=wait_timeout, stop=stop, detach=detach, actor=actor)
         return SyncResult(outcome="committed", plan=plan, run=run)
+
+    async def needs_commit(self, plan: Plan, review: Review, policy: Policy) -> bool:
+        """Return whether the plan of a pass has anything new to write or record.
+
+        Raises:
+            DeletesNotAllowedError: The plan executes deletes, and the policy does not allow that.
+        """
+        if not plan.needs_apply and await self._is_recorded(review.plan):
+            write_rowcounts(plan.run_dir.parent, count_snapshot_rows(review.plan.manifest.source_snapshot))
+            return False
+        if plan.deletes_count and not policy.allow_deletes:
+            raise DeletesNotAllowedError(plan.run, plan.deletes_count)
+        return True
 
     async def _is_recorded(self, plan: SavedPlan) -> bool:
         """Return whether a plan without writes adds nothing to the last applied run of its source.

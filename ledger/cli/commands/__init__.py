@@ -45,7 +45,8 @@ SECTIONS = {
         ("prove", "audit.export", "Prove that an operation is in the ledger."),
     ),
     "Run the service": (
-        ("work", "service", "Apply committed plans until stopped."),
+        ("work", "service", "Run scheduled syncs and apply committed plans."),
+        ("syncs", "syncs", "Show the state of each sync, or trigger or pause one."),
         ("serve", "api", "Serve the dashboard and the HTTP API."),
         ("up", "service", "Start the embedded database and run `work`."),
         ("down", "service", "Stop the embedded database."),

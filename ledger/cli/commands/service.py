@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ledger.cli.terminal.invocation import call_app, create_stop_event
+from ledger.cli.terminal.invocation import call_app, configure_logging, create_stop_event
 from ledger.cli.terminal.options import OutputOption, build_unused_option_error
 from ledger.cli.terminal.output import OutputFormat, print_next, print_warning, stderr, write_rows
 
@@ -43,10 +44,13 @@ def work(
     relay: Annotated[
         bool, typer.Option("--relay/--no-relay", help="Publish events to Kafka, if it is configured.")
     ] = True,
+    schedules: Annotated[
+        bool, typer.Option("--schedules/--no-schedules", help="Run the scheduled syncs and remove old runs.")
+    ] = True,
     metrics_port: PortOption = None,
     metrics_host: HostOption = None,
 ) -> None:
-    """Apply committed plans to every declared destination until SIGTERM.
+    """Run scheduled syncs and apply committed plans until SIGTERM.
 
     Any number of workers may run on any hosts. They share the destinations, each of which has one writer at a time.
     """
@@ -54,6 +58,9 @@ def work(
         raise build_unused_option_error("--metrics-host", "without --metrics-port")
 
     async def serve(app: Application) -> None:
+        from ledger.scheduler.scheduler import Scheduler  # The other commands of this module start faster without it.
+
+        scheduler = Scheduler(app, partial(configure_logging, app.settings.log_level))
         await app.service.run(
             create_stop_event(),
             intake=intake,
@@ -61,6 +68,7 @@ def work(
             relay=relay,
             metrics_port=metrics_port,
             metrics_host=metrics_host or "127.0.0.1",
+            components=scheduler.build_components() if schedules else None,
         )
 
     call_app(context, serve, traced=True)

@@ -52,6 +52,12 @@ QUERY_ACTIONS: Mapping[str, str] = {
     "create_api_token": "create the token",
     "revoke_api_token": "revoke the token",
     "use_api_token": "record the token's last use",
+    "declare_schedule": "store the schedule",
+    "control_schedule": "change the schedule",
+    "pause_source": "pause the sync",
+    "claim_pass": "claim the pass",
+    "renew_pass": "renew the lease of the pass",
+    "record_pass": "record the pass",
     "notify_writers": "notify the writers",
 }
 """Descriptions of the queries that write, for error messages."""

@@ -284,6 +284,9 @@ class MemoryLedger:
             raise AssertionError("an artifact is stored after its plan")
         self.artifacts[run_id] = manifest
 
+    async def pause_source(self, binding_id: int, run_id: str, *, by: str, reason: str) -> None:
+        """Do nothing, because this ledger has no schedules."""
+
     async def get_artifact(self, binding_id: int, run_id: str) -> StoredArtifact | None:
         commit = await self.get_run_commit(binding_id, run_id)
         if commit is None or run_id not in self.artifacts:

@@ -13,6 +13,7 @@ from ledger.metrics.catalog import get_metrics
 from ledger.metrics.declarations import Meters, Process
 from ledger.metrics.ledger_state import REFRESH_INTERVAL, LedgerStateMetrics
 from ledger.store.db.errors import LedgerUnavailableError
+from ledger.store.queries.syncs import SyncStatus
 from ledger.store.queries.bindings import BindingState, ProjectionLag
 
 BINDING = DestinationBinding(url="http://infrahub.example", branch="main")
@@ -38,6 +39,9 @@ class _Reader:
 
     async def list_projection_lags(self) -> list[ProjectionLag]:
         return self.lags
+
+    async def list_syncs(self) -> list[SyncStatus]:
+        return [SyncStatus(name="tags", source="tags", url="u", branch="b", schedule="* * * * *", state="failing")]
 
     async def count_open_conflicts(self) -> dict[DestinationBinding, int]:
         return {state.binding: 0 for state in self.states}

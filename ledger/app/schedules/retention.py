@@ -1,0 +1,65 @@
+"""Removal of run directories that are no longer needed."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from ledger.app.context import Context
+from ledger.plan.format.layout import MANIFEST_FILE
+from producers.errors import RunDirectoryError
+from producers.runs.run_directory import RUN_FILE, read_run_record
+
+_DAY = 86_400
+_RUN_PATTERN = f"{'[0-9]' * 8}T{'[0-9]' * 4}-*"
+
+
+async def remove_old_runs(context: Context, source: str) -> None:
+    """Remove a source's expired run directories, and all but the newest of its idle or failed passes.
+
+    A saved plan that nobody has committed is kept, and so is a run that is waiting, queued or resumable.
+    """
+    try:
+        ages = await asyncio.to_thread(list_run_ages, context.settings.cache_dir / source)
+        final = await (await context.get_ledger()).find_final_runs([path.name for path in ages])
+        await asyncio.to_thread(_remove, ages, final, context.settings.retention_days)
+    except OSError as exc:
+        context.reporter.warning(f"Old runs of {source} could not be removed: {exc}")
+
+
+def list_run_ages(sync_directory: Path) -> dict[Path, float]:
+    """Return the days since each run directory of a source was last changed."""
+    ages, now = {}, time.time()
+    for path in sync_directory.glob(_RUN_PATTERN):
+        with suppress(FileNotFoundError):  # Another process may be removing it.
+            ages[path] = (now - path.stat().st_mtime) / _DAY
+    return ages
+
+
+def _remove(ages: Mapping[Path, float], final: Mapping[str, bool], retention_days: float) -> None:
+    expired, disposable = [], []
+    for path in sorted(ages, key=ages.__getitem__):
+        if path.name in final:
+            if final[path.name] and ages[path] > retention_days:
+                expired.append(path)
+        elif (path / RUN_FILE).exists():
+            if _is_disposable(path):
+                disposable.append(path)
+        elif ages[path] > 1 and not (path / MANIFEST_FILE).exists():  # Its planner was killed.
+            expired.append(path)
+    for path in expired + disposable[1:]:
+        with suppress(FileNotFoundError):
+            shutil.rmtree(path)
+
+
+def _is_disposable(run_dir: Path) -> bool:
+    try:
+        record = read_run_record(run_dir)
+    except RunDirectoryError:
+        return False
+    is_ours = "ledger_position" in record.model_fields_set  # infrahub-sync uses the same folder.
+    return record.disposable or (is_ours and record.status == "failed" and not (run_dir / MANIFEST_FILE).exists())

@@ -1,0 +1,1 @@
+"""The scheduler of a worker, which runs the passes of ``[[sync]]`` entries."""

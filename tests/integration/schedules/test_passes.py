@@ -1,0 +1,244 @@
+"""Scheduled passes, their status and their directories, with a real ledger and the sandbox."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator, Iterator
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from consumers.sandbox.faults import FaultAnswer, FaultRule
+from ledger.app import Application, ApplyLedgerError, Policy, load_settings
+from ledger.app.schedules import service
+from ledger.app.schedules.service import SyncStatus
+from ledger.app.submit import Submitter
+from ledger.app.tokens import Role
+from ledger.store.db import pool
+from scripts.paths import ROOT
+from tests.support.harness.cli import TOKEN, CommandLine, _check_server
+from tests.support.servers.sandbox import RunningSandbox
+from tests.support.web.api import BASE, served
+
+pytestmark = pytest.mark.integration
+
+NAME = "hourly"
+SETTINGS = f"""
+writer = {{ settle_seconds = 0, converge_wait = 0, max_converge_attempts = 1 }}
+
+[[sync]]
+name = "{NAME}"
+config_file = "config.yml"
+schedule = "@hourly"
+prune = true
+"""
+
+
+@dataclass
+class Installation:
+    app: Application
+    cli: CommandLine
+
+    def write(self, names: str = "abc", description: str = "old") -> None:
+        self.cli.source(*({"name": name, "description": description} for name in names))
+
+    def read(self) -> dict[str, str]:
+        nodes = self.cli.sandbox.store.branches[self.cli.branch].nodes.values()
+        return {node.values["name"]: node.values["description"] for node in nodes if len(node.values["name"]) == 1}
+
+    def list_directories(self) -> list[Path]:
+        return list(self.cli.folder.glob("runs/tags/2*"))
+
+    async def get_status(self) -> SyncStatus:
+        return (await self.app.schedules.list())[0]
+
+    async def plan(self, **changes: Any) -> SyncStatus:
+        await self.app.schedules.run_pass(self.app.settings.sync[0].model_copy(update=changes))
+        return await self.get_status()
+
+    async def sync(self, **changes: Any) -> SyncStatus:
+        """Run a pass, and a writer for its plan."""
+        if (status := await self.plan(**changes)).applying:
+            await self.app.runs.wait(str(status.last_run))
+        return await self.get_status()
+
+
+@pytest.fixture(scope="module")
+def sandbox() -> Iterator[RunningSandbox]:
+    with RunningSandbox(ROOT / "examples/data/schema-api.json", token=TOKEN) as running:
+        yield running
+
+
+@pytest.fixture
+async def site(
+    sandbox: RunningSandbox, postgres18_admin_dsn: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[Installation]:
+    cli = CommandLine(tmp_path, sandbox, tmp_path.name, tmp_path, {"APPLY_LEDGER_DSN": postgres18_admin_dsn})
+    sandbox.store.create_branch(cli.branch)
+    for name in os.environ.keys() - cli.environment.keys():
+        monkeypatch.delenv(name)
+    for name, value in cli.environment.items():
+        if "WRITER__" not in name:
+            monkeypatch.setenv(name, value)
+    monkeypatch.setattr(pool, "check_server", _check_server)
+    (tmp_path / "settings.toml").write_text(SETTINGS)
+    async with Application.open(load_settings(config=tmp_path / "settings.toml")) as app:
+        installation = Installation(app, cli)
+        installation.write()
+        yield installation
+    sandbox.faults.clear()
+
+
+async def test_idle_passes_grow_neither_log_nor_cache(site: Installation) -> None:
+    assert (await site.get_status()).state == "pending"
+    first = await site.sync()
+    assert (first.state, first.source, first.last_change_run) == ("in_sync", "tags", first.last_run)
+    bindings = await site.app.runs.list_bindings()
+    for _ in range(3):
+        last = await site.sync()
+    assert await site.app.runs.list_bindings() == bindings
+    assert len(site.list_directories()) == 2
+    assert last.last_change == first.last_change
+    assert last.last_success != first.last_success
+
+
+async def test_delete_waits_unless_sync_opts_out(site: Installation) -> None:
+    await site.sync()
+    site.write("ab")
+    waiting = await site.sync()
+    assert (waiting.state, waiting.waiting_run, len(site.read())) == ("waiting", waiting.last_run, 3)
+    commit = await (await site.app.context.get_ledger()).get_run_commit(1, str(waiting.last_run))
+    assert commit is not None
+    assert (commit.actor, commit.authenticated) == ("scheduler", True)
+    assert (await site.sync()).waiting_run == waiting.waiting_run
+    assert (await site.sync(approve_deletes=False)).state == "in_sync"
+    assert len(site.read()) == 2
+
+
+@pytest.mark.parametrize("file", ["config.yml", "data/tags.jsonl"])
+async def test_broken_input_fails_until_it_is_fixed(site: Installation, file: str) -> None:
+    (site.cli.folder / file).write_text("{")
+    for _ in range(2):
+        status = await site.sync()
+    assert (status.state, status.last_success) == ("failing", None)
+    assert Path(file).name in str(status.error)
+    assert len(site.list_directories()) <= 1
+    site.write()
+    await site.sync()
+    assert [status.state for status in await site.app.schedules.list()] == ["in_sync"]
+
+
+async def test_failing_plan_backs_off(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
+    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAUTHORISED_401, count=None))
+    for _ in range(3):
+        await site.app.schedules.trigger(NAME, retry=False)
+        status = await site.sync()
+    assert (status.state, status.last_success, len(await site.app.runs.list())) == ("failing", None, 2)
+    monkeypatch.setattr(service, "MAX_BACKOFF", 0)
+    assert (await site.sync()).last_run != status.last_run
+    monkeypatch.setattr(service, "MAX_BACKOFF", 3600)
+    site.cli.sandbox.faults.clear()
+    await site.app.schedules.trigger(NAME)
+    assert (await site.sync()).state == "in_sync"
+
+
+async def test_next_pass_heals_interrupted_run(site: Installation) -> None:
+    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.DROP, nth=2))
+    assert "interrupted" in str((await site.sync()).error)
+    assert (await site.sync()).state == "in_sync"
+    assert len(site.read()) == 3
+
+
+async def test_pass_waits_for_queued_run_and_stop_pauses(site: Installation) -> None:
+    queued = await site.plan()
+    assert queued.state == "syncing"
+    await site.app.schedules.trigger(NAME)
+    ledger = await site.app.context.get_ledger()
+    assert not await ledger.claim_pass(NAME, "a", 60, datetime(2999, 1, 1, tzinfo=UTC))
+    await site.app.runs.stop(str(queued.last_run), actor="ada")
+    assert (await site.get_status()).paused_by == "ada"
+
+
+async def test_revert_pauses_sync(site: Installation) -> None:
+    await site.sync()
+    site.write(description="new")
+    revert = await site.app.plans.revert(str((await site.sync()).last_run))
+    receipt = await site.app.runs.commit(revert.run, expected_checksum=None, actor="ada")
+    site.write(description="newer")
+    assert (await site.plan()).last_run == revert.run_id
+    await site.app.runs.wait(receipt)
+    status = await site.sync()  # A pass that was claimed before the revert.
+    assert (status.state, status.paused_by, site.read()["a"]) == ("paused", "ada", "old")
+    await site.app.schedules.unpause(NAME)
+    assert ((await site.sync()).state, site.read()["a"]) == ("in_sync", "newer")
+
+
+async def test_pass_that_commits_after_revert_is_stale(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
+    revert = await site.app.plans.revert(str((await site.sync()).last_run))
+
+    async def revert_first(*_: object) -> bool:
+        await site.app.runs.apply(revert.run, expected_checksum=None, policy=Policy(allow_deletes=True))
+        return False
+
+    site.write("abcd")
+    with monkeypatch.context() as patched:
+        patched.setattr(site.app.schedules, "_is_backing_off", revert_first)
+        assert "refused" in str((await site.sync()).error)
+    assert site.read() == {}
+    await site.app.schedules.unpause(NAME)
+    assert (await site.sync()).state == "in_sync"
+
+
+async def test_manual_sync_has_status(site: Installation) -> None:
+    config = site.cli.folder / "config.yml"
+    await site.app.syncs.run(config)
+    (site.cli.folder / "data/tags.jsonl").unlink()
+    with pytest.raises(ApplyLedgerError):
+        await site.app.syncs.run(config)
+    _, status = await site.app.schedules.list()
+    assert (status.name, status.state, status.schedule) == ("tags", "failing", None)
+    assert status.last_success is not None
+    with pytest.raises(ApplyLedgerError, match="not scheduled"):
+        await site.app.schedules.pause("tags")
+    await site.app.schedules.forget("tags")
+    assert (await site.app.schedules.list())[1].last_check is None
+
+
+async def test_retention_keeps_what_can_be_applied(site: Installation) -> None:
+    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAUTHORISED_401))
+    failed = await site.sync()
+    applied = await site.sync()
+    site.write("ab", "new")
+    waiting = await site.sync()
+    saved = await site.app.plans.create(site.cli.folder / "config.yml")
+    (saved.run_dir.parent / "20200101T0000-00000000").mkdir()
+    old = site.list_directories()
+    for path in old:
+        os.utime(path, (0, 0))
+    await site.sync()
+    assert {path.name for path in old if path.exists()} == {failed.last_run, waiting.last_run, saved.run_id}
+    assert (await site.app.plans.revert(str(applied.last_run))).deletes_count == 3
+
+
+async def test_webhook_token_can_only_trigger(site: Installation, postgres18_ledger_dsns: dict[str, str]) -> None:
+    path = f"{BASE}/syncs/{NAME}"
+    body = {"event": "updated", "model": "tag", "data": {"id": 1}, "snapshots": {"prechange": None}}
+    async with (
+        served(postgres18_ledger_dsns, submitter=Submitter(site.app.context, remote=True)) as api,
+        api.client(Role.TRIGGER) as webhook,
+        api.client(Role.OPERATOR) as operator,
+        api.client(Role.READER) as reader,
+    ):
+        assert (await webhook.post(f"{path}/trigger", json=body)).status_code == 202
+        assert (await webhook.post(f"{path}x/trigger")).status_code == 404
+        for denied in (f"{BASE}/commits", f"{path}/pause", f"{path}/unpause"):
+            assert (await webhook.post(denied, json={})).status_code == 403
+        assert (await webhook.get(f"{BASE}/runs")).status_code == 403
+        assert (await operator.post(f"{path}/pause", json={"reason": "freeze"})).json()["pause_reason"] == "freeze"
+        assert (await webhook.post(f"{path}/trigger")).status_code == 409
+        assert (await operator.post(f"{path}/unpause")).json()["triggered"]
+        await site.app.schedules.record_error(NAME, "internal detail")
+        assert (await reader.get(f"{BASE}/syncs")).json()[0]["error"] == "The last pass failed."
