@@ -13,7 +13,7 @@ CLEAN = env -u PYTHONDONTWRITEBYTECODE $$(env | grep -v '^APPLY_LEDGER_TEST_' | 
 	XDG_STATE_HOME="$(CURDIR)/$(STATE)/state" XDG_CACHE_HOME="$(CURDIR)/$(STATE)/cache"
 STATE = .state/$@
 
-.PHONY: help demo dashboard docs demo-kafka test test-heavy test-full live live-crash live-sources live-start live-stop lint generate fuzz mutants bench bench-live faults soak tamper streams screenshots lock clean
+.PHONY: help demo dashboard docs demo-kafka test test-heavy test-full live live-crash live-sources live-start live-stop lint generate fuzz mutants bench bench-live faults soak soak-schedules tamper streams screenshots lock clean
 
 help: ## list the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
@@ -181,6 +181,9 @@ SECONDS ?= 600
 soak: $(BIN)/.installed ## kill workers, broker and database at random (SECONDS=600 SEED=1)
 	@bash scripts/require_kafka.sh
 	@$(CLEAN) $(BIN)/python -m tests.resilience.faults.soak --seconds $(SECONDS) --seed $(SEED) $(SOAK_ARGS)
+
+soak-schedules: $(BIN)/.installed ## kill workers during scheduled syncs, then run 200 idle passes (SEED=1)
+	@$(CLEAN) $(BIN)/python -m tests.resilience.schedules.soak --seed $(SEED) $(SOAK_ARGS)
 
 tamper: $(BIN)/.installed ## edit a ledger at random and check that verify finds each edit (N=1000 SEED=1)
 	@$(CLEAN) $(BIN)/python -m tests.security.tampering_campaign --count $(if $(filter command,$(origin N)),$(N),1000) --seed $(SEED)

@@ -50,6 +50,7 @@ nav:
       - how-to/backup.md
       - how-to/ownership.md
       - how-to/revert.md
+      - how-to/schedules.md
       - how-to/approvals.md
       - how-to/dashboard.md
       - how-to/conflicts-and-drift.md

@@ -33,6 +33,13 @@ class Mutant:
 
 MUTANTS = (
     Mutant(
+        "a pass does not undo a revert",
+        "ledger/app/schedules/service.py",
+        "if status.paused or status.applying:",
+        "if status.applying:",
+        "tests/integration/schedules/test_passes.py::test_revert_pauses_sync",
+    ),
+    Mutant(
         "a cascade is checked again just before its delete",
         "consumers/writer/apply.py",
         " or await self._check_delete(operation)",

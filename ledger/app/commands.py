@@ -1,36 +1,29 @@
 """Commands as the front ends receive them, and the validation of their actor and reason."""
 
 from __future__ import annotations
+
 import configparser
 import json
 import os
 import re
 import uuid
-from collections.abc import Iterator
-from collections.abc import Mapping
-from consumers.infrahub.client.redaction import Redactor
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from pathlib import Path
+from typing import Annotated
+from urllib.parse import unquote, unquote_plus
+
+from pydantic import BaseModel, ConfigDict, Field, SecretStr
+
+from consumers.infrahub.client.redaction import Redactor
 from ledger.app.context import get_embedded_server
 from ledger.app.tokens import TOKEN_PATTERN
-from ledger.core.errors import ApplyLedgerError
-from ledger.core.errors import SecretInTextError
-from ledger.core.errors import UsageError
-from ledger.events.commit import NAMESPACE
-from ledger.events.commit import Policy
-from ledger.events.commit import PolicyChanges
+from ledger.core.errors import ApplyLedgerError, SecretInTextError, UsageError
+from ledger.events.commit import NAMESPACE, Policy, PolicyChanges
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.settings.installation import Settings
-from pathlib import Path
 from producers.config.loader import load_configuration
-from producers.config.settings import expand_variables
-from producers.config.settings import list_secrets
-from pydantic import BaseModel
-from pydantic import ConfigDict
-from pydantic import Field
-from pydantic import SecretStr
-from typing import Annotated
-from urllib.parse import unquote
-from urllib.parse import unquote_plus
+from producers.config.settings import expand_variables, list_secrets
 
 MAX_DECISION_REASON = 4096
 

@@ -40,6 +40,8 @@ class Role(StrEnum):
     AUDITOR = "auditor"
     OPERATOR = "operator"
     APPROVER = "approver"
+    TRIGGER = "trigger"
+    """Can only ask for a pass of a scheduled sync, as a webhook does."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +70,7 @@ class Caller:
     @property
     def can_read_events(self) -> bool:
         """Whether the role may read events, which include the destination's error messages."""
-        return self.role is not Role.READER
+        return self.role not in (Role.READER, Role.TRIGGER)
 
     @property
     def actor(self) -> str:

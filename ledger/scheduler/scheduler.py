@@ -83,9 +83,8 @@ class Scheduler:
         """Renew the lease while the child process runs, and return its exit status."""
         ledger = await self._app.context.get_ledger()
         job = pickle.dumps(partial(_run_job, dict(self._app.settings), entry, self._initializer))
-        process = await asyncio.create_subprocess_exec(
-            sys.executable, "-Pm", "ledger.scheduler.process", stdin=asyncio.subprocess.PIPE, start_new_session=True
-        )
+        command = (sys.executable, "-Pm", "ledger.scheduler.process", entry.name)  # The name is only for `ps`.
+        process = await asyncio.create_subprocess_exec(*command, stdin=asyncio.subprocess.PIPE, start_new_session=True)
         pipe = cast("asyncio.StreamWriter", process.stdin)
         exited, stopped = asyncio.create_task(process.wait()), asyncio.create_task(stop.wait())
         try:

@@ -153,3 +153,8 @@ $$;
 
 grant execute on function ledger.declare_schedule_v1, ledger.claim_pass_v1, ledger.renew_pass_v1,
     ledger.control_schedule_v1, ledger.pause_source_v1, ledger.record_pass_v1 to ledger_writer;
+-- For `sync` and `stop`.
+grant execute on function ledger.pause_source_v1, ledger.record_pass_v1 to ledger_committer;
+
+alter table ledger.api_token drop constraint api_token_role_check,
+    add constraint api_token_role_check check (role in ('reader', 'auditor', 'operator', 'approver', 'trigger'));

@@ -19,14 +19,17 @@ from ledger.api.http.metrics import ApiMetrics
 from ledger.api.http.permissions import PUBLIC_PATHS, require_permission
 from ledger.api.http.streaming import CredentialCheck, HeadWatcher
 from ledger.app.approvals import Approvals
+from ledger.app.context import Context
 from ledger.app.ownership.reports import DriftChecker
 from ledger.app.queries.cursors import MAX_LENGTH
 from ledger.app.queries.objects import ObjectReader
 from ledger.app.queries.reader import LedgerReader
+from ledger.app.schedules.service import Schedules
 from ledger.app.submit import Submitter
 from ledger.app.tokens import Caller
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.settings.api import ApiLimits
+from ledger.settings.installation import Settings
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +55,13 @@ class ApiService:
     def approvals(self) -> Approvals:
         """The decisions of approvers. A read-only server raises ``ReadOnlyServerError``."""
         return Approvals(self.require_submitter().context, remote=True)
+
+    @property
+    def schedules(self) -> Schedules:
+        """The syncs. Call ``require_submitter`` before changing one."""
+        if self.submitter is None:
+            return Schedules(Context(Settings.model_construct(), ledger=self.reader.ledger))
+        return Schedules(self.submitter.context)
 
     def require_submitter(self) -> Submitter:
         """Return the submitter, or raise ``ReadOnlyServerError``."""

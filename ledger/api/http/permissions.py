@@ -11,7 +11,7 @@ BASE = "/api/v1"
 PUBLIC_PATHS = frozenset({"/healthz", "/readyz"})
 """Paths that need no token."""
 
-_ALL = frozenset(Role)
+_ALL = frozenset(Role) - {Role.TRIGGER}
 _AUDITOR = frozenset({Role.AUDITOR, Role.OPERATOR, Role.APPROVER})
 _OPERATOR = frozenset({Role.OPERATOR})
 _APPROVER = frozenset({Role.APPROVER})
@@ -60,7 +60,7 @@ PERMISSIONS: Permissions = {
     ("GET", f"{BASE}/bindings/{{binding_id}}/state/diff"): _AUDITOR,
     ("GET", f"{BASE}/bindings/{{binding_id}}/export"): _AUDITOR,
     ("GET", f"{BASE}/bindings/{{binding_id}}/runs/{{run_id}}/proofs/{{operation_id}}"): _AUDITOR,
-    ("POST", f"{BASE}/syncs/{{name}}/trigger"): _OPERATOR,
+    ("POST", f"{BASE}/syncs/{{name}}/trigger"): _OPERATOR | {Role.TRIGGER},
     ("POST", f"{BASE}/syncs/{{name}}/pause"): _OPERATOR,
     ("POST", f"{BASE}/syncs/{{name}}/unpause"): _OPERATOR,
     ("POST", f"{BASE}/commits"): _OPERATOR,

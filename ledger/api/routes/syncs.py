@@ -34,7 +34,9 @@ async def trigger(service: Service, caller: CurrentCaller, name: SyncName) -> di
 
 
 @router.post("/{name}/pause", summary="Pause a sync")
-async def pause(service: Service, caller: CurrentCaller, name: SyncName, body: PauseRequest | None = None) -> SyncStatus:
+async def pause(
+    service: Service, caller: CurrentCaller, name: SyncName, body: PauseRequest | None = None
+) -> SyncStatus:
     """Stop scheduling a sync. A committed run continues."""
     service.require_submitter()
     return await service.schedules.pause(name, reason=body.reason if body else "", actor=caller.actor)

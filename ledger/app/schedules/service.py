@@ -120,9 +120,13 @@ class Schedules:
         if status.paused or status.applying:
             return False
         if needs_commit and not await self._is_backing_off(entry.name, plan.plan_checksum):
-            reason = f"Scheduled sync '{entry.name}'"
             await Submitter(self._context, remote=True).commit(
-                plan.run, expected_checksum=plan.plan_checksum, actor=ACTOR, reason=reason, policy=policy
+                plan.run,
+                expected_checksum=plan.plan_checksum,
+                actor=ACTOR,
+                reason=f"Scheduled sync '{entry.name}'",
+                policy=policy,
+                authenticated=True,
             )
         await tracker.record(plan, succeeded=not needs_commit)
         return True

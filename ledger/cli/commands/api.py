@@ -107,7 +107,10 @@ def create_token(
     name: Annotated[str, typer.Argument(help="The person or program that will use the token.")],
     role: Annotated[
         Role,
-        typer.Option("--role", help="reader: view runs; auditor: also events; operator: commit; approver: approve."),
+        typer.Option(
+            "--role",
+            help="reader: view runs; auditor: also events; operator: commit; approver: approve; trigger: webhooks.",
+        ),
     ],
     days: Annotated[
         float | None,

@@ -12,6 +12,7 @@ from starlette.responses import RedirectResponse, Response
 from ledger.api.http.auth import get_client_address
 from ledger.api.http.errors import UnauthenticatedError
 from ledger.api.http.sessions import get_cookie_name, parse_session_cookie
+from ledger.app.tokens import Role
 from ledger.dashboard.rendering.pages import (
     MAX_URL_LENGTH,
     CsrfCheck,
@@ -53,6 +54,8 @@ async def login(
     try:
         caller = await renderer.authenticator.authenticate_token(token.strip(), get_client_address(request.scope))
     except UnauthenticatedError:
+        return _render_form(renderer, request, next_url=next_url, invalid_token=True)
+    if caller.role is Role.TRIGGER:
         return _render_form(renderer, request, next_url=next_url, invalid_token=True)
     _end_session(renderer, request)
     cookie, _ = renderer.authenticator.sessions.begin(caller.token_id or "", caller.secret)

@@ -8,7 +8,7 @@ from ledger.app.tokens import Role
 PUBLIC_PAGES = frozenset({"/login", "/static/{version}/{name:path}"})
 """Paths that need no login."""
 
-_ALL = frozenset(Role)
+_ALL = frozenset(Role) - {Role.TRIGGER}
 _AUDITOR = frozenset({Role.AUDITOR, Role.OPERATOR, Role.APPROVER})
 _OPERATOR = frozenset({Role.OPERATOR})
 _RUN = "/bindings/{binding_id}/runs/{run_id}"

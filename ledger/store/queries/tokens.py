@@ -8,7 +8,7 @@ from typing import Literal
 
 from ledger.store.db.pool import Session
 
-TokenRole = Literal["reader", "auditor", "operator", "approver"]
+TokenRole = Literal["reader", "auditor", "operator", "approver", "trigger"]
 
 
 @dataclass(frozen=True, slots=True)

@@ -79,6 +79,7 @@ def _list_calls(scenario: Scenario) -> Mapping[str, tuple[Call, Call]]:
         "commit": twice("commit", scenario.run, *checked),
         "apply": twice("apply", scenario.run, *checked),
         "sync": twice("sync", "--config-file", "config.yml", "--yes"),
+        "syncs": twice("syncs"),
         "runs": twice("runs"),
         "runs show": twice("runs", "show", scenario.run),
         "replay": twice("replay", *scenario.destination),

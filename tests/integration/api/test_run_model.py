@@ -51,7 +51,7 @@ async def test_replayed_run_equals_projected_run(api: Served) -> None:
 
 
 async def test_reader_role_receives_no_destination_message(api: Served) -> None:
-    for role in Role:
+    for role in sorted(set(Role) - {Role.TRIGGER}):
         async with api.client(role) as client:
             failure = (await client.get(f"{BASE}/bindings/1/runs/run-2")).json()["failure"]
         assert failure["error"] == "ReadTimeout"

@@ -17,7 +17,6 @@ from ledger.app.schedules import service
 from ledger.app.schedules.service import SyncStatus
 from ledger.app.submit import Submitter
 from ledger.app.tokens import Role
-from ledger.store.db import pool
 from scripts.paths import ROOT
 from tests.support.harness.cli import TOKEN, CommandLine, _check_server
 from tests.support.servers.sandbox import RunningSandbox
@@ -83,7 +82,8 @@ async def site(
     for name, value in cli.environment.items():
         if "WRITER__" not in name:
             monkeypatch.setenv(name, value)
-    monkeypatch.setattr(pool, "check_server", _check_server)
+    for module in ("db.pool", "writer"):
+        monkeypatch.setattr(f"ledger.store.{module}.check_server", _check_server)
     (tmp_path / "settings.toml").write_text(SETTINGS)
     async with Application.open(load_settings(config=tmp_path / "settings.toml")) as app:
         installation = Installation(app, cli)
@@ -236,6 +236,7 @@ async def test_webhook_token_can_only_trigger(site: Installation, postgres18_led
         assert (await webhook.post(f"{path}x/trigger")).status_code == 404
         for denied in (f"{BASE}/commits", f"{path}/pause", f"{path}/unpause"):
             assert (await webhook.post(denied, json={})).status_code == 403
+        assert (await webhook.post("/login", data={"token": api.tokens[Role.TRIGGER]})).status_code == 401
         assert (await webhook.get(f"{BASE}/runs")).status_code == 403
         assert (await operator.post(f"{path}/pause", json={"reason": "freeze"})).json()["pause_reason"] == "freeze"
         assert (await webhook.post(f"{path}/trigger")).status_code == 409

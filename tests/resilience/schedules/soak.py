@@ -97,7 +97,9 @@ class Cluster:
         while not self.is_converged():
             await self.observe()
         now = datetime.now(UTC)
-        while any(item.state != "in_sync" or (item.last_success or now) <= now for item in await self.ledger.list_syncs()):
+        while any(
+            item.state != "in_sync" or (item.last_success or now) <= now for item in await self.ledger.list_syncs()
+        ):
             await self.observe()
 
     async def measure(self) -> dict[str, int]:

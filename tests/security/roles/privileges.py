@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-COMMITTER_FUNCTIONS = ("decide_plan_v1", "submit_checked_v1")
+COMMITTER_FUNCTIONS = ("decide_plan_v1", "pause_source_v1", "record_pass_v1", "submit_checked_v1")
 
 EXPECTED: dict[str, str] = {
     **dict.fromkeys(
@@ -18,6 +18,7 @@ EXPECTED: dict[str, str] = {
             "event_kind",
             "inbox",
             "intake_refusal",
+            "last_pass",
             "plan",
             "plan_claims",
             "plan_coverage",
@@ -25,6 +26,7 @@ EXPECTED: dict[str, str] = {
             "plan_operation",
             "plan_seal",
             "relay",
+            "schedule",
             "schema_migration",
             "worker",
         ),
@@ -45,10 +47,13 @@ EXPECTED: dict[str, str] = {
             "append_control_v1",
             "append_v1",
             "applied_and_next_v1",
+            "claim_pass_v1",
             "claim_relay_v1",
             "claim_v1",
             "close_command_v1",
+            "control_schedule_v1",
             "create_api_token_v1",
+            "declare_schedule_v1",
             "open_plan_v1",
             "pool_coverage_v1",
             "refuse_message_v1",
@@ -56,6 +61,7 @@ EXPECTED: dict[str, str] = {
             "release_relay_v1",
             "set_relay_topic_v1",
             "release_v1",
+            "renew_pass_v1",
             "renew_v1",
             "revoke_api_token_v1",
             "seal_plan_v1",

@@ -13,8 +13,8 @@ from ledger.metrics.catalog import get_metrics
 from ledger.metrics.declarations import Meters, Process
 from ledger.metrics.ledger_state import REFRESH_INTERVAL, LedgerStateMetrics
 from ledger.store.db.errors import LedgerUnavailableError
-from ledger.store.queries.syncs import SyncStatus
 from ledger.store.queries.bindings import BindingState, ProjectionLag
+from ledger.store.queries.syncs import SyncStatus
 
 BINDING = DestinationBinding(url="http://infrahub.example", branch="main")
 
@@ -92,6 +92,9 @@ async def test_gauges_reflect_binding_state() -> None:
     assert gauges.value("checkpoint_age_seconds") == 60
     assert gauges.value("projection_lag_events", projection="runs") == 3
     assert gauges.up == 1
+    sync = {"url": "u", "branch": "b", "sync": "tags"}
+    assert gauges.value("sync_last_success_timestamp_seconds", **sync) == 0
+    assert [gauges.value("sync_state", state=state, **sync) for state in ("failing", "in_sync")] == [1, 0]
 
 
 async def test_checkpoint_age_is_absent_without_checkpoint() -> None:
