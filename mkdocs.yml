@@ -59,6 +59,7 @@ nav:
       - concepts/plans.md
       - concepts/mapping.md
       - concepts/freshness.md
+      - concepts/incremental-reads.md
       - concepts/lineage.md
       - concepts/writer.md
       - concepts/several-sources.md

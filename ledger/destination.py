@@ -114,7 +114,7 @@ class ObservedObject:
     """An object read from the destination, with the requested fields only and without normalization.
 
     ``one`` and ``many`` hold the relationships of each cardinality. ``inherited`` names those of the requested
-    ``origins`` whose value is not null and is a default or comes from a profile.
+    ``origins`` whose value is not null and is a default or comes from a profile. Only a listing sets ``updated_at``.
     """
 
     kind: str
@@ -123,6 +123,7 @@ class ObservedObject:
     one: Mapping[str, PeerPointer | None]
     many: Mapping[str, tuple[PeerPointer, ...]]
     inherited: tuple[str, ...] = ()
+    updated_at: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,6 +191,14 @@ class DestinationReader(NodeReader, Protocol):
         Raises:
             IncompleteExtractionError: The pages overlapped or missed objects (FF01).
         """
+        ...
+
+    async def read_timestamps(self, kind: str) -> dict[str, str | None]:
+        """Return the update time of every object of a kind by id, with the order and the errors of :meth:`read`."""
+        ...
+
+    async def read_revision(self) -> str | None:
+        """Return a text that changes when the branch is rebased or replaced. None rules out incremental reads."""
         ...
 
     async def find_account(self, name: str, *, group: bool) -> Account | None:

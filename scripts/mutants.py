@@ -47,6 +47,13 @@ MUTANTS = (
         "tests/integration/writer/test_deletes.py::test_change_during_run_stops_before_delete",
     ),
     Mutant(
+        "a delete is never planned from cached values",
+        "producers/planning/run.py",
+        "if deletes_count and self.cache.is_incremental:",
+        "if False:",
+        "tests/integration/incremental/test_cache.py::test_document_never_deletes_by_a_cached_value",
+    ),
+    Mutant(
         "a stale batch is not written",
         "consumers/writer/apply.py",
         "raise BatchRefusedError(findings)",

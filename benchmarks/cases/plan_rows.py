@@ -158,6 +158,12 @@ class FileDestination:
     async def is_default_branch(self) -> bool:
         return True
 
+    async def read_timestamps(self, kind: str) -> dict[str, str | None]:
+        return {item.id: None async for item in self.read(kind, FieldSelection())}
+
+    async def read_revision(self) -> str | None:
+        return "1"  # Measure the cost of filling the cache too.
+
     async def find_account(self, name: str, *, group: bool) -> Account | None:
         return None
 

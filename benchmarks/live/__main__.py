@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from benchmarks.__main__ import report_results, run_case
-from benchmarks.live import comparison, freshness, inventory, netbox
+from benchmarks.live import comparison, freshness, inventory, netbox, steady_state
 from benchmarks.live.config import OURS, SYNC, LiveConfig
 from benchmarks.live.sizes import SIZES
 from benchmarks.model import Case
@@ -17,7 +17,7 @@ from tests.e2e.live.infrahub import get_live_infrahub
 from tests.e2e.sources.server import SOURCES_HOME
 
 RUNNER = "make bench-live BENCH_ARGS=--only="
-NAMES = ("sync-device-types", "sync-netbox", "real-netbox", "freshness")
+NAMES = ("sync-device-types", "sync-netbox", "real-netbox", "freshness", "steady-state")
 
 
 def build_cases(config: LiveConfig) -> list[Case]:
@@ -31,6 +31,7 @@ def build_cases(config: LiveConfig) -> list[Case]:
             NAMES[2], "infrahub-sync ÷ apply-ledger: sync from a real NetBox", partial(netbox.measure, config), RUNNER
         ),
         Case("freshness", "the freshness check of 200 updates", partial(freshness.measure, config), RUNNER),
+        Case("steady-state", "passes with few or no changes", partial(steady_state.measure, config), RUNNER),
     ]
 
 
@@ -39,7 +40,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
     options = _build_parser().parse_args(arguments)
     sizes = SIZES[options.sizes]
     config = LiveConfig(
-        get_live_infrahub(), sizes, options.sync.absolute(), options.ours.absolute(), options.sources_home
+        get_live_infrahub(),
+        sizes,
+        options.sync.absolute(),
+        options.ours.absolute(),
+        options.sources_home,
+        options.reuse,
     )
     state: Path = options.state.absolute()  # The commands run in other directories.
     state.mkdir(parents=True, exist_ok=True)
@@ -49,6 +55,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
             continue
         print(f"{case.name} …", file=sys.stderr, flush=True)
         rounds = options.rounds or sizes.rounds
+        if case.name == "steady-state":  # A round takes minutes.
+            rounds = 1 if options.rounds is None else options.rounds
         results.append(run_case(case, state, rounds=rounds, smoke=options.sizes == "tiny"))
     report_results(results, state, smoke=options.sizes == "tiny", output=options.output)
     return 0
@@ -64,6 +72,7 @@ def _build_parser() -> argparse.ArgumentParser:
     parser.add_argument("--sync", type=Path, default=SYNC, help="path of the infrahub-sync executable")
     parser.add_argument("--ours", type=Path, default=OURS, help="path of the apply-ledger executable")
     parser.add_argument("--sources-home", type=Path, default=SOURCES_HOME, help="where NetBox is installed")
+    parser.add_argument("--reuse", action="store_true", help="steady-state: keep and reuse NetBox and the branch")
     return parser
 
 

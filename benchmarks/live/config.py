@@ -27,6 +27,8 @@ class LiveConfig:
     sync: Path
     ours: Path = OURS
     sources_home: Path = SOURCES_HOME
+    reuse: bool = False
+    """Whether the steady-state case keeps NetBox and its branch for the next run."""
 
     @contextmanager
     def branch(self) -> Iterator[LiveBranch]:

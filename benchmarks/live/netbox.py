@@ -29,7 +29,7 @@ from tests.e2e.live.program import LiveProgram
 from tests.e2e.sources.inventory import NetBoxInventory
 from tests.e2e.sources.server import SourceServer, run_source
 
-_CONFIG = Path(__file__).with_name("netbox.yml")
+CONFIG = Path(__file__).with_name("netbox.yml")
 _PROGRAMS = _THEIRS, _OURS = "infrahub-sync", "apply-ledger"
 _UNITS = {
     "wall time": "s",
@@ -68,7 +68,7 @@ class _Comparison:
         self._differences: list[str] = []
 
     async def run(self, rounds: int) -> Sequence[Figure]:
-        shutil.copy(_CONFIG, self._folder)  # infrahub-sync generates its models next to the configuration.
+        shutil.copy(CONFIG, self._folder)  # infrahub-sync generates its models next to the configuration.
         async with ledger_server(self._folder):
             for number in range(rounds + 1):
                 await self._run_round(number)
@@ -96,7 +96,7 @@ class _Comparison:
                     for quantity, value in values.items():
                         self._values[step, quantity, program].append(value)
             if number == 0:
-                mapping = yaml.safe_load(_CONFIG.read_bytes())["schema_mapping"]
+                mapping = yaml.safe_load(CONFIG.read_bytes())["schema_mapping"]
                 ours, theirs = [await read_objects(branches[program], mapping) for program in (_OURS, _THEIRS)]
                 self._differences = differences(ours, theirs)
 
@@ -106,13 +106,13 @@ class _Comparison:
         return {"requests": traffic.requests, "mutations": traffic.mutations}
 
     async def _time(self, program: str, branch: LiveBranch) -> dict[str, float]:
-        before = _count_cypher_queries(branch.url)
+        before = count_cypher_queries(branch.url)
         usage = await self._run_program(program, branch, branch.url)
         return {
             "wall time": usage.seconds,
             "processor time": usage.cpu_seconds,
             "peak memory": usage.peak_mib,
-            "Cypher queries": _count_cypher_queries(branch.url) - before,
+            "Cypher queries": count_cypher_queries(branch.url) - before,
         }
 
     async def _run_program(self, program: str, branch: LiveBranch, url: str, action: str = "sync") -> Usage:
@@ -121,7 +121,7 @@ class _Comparison:
         variables = self._netbox.variables | {"INFRAHUB_ADDRESS": url, "XDG_CACHE_HOME": str(folder / "cache")}
         environment = LiveProgram(folder, self._folder / "ledger", branch, variables).environment
         command = [str(self._config.ours), action, "--yes"] if program == _OURS else [str(self._config.sync), action]
-        command += ["--config-file", str(self._folder / _CONFIG.name), "--branch", branch.name]
+        command += ["--config-file", str(self._folder / CONFIG.name), "--branch", branch.name]
         _, usage = await run_measured(command, folder=folder, environment=environment, report=folder / "usage.json")
         return usage
 
@@ -131,7 +131,7 @@ class _Comparison:
         return compute_ratio(f"{step.name}, {quantity}", theirs, ours, target)
 
 
-def _count_cypher_queries(url: str) -> float:
+def count_cypher_queries(url: str) -> float:
     """Return how many database queries Infrahub has run, for all of its clients."""
     lines = httpx.get(f"{url}/metrics", trust_env=False, timeout=60).raise_for_status().text.splitlines()
     return sum(

@@ -99,6 +99,7 @@ def read_plan_origin(run_dir: Path) -> PlanOrigin:
         warnings=tuple(record.warnings),
         reverts=record.reverts,
         prune=record.prune,
+        destination_read=record.destination_read,
         rows={name: EndpointCount(rows.read, rows.left_out) for name, rows in record.source_rows.items()},
     )
 

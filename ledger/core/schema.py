@@ -79,6 +79,7 @@ class Attribute:
     excluded_ranges: tuple[tuple[int, int], ...] = ()
     inherited: bool = False
     computed_from: tuple[str, ...] = ()
+    is_branch_agnostic: bool = False
 
     @property
     def is_secret(self) -> bool:
@@ -309,6 +310,7 @@ def _parse_attribute(raw: Mapping[str, Any]) -> Attribute:
         excluded_ranges=_parse_ranges(parameters.get("excluded_values")),
         inherited=bool(raw.get("inherited")),
         computed_from=tuple(dict.fromkeys(_TEMPLATE_VARIABLE.findall(computed.get("jinja2_template") or ""))),
+        is_branch_agnostic=raw.get("branch") == "agnostic",
     )
 
 

@@ -37,6 +37,7 @@ class PlanOrigin:
         warnings: Warnings raised during planning.
         reverts: The id of the run that the plan undoes.
         prune: ``created`` or ``adopted``, if the plan was asked to prune such objects.
+        destination_read: Whether the destination was read in full or incrementally, in words.
     """
 
     configuration: str | None = None
@@ -48,6 +49,7 @@ class PlanOrigin:
     source: str = ""
     reverts: str | None = None
     prune: str | None = None
+    destination_read: str | None = None
 
     @property
     def config_file(self) -> Path | None:
@@ -61,8 +63,9 @@ class PlanOrigin:
 
     def format_header(self) -> dict[str, str]:
         """Return the rows of the review header, by label."""
+        read = {"extract": sanitize_message(self.destination_read)} if self.destination_read else {}
         if self.document is not None:
-            return {"document": "standard input" if self.document == "-" else format_name(self.document)}
+            return {"document": "standard input" if self.document == "-" else format_name(self.document)} | read
         if self.configuration is None:
             return {"file": "not recorded (no run.json)"}
         header = {"file": format_name(self.configuration)}
@@ -70,7 +73,7 @@ class PlanOrigin:
             header["read from"] = sanitize_message(self.location)
         if self.overrides:
             header["overrides"] = ", ".join(f"{name}={value}" for name, value in self._mask_overrides().items())
-        return header
+        return header | read
 
     def record(self) -> dict[str, Any]:
         """Return the origin as plain JSON values."""

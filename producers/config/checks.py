@@ -18,6 +18,7 @@ from producers.config.model import (
     EntryTable,
     FieldTable,
     FilterTable,
+    IncrementalTable,
     StoreTable,
     SyncConfiguration,
     TransformTable,
@@ -54,6 +55,7 @@ def _scan_document(document: Mapping[str, Any]) -> Iterator[UnknownKey]:
     for side in ("source", "destination"):
         yield from _scan_table(side, document.get(side), AdapterTable)
     yield from _scan_table("store", document.get("store"), StoreTable)
+    yield from _scan_table("incremental", document.get("incremental"), IncrementalTable)
     for index, entry in enumerate(_as_list(document.get("schema_mapping"))):
         location = f"schema_mapping.{index}"
         yield from _scan_table(location, entry, EntryTable)
@@ -94,8 +96,6 @@ def check_configuration(document: Mapping[str, Any], config: SyncConfiguration) 
 
 
 def _check_supported_keys(config: SyncConfiguration) -> Iterator[ApplyLedgerError]:
-    if config.incremental is not None:
-        yield _unsupported_key_error("incremental", "both sides are always read completely")
     if config.adapters_path:
         yield _unsupported_key_error("adapters_path", "source plug-ins are found through Python entry points")
     if config.store is not None and config.store.type != LOCAL_STORE:

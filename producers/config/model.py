@@ -31,6 +31,8 @@ FilterOperation = Literal[
 ]
 FieldName = Annotated[str, StringConstraints(min_length=1)]
 
+FULL_RESYNC_EVERY = 10
+
 
 class Table(BaseModel):
     """Base class of the tables in a configuration file. Values are never coerced."""
@@ -106,6 +108,12 @@ class StoreTable(Table):
     settings: dict[str, Any] | None = None
 
 
+class IncrementalTable(Table):
+    """The number of incremental reads of the destination between two full ones. Zero means no limit."""
+
+    full_resync_every: int = Field(default=FULL_RESYNC_EVERY, ge=0)
+
+
 class SyncConfiguration(Table):
     """A whole configuration file."""
 
@@ -119,7 +127,7 @@ class SyncConfiguration(Table):
     diffsync_flags: list[str] = Field(default_factory=list)
     ignore_unclaimed: bool = False
     track_renames: bool | None = None
-    incremental: dict[str, Any] | None = None
+    incremental: IncrementalTable | None = None
 
     @field_validator("order", "diffsync_flags", mode="before")
     @classmethod

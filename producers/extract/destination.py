@@ -11,10 +11,11 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 
 from ledger.core.schema import PROFILES_FIELD
-from ledger.destination import DestinationReader, FieldSelection, IncompleteExtractionError, ObservedObject, PeerPointer
+from ledger.destination import FieldSelection, IncompleteExtractionError, ObservedObject, PeerPointer
 from ledger.plan.format.canonical import canonical_json_text
 from ledger.plan.format.errors import UnserializablePayloadValueError
 from ledger.plan.validation.normal_form import normal_form
+from producers.extract.cache import CachingReader
 from producers.extract.mapping import DEFAULT_NAMESPACE_FLAG, NAMESPACE_KIND, CompiledMapping
 from producers.extract.records import ObservedRecord, Peer, encode_identity_peers, join_identity_parts, to_peer
 from producers.extract.snapshots import SnapshotSet
@@ -55,7 +56,7 @@ class DestinationSide:
 
 
 async def load_destination(
-    reader: DestinationReader,
+    reader: CachingReader,
     mapping: CompiledMapping,
     snapshots: SnapshotSet,
     progress: Callable[[int, int | None], None],
@@ -97,11 +98,11 @@ def _mark_inherited_links(side: DestinationSide, mapping: CompiledMapping) -> No
 
 
 class _Extraction:
-    """The state of one full read of a destination."""
+    """The state of one read of a destination."""
 
     def __init__(
         self,
-        reader: DestinationReader,
+        reader: CachingReader,
         mapping: CompiledMapping,
         snapshots: SnapshotSet,
         progress: Callable[[int, int | None], None],

@@ -6,8 +6,9 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.destination import DestinationReader, IncompleteExtractionError
+from ledger.destination import IncompleteExtractionError
 from producers.errors import PlanRefusedError
+from producers.extract.cache import CachingReader, FullReadRequiredError
 from producers.extract.destination import DestinationSide, load_destination
 from producers.extract.mapping import CompiledMapping
 from producers.extract.progress import ProgressReporter
@@ -21,7 +22,7 @@ Explainer = Callable[[IncompleteExtractionError], Awaitable[IncompleteExtraction
 
 async def load_sides(
     source: Source,
-    reader: DestinationReader,
+    reader: CachingReader,
     mapping: CompiledMapping,
     snapshots: SnapshotSet,
     reporter: ProgressReporter,
@@ -60,19 +61,24 @@ async def load_sides(
 
 
 async def observe(
-    reader: DestinationReader,
+    reader: CachingReader,
     mapping: CompiledMapping,
     snapshots: SnapshotSet,
     progress: Callable[[int, int | None], None],
     explain: Explainer | None,
 ) -> DestinationSide:
     """Read the destination, and let ``explain`` improve the error for an incomplete read."""
+    await reader.open(mapping)
     try:
-        return await load_destination(reader, mapping, snapshots, progress)
+        side = await load_destination(reader, mapping, snapshots, progress)
     except IncompleteExtractionError as exc:
+        if reader.is_incremental:
+            raise FullReadRequiredError("the cache does not match the destination") from exc
         if explain is None:
             raise
         raise await explain(exc) from exc
+    await reader.save()
+    return side
 
 
 def _combine_errors(errors: list[BaseException]) -> BaseException:

@@ -5,14 +5,16 @@ Errors in the mapping, such as an unknown kind or a read-only field, are all rep
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import Any
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import PROFILES_FIELD, Attribute, DestinationSchema, KeyPath, Kind, Relationship
 from ledger.core.text import with_close_match
 from ledger.destination import FieldSelection
+from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.errors import SchemaMismatchError, SecretValueRefusedError
 from ledger.plan.validation.keying import get_candidate_keys
 from producers.config.filters import CompiledFilter, compile_filter
@@ -379,3 +381,23 @@ class _Compiler:
                 next_action="correct this key of the configuration",
             )
         )
+
+
+def compute_schema_hash(mapping: CompiledMapping) -> str:
+    """Return a digest of the schema of the mapped kinds, fields and keys."""
+    shapes = []
+    for name in sorted(mapping.kinds):
+        kind, selection = mapping.kinds[name].kind, mapping.select_fields(name)
+        fields = (*selection.attributes, *selection.one, *selection.many)
+        shapes.append(
+            {
+                "kind": name,
+                "identifiers": mapping.get_identifiers(name),
+                "fields": {
+                    field: asdict(kind.attributes[field] if field in kind.attributes else kind.relationships[field])
+                    for field in fields
+                },
+                "keys": [[path.raw for path in key] for key in (kind.human_friendly_id, *kind.uniqueness_constraints)],
+            }
+        )
+    return hashlib.sha256(canonical_json_bytes(shapes)).hexdigest()

@@ -48,8 +48,12 @@ async def make_document_plan(
     options = replace(options, continue_on_error=False)  # A reconcile would delete the object of a skipped entry.
     with open_run(name, reader, root=root, options=options, clock=clock, progress=progress) as run:
         run.warnings += document.warnings
-        planner, computed = await _compute(run, document, tenant_relationship or "", explain)
-        return await planner.save(computed, config_version=document.digest)
+
+        async def plan() -> PlannedRun:
+            planner, computed = await _compute(run, document, tenant_relationship or "", explain)
+            return await planner.save(computed, config_version=document.digest)
+
+        return await run.plan_incrementally(plan)
 
 
 async def _compute(

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import gc
-import hashlib
+import shutil
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import structlog
 
@@ -20,15 +20,16 @@ from ledger.destination import DestinationReader
 from ledger.ownership.model import Ownership
 from ledger.plan.artifact.stored_operations import collect_removed
 from ledger.plan.artifact.writer import write_plan_artifact
-from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.coverage import OnConflict, count_by_action, encode_coverage
 from ledger.plan.format.describe import format_object
-from ledger.plan.format.layout import COVERAGE_FILE, OPERATIONS_FILE
+from ledger.plan.format.layout import COVERAGE_FILE, DESTINATION_SIDE, OPERATIONS_FILE, SOURCE_SIDE
 from ledger.plan.format.model import PlanManifest, PruneMode
 from ledger.plan.storage.files import write_durably
 from ledger.plan.storage.plan_table import write_plan_table
+from producers.config.model import FULL_RESYNC_EVERY
 from producers.diff.planner import ComputedPlan
-from producers.extract.mapping import CompiledMapping
+from producers.extract.cache import CACHE_FILE, CachePolicy, CachingReader, FullReadRequiredError
+from producers.extract.mapping import CompiledMapping, compute_schema_hash
 from producers.extract.progress import PlanProgress, ProgressReporter
 from producers.ownership.conflicts import require_no_conflicts
 from producers.runs.run_directory import (
@@ -44,6 +45,8 @@ from producers.runs.run_directory import (
 _log = structlog.get_logger(__name__)
 
 _GC_THRESHOLDS = (200_000, 20, 100)
+
+ReadMode = Literal["full", "incremental"]
 
 
 @contextmanager
@@ -71,6 +74,8 @@ class PlanOptions:
         allow_rowcount_drop: Plan even if a kind lost more than half of its rows (C55).
         allow_rowcount_drop_of: Allow such a drop for these kinds only.
         concurrent_load: Read both sides at the same time (C57).
+        full_extract: Read the whole destination, and refill the cache.
+        use_cache: False neither reads nor fills the cache.
         baseline: Rows per kind in the source's last applied plan. None reads them from the sync directory.
         ledger_position: The binding's position before the destination was read. None without a ledger.
         ownership: The claims of all sources, read before the destination. None plans as if this were the only source.
@@ -88,6 +93,8 @@ class PlanOptions:
     allow_rowcount_drop: bool = False
     allow_rowcount_drop_of: Collection[str] = ()
     concurrent_load: bool = True
+    full_extract: bool = False
+    use_cache: bool = True
     baseline: Mapping[str, int] | None = None
     ledger_position: int | None = None
     ownership: Ownership | None = None
@@ -117,6 +124,7 @@ class PlannedRun:
         findings: The errors of skipped rows.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.
+        destination_read: Whether the destination was read in full.
     """
 
     run_dir: Path
@@ -129,6 +137,7 @@ class PlannedRun:
     warnings: tuple[str, ...]
     filtered_rows: Mapping[str, int]
     source_rows: Mapping[str, EndpointRows]
+    destination_read: ReadMode
 
 
 @dataclass(slots=True)
@@ -137,6 +146,7 @@ class Run:
 
     name: str
     reader: DestinationReader
+    cache: CachingReader
     directory: Path
     options: PlanOptions
     clock: Callable[[], datetime]
@@ -144,12 +154,38 @@ class Run:
     warnings: list[str] = field(default_factory=list)
     details: dict[str, Any] = field(default_factory=dict)
 
+    @property
+    def read_mode(self) -> ReadMode:
+        """How the destination was read."""
+        return "incremental" if self.cache.is_incremental else "full"
+
+    async def plan_incrementally(
+        self, plan: Callable[[], Awaitable[PlannedRun]], full_resync_every: int = FULL_RESYNC_EVERY
+    ) -> PlannedRun:
+        """Call ``plan`` with the source's cache, and once more if the plan turns out to need a full read."""
+        policy = partial(CachePolicy, self.directory.parent / CACHE_FILE, self.clock(), full_resync_every)
+        if self.options.use_cache:
+            self.cache = CachingReader(self.reader, policy("requested" if self.options.full_extract else None))
+        earlier_warnings = len(self.warnings)
+        try:
+            return await plan()
+        except FullReadRequiredError as exc:
+            self.cache = CachingReader(self.reader, policy(str(exc)))
+        del self.warnings[earlier_warnings:]
+        for side in (SOURCE_SIDE, DESTINATION_SIDE):
+            shutil.rmtree(self.directory / side, ignore_errors=True)
+        return await plan()
+
     async def save(self, computed: ComputedPlan, mapping: CompiledMapping, **manifest_fields: Any) -> PlannedRun:
         """Write a plan, and ``run.json`` last. ``manifest_fields`` are passed to :func:`write_plan_artifact`.
 
         Raises:
             ConflictsRefusedError: The plan has open conflicts, and the options do not allow any.
+            FullReadRequiredError: The plan executes deletes, but the destination was read incrementally (C37).
         """
+        deletes_count = len(collect_removed(computed.operations))
+        if deletes_count and self.cache.is_incremental:
+            raise FullReadRequiredError("the plan deletes objects")
         if self.options.on_conflict == "fail":
             require_no_conflicts(self.name, computed.coverage)
         self.reporter.report("saving the plan", 0, len(computed.operations))
@@ -185,12 +221,13 @@ class Run:
             run_id=self.directory.name,
             manifest=manifest,
             counts=action_counts,
-            deletes_count=len(collect_removed(computed.operations)),
+            deletes_count=deletes_count,
             conflicts=Counter(conflict.status for line in computed.coverage for conflict in line.conflicts),
             findings=tuple(computed.findings),
             warnings=tuple(self.warnings),
             filtered_rows=record.filtered_rows,
             source_rows=record.source_rows,
+            destination_read=self.read_mode,
         )
 
     def finish(self, status: str, summary: Mapping[str, int], findings: Sequence[Finding]) -> RunRecord:
@@ -198,6 +235,8 @@ class Run:
         write_error_table(self.directory, findings)
         record = RunRecord(
             status=status,
+            mode=self.read_mode,
+            destination_read=self.cache.describe(),
             summary=dict(summary),
             finished_at=self.clock().astimezone(UTC).isoformat(timespec="microseconds"),
             ledger_position=self.options.ledger_position,
@@ -209,9 +248,9 @@ class Run:
         return record
 
     def _write_sidecars(self, mapping: CompiledMapping) -> None:
-        """Write the schema hash (C7) and the cursors, which are null because reads are never incremental (C6)."""
+        """Write the schema hash (C7) and the cursors (C6). Sources are read in full, so theirs are null."""
         cursors = dict.fromkeys(sorted(mapping.kinds))
-        write_json(self.directory / "cursors.json", {"A": cursors, "B": cursors})
+        write_json(self.directory / "cursors.json", {"A": cursors, "B": cursors | self.cache.cursors})
         write_durably(self.directory / "schema-sub-hash.txt", f"{compute_schema_hash(mapping)}\n".encode())
 
 
@@ -231,7 +270,8 @@ def open_run(
         SyncBusyError: Another process is planning this source.
     """
     with reduce_gc_frequency(), lock_sync_directory(root / name):
-        run = Run(name, reader, create_run_directory(root / name, clock()), options, clock, ProgressReporter(progress))
+        directory = create_run_directory(root / name, clock())
+        run = Run(name, reader, CachingReader(reader), directory, options, clock, ProgressReporter(progress))
         try:
             yield run
         except ApplyLedgerError as exc:
@@ -247,23 +287,3 @@ def _log_skips(computed: ComputedPlan) -> None:
         if line.action == "skip" and not line.conflicts:  # The review lists conflicts.
             label = format_object(line.kind, line.identity)
             _log.warning("left out of the plan", object=label, reason=line.reason)
-
-
-def compute_schema_hash(mapping: CompiledMapping) -> str:
-    """Return a digest of the schema of the mapped kinds, fields and keys."""
-    shapes = []
-    for name in sorted(mapping.kinds):
-        kind, selection = mapping.kinds[name].kind, mapping.select_fields(name)
-        fields = (*selection.attributes, *selection.one, *selection.many)
-        shapes.append(
-            {
-                "kind": name,
-                "identifiers": mapping.get_identifiers(name),
-                "fields": {
-                    field: asdict(kind.attributes[field] if field in kind.attributes else kind.relationships[field])
-                    for field in fields
-                },
-                "keys": [[path.raw for path in key] for key in (kind.human_friendly_id, *kind.uniqueness_constraints)],
-            }
-        )
-    return hashlib.sha256(canonical_json_bytes(shapes)).hexdigest()

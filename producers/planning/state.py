@@ -72,9 +72,7 @@ class StatePlanner:
         """Read the given fields of all objects of the given node kinds, and the keys of their peers."""
         mapping = build_mapping(await run.reader.schema(), fields)
         with SnapshotSet(run.directory, mapping, extracted_at=run.clock(), has_source=False) as snapshots:
-            side = await observe(
-                run.reader, mapping, snapshots, run.reporter.bind_phase("reading destination"), explain
-            )
+            side = await observe(run.cache, mapping, snapshots, run.reporter.bind_phase("reading destination"), explain)
             await run.reporter.run_in_thread(snapshots.close)
         return cls(run, mapping, side, provider)
 

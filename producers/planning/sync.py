@@ -21,7 +21,7 @@ from ledger.deletes.graph import read_graph
 from ledger.destination import DestinationReader
 from ledger.plan.format.coverage import Providers
 from producers.config.loader import LoadedConfiguration
-from producers.config.model import SyncConfiguration
+from producers.config.model import IncrementalTable, SyncConfiguration
 from producers.config.settings import expand_variables
 from producers.diff.planner import ComputedPlan, Planner
 from producers.errors import PruneRefusedError
@@ -80,18 +80,22 @@ async def make_plan(
     with open_run(loaded.config.name, reader, root=root, options=options, clock=clock, progress=progress) as run:
         run.details.update(configuration=str(loaded.path), source_settings=dict(loaded.source_settings))
         run.warnings += loaded.warnings
-        source = open_source(
-            loaded.config.source.name,
-            settings=expand_variables(loaded.config.source.settings, environ),
-            base_directory=loaded.base_directory,
-            overridden=loaded.source_settings,
-            warn=run.warnings.append,
-            context=SourceContext(environ, loaded.config.schema_mapping, infrahub),
-        )
-        try:
-            return await _plan_source(run, loaded, source, explain, environ)
-        finally:
-            close_source(source)
+
+        async def plan() -> PlannedRun:
+            source = open_source(
+                loaded.config.source.name,
+                settings=expand_variables(loaded.config.source.settings, environ),
+                base_directory=loaded.base_directory,
+                overridden=loaded.source_settings,
+                warn=run.warnings.append,
+                context=SourceContext(environ, loaded.config.schema_mapping, infrahub),
+            )
+            try:
+                return await _plan_source(run, loaded, source, explain, environ)
+            finally:
+                close_source(source)
+
+        return await run.plan_incrementally(plan, (loaded.config.incremental or IncrementalTable()).full_resync_every)
 
 
 async def _plan_source(
@@ -106,7 +110,7 @@ async def _plan_source(
     lineage = await resolve_lineage(config, reader, environ, run.warnings.append)
     with SnapshotSet(run.directory, mapping, extracted_at=run.clock()) as snapshots:
         desired, observed = await load_sides(
-            source, reader, mapping, snapshots, run.reporter, concurrent=run.options.concurrent_load, explain=explain
+            source, run.cache, mapping, snapshots, run.reporter, concurrent=run.options.concurrent_load, explain=explain
         )
         run.details["filtered_rows"] = {entry.label: desired.filtered[entry.index] for entry in mapping.entries}
         run.details["source_rows"] = desired.rows

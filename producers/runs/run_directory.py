@@ -50,6 +50,8 @@ class RunRecord(BaseModel):
     """The content of ``run.json``: facts that can differ between two identical plans (C8).
 
     Attributes:
+        mode: Whether the read of the destination was ``full`` or ``incremental``.
+        destination_read: The same in words, with the reason or the number of objects fetched.
         summary: The plan's counts, replaced by the run summary after an apply.
         document: The path of the document that replaces a configuration, or ``-`` for standard input.
         reverts: The id of the run that the plan undoes.
@@ -65,6 +67,7 @@ class RunRecord(BaseModel):
 
     status: str
     mode: str = "full"
+    destination_read: str | None = Field(default=None, exclude_if=lambda text: text is None)
     summary: dict[str, Any] = {}
     finished_at: str | None = None
     configuration: str | None = None

@@ -104,6 +104,10 @@ class NetBoxSource(_DjangoSource):
 
     PRESET = _build_preset("NETBOX")
 
+    def count(self, endpoint: str) -> int | None:
+        """Return the current number of rows. Asking for ids alone spares NetBox the queries for related objects."""
+        return self._create_pager(endpoint, {"ordering": "id", "fields": "id"}).fetch({"limit": 1}).total
+
     def rows(self, endpoint: str) -> Iterator[Row]:
         """Yield all rows in order of id, with only the fields that the mapping reads."""
         params = {"ordering": "id"}

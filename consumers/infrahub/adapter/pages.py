@@ -38,6 +38,13 @@ def build_page_query(
     return f"query Page($offset: Int!, $limit: Int!) {{ {page} }}"
 
 
+def build_timestamp_query(kind: str) -> str:
+    """Return the query for a page of ids and update times."""
+    edges = "edges { node { id __typename } node_metadata { updated_at } }"
+    page = f"{kind}(offset: $offset, limit: $limit, {_BY_ID}) {{ count {edges} }}"
+    return f"query Timestamps($offset: Int!, $limit: Int!) {{ {page} }}"
+
+
 def build_find_query(kind: Kind, fields: FieldSelection, filters: Iterable[str]) -> str:
     """Return the query for a page of filtered objects. The values of the filters are in ``$v0``, ``$v1`` and so on."""
     variables, arguments = ["$offset: Int!", "$limit: Int!"], ["offset: $offset", "limit: $limit", _BY_ID]
@@ -96,12 +103,14 @@ def read_page(data: Mapping[str, Any], kind: str, fields: FieldSelection) -> Pag
 def read_objects(data: Mapping[str, Any], kind: str, fields: FieldSelection) -> tuple[ObservedObject, ...] | None:
     """Parse the objects of a page. Return None if the response is malformed."""
     try:
-        return tuple(_parse_object(edge["node"], kind, fields) for edge in _require_list(data[kind]["edges"]))
+        return tuple(_parse_object(edge, kind, fields) for edge in _require_list(data[kind]["edges"]))
     except (KeyError, TypeError, ValueError):
         return None
 
 
-def _parse_object(node: Mapping[str, Any], kind: str, fields: FieldSelection) -> ObservedObject:
+def _parse_object(edge: Mapping[str, Any], kind: str, fields: FieldSelection) -> ObservedObject:
+    node, metadata = edge["node"], edge.get("node_metadata")
+    updated_at = metadata.get("updated_at") if isinstance(metadata, dict) else None
     if node["__typename"] != kind:
         raise ValueError("unexpected kind")
     return ObservedObject(
@@ -114,6 +123,7 @@ def _parse_object(node: Mapping[str, Any], kind: str, fields: FieldSelection) ->
             for name in fields.many
         },
         inherited=tuple(name for name in fields.origins if _is_inherited(node[name])),
+        updated_at=updated_at if isinstance(updated_at, str) and updated_at.isascii() else None,
     )
 
 

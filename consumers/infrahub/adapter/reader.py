@@ -18,6 +18,7 @@ from consumers.infrahub.adapter.pages import (
     build_count_query,
     build_find_query,
     build_page_query,
+    build_timestamp_query,
     read_count,
     read_objects,
     read_page,
@@ -35,6 +36,9 @@ from ledger.plan.format.model import Account
 
 _MIN_PAGE_SIZE = 2
 """A page must hold the last object of the previous page and at least one new object."""
+
+_TIMESTAMP_PAGE_FACTOR = 5
+"""A page of timestamps holds this many times more objects, because each costs the server that much less."""
 
 _COUNT_BATCH_SIZE = 20
 """Number of kinds counted per request. A large kind takes the server about a second."""
@@ -111,11 +115,33 @@ class InfrahubReader:
         query = build_page_query(
             kind, tuple(fields.attributes), tuple(fields.one), tuple(fields.many), tuple(fields.origins)
         )
+        async for observed in self._read_pages(kind, query, fields):
+            yield observed
+
+    async def read_timestamps(self, kind: str) -> dict[str, str | None]:
+        """Return the update time of every object of a kind by id, with the order and the errors of :meth:`read`."""
+        await self._require_kind(kind)
+        objects = self._read_pages(kind, build_timestamp_query(kind), FieldSelection(), _TIMESTAMP_PAGE_FACTOR)
+        return {item.id: item.updated_at async for item in objects}
+
+    async def read_revision(self) -> str | None:
+        """Return the branch's id and the time of its last rebase, or raise ``DestinationReadError``."""
+        query = "query Revision($name: String!) { Branch(name: $name) { id branched_from } }"
+        match await self._gateway.fetch(query, {"name": self.binding.branch}, "the branch"):
+            case {"Branch": [{"id": str(branch_id), "branched_from": str(time)}]}:
+                return ascii((branch_id, time))
+        return None
+
+    async def _read_pages(
+        self, kind: str, query: str, fields: FieldSelection, factor: int = 1
+    ) -> AsyncIterator[ObservedObject]:
         seen: set[str] = set()
         last: str | None = None
         total: int | None = None
         while total is None or len(seen) < total:
-            page = await self._read_page(kind, query, fields, offset=max(len(seen) - 1, 0))
+            data = await self._fetch_page(kind, query, {"offset": max(len(seen) - 1, 0)}, factor)
+            if (page := read_page(data, kind, fields)) is None:
+                raise self._build_malformed_error(kind, "a requested field is missing or malformed")
             total = self._check_total(kind, page, total)
             new_objects = self._drop_overlap(kind, page, last)
             if not new_objects and len(seen) < total:
@@ -200,18 +226,13 @@ class InfrahubReader:
             raise self._build_incomplete_error(kind, f"a page that begins with {last}", first, last)
         return page.objects[1:]
 
-    async def _read_page(self, kind: str, query: str, fields: FieldSelection, *, offset: int) -> Page:
-        data = await self._fetch_page(kind, query, {"offset": offset})
-        page = read_page(data, kind, fields)
-        if page is None:
-            raise self._build_malformed_error(kind, "a requested field is missing or malformed")
-        return page
-
-    async def _fetch_page(self, kind: str, query: str, variables: Mapping[str, Any]) -> Mapping[str, Any]:
+    async def _fetch_page(
+        self, kind: str, query: str, variables: Mapping[str, Any], factor: int = 1
+    ) -> Mapping[str, Any]:
         """Fetch a page. If the response is too large, halve the page size for this and all later requests."""
         while True:
             try:
-                return await self._gateway.read(query, {**variables, "limit": self._page_size})
+                return await self._gateway.read(query, {**variables, "limit": self._page_size * factor})
             except FailedExchange as exc:
                 if exc.exchange.event is not Event.TOO_LARGE or self._page_size <= _MIN_PAGE_SIZE:
                     raise self._gateway.build_read_error(exc.exchange, f"the {kind} objects") from None

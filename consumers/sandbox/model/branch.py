@@ -69,12 +69,14 @@ class BranchStore:
             reverse = node.kind.ends_by_slot[slot].reverse_slot
             for peer_id, timestamp in peers.items():
                 self._link(self.nodes[peer_id], reverse, node.id, timestamp)
+                if not self.info.is_default:  # There, Infrahub leaves the times of the peers alone.
+                    self.nodes[peer_id].linked_at = timestamp
             for peer_id, extra_edges in node.extra_edges.get(slot, {}).items():
                 _adjust_extra_edges(self.nodes[peer_id], reverse, node.id, extra_edges)
         self._index_values(node, node.kind.attributes)
         self.reindex(node)
 
-    def remove(self, node: Node) -> None:
+    def remove(self, node: Node, timestamp: str = "") -> None:
         """Remove an object and its edges. If the object is duplicated, remove only one copy."""
         self._notify(node)
         if node.copies > 1:
@@ -85,6 +87,7 @@ class BranchStore:
             for peer_id in peers:
                 if peer_id != node.id:
                     self._unlink(self.nodes[peer_id], reverse, node.id)
+                    self.nodes[peer_id].linked_at = timestamp or self.nodes[peer_id].linked_at
         self._unindex_values(node, node.kind.attributes)
         self._drop_keys(node)
         del self.nodes[node.id]
@@ -120,6 +123,8 @@ class BranchStore:
             self._remove_edge(node, end, peer_id)
         for peer_id, edges in added.items():
             self._add_edges(node, end, peer_id, edges, timestamp)
+        for peer_id in before.keys() ^ node.peer_ids(end.slot).keys():
+            node.linked_at = self.nodes[peer_id].linked_at = timestamp
 
     def _add_edges(self, node: Node, end: RelationshipEnd, peer_id: str, edges: int, timestamp: str) -> None:
         peer = self.nodes[peer_id]

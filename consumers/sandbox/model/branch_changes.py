@@ -21,7 +21,7 @@ def copy_changes(source: BranchStore, target: BranchStore, timestamp: str) -> No
     for node in [
         node for node in target.nodes.values() if node.sequence <= fork_sequence and node.id not in source.nodes
     ]:
-        target.remove(node)
+        target.remove(node, timestamp)
     for node in [
         node for node in source.nodes.values() if node.sequence > fork_sequence and node.id not in target.nodes
     ]:

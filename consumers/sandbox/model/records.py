@@ -15,6 +15,7 @@ class Node:
     Attributes:
         peers: For each slot, the peer ids and the creation time of each edge, oldest first.
         extra_edges: For each slot and peer, the number of duplicate edges left by racing writes.
+        linked_at: When an edge last changed, from either end. Queries report it as an update, but merges do not.
         copies: The number of objects that racing creates stored under this id.
         as_written: True for the copy returned by a mutation, in which a null does not fall back to the default.
     """
@@ -28,6 +29,7 @@ class Node:
         "extra_edges",
         "id",
         "kind",
+        "linked_at",
         "peers",
         "sequence",
         "unique_keys",
@@ -47,6 +49,7 @@ class Node:
         self.changed_at: dict[str, str | None] = {}
         self.created_at: str | None = timestamp
         self.updated_at: str | None = timestamp
+        self.linked_at = ""
         self.unique_keys: tuple[tuple[Any, ...], ...] = ()
         self.as_written = False
 
@@ -61,6 +64,7 @@ class Node:
         other.changed_at = dict(self.changed_at)
         other.created_at = self.created_at
         other.updated_at = self.updated_at
+        other.linked_at = self.linked_at
         other.unique_keys = self.unique_keys
         return other
 

@@ -21,7 +21,7 @@ def delete_node(branch: BranchStore, node: Node, timestamp: str) -> list[Node]:
     if is_prefix(node.kind):
         reparent_children(branch, node, timestamp)
     for target in targets.values():
-        branch.remove(target)
+        branch.remove(target, timestamp)
     return list(targets.values())
 
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from producers.documents.reader import DocumentFile
     from producers.planning.run import PlannedRun
 
-_DOCUMENT_ARGUMENTS = ("on_conflict", "force_conflicts", "concurrent_load")
+_DOCUMENT_ARGUMENTS = ("on_conflict", "force_conflicts", "concurrent_load", "full_extract")
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, TypedDict, Unpack
+from typing import TYPE_CHECKING, Literal, TypedDict, Unpack
 
 from pydantic import BaseModel, ConfigDict
 
@@ -83,6 +83,7 @@ class Plan(BaseModel):
         claims_count: The number of objects whose claim changes, or None if the plan was made without ownership.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.
+        destination_read: ``incremental`` if only the objects that changed since the last plan were fetched.
         findings: The errors of rows that ``continue_on_error`` skipped.
         approval_reasons: Why the destination's ``require_approval`` will make the plan wait, if it will.
     """
@@ -100,6 +101,7 @@ class Plan(BaseModel):
     claims_count: int | None
     filtered_rows: dict[str, int]
     source_rows: dict[str, EndpointRows]
+    destination_read: Literal["full", "incremental"]
     findings: tuple[Finding, ...]
     approval_reasons: tuple[str, ...] = ()
 
@@ -155,6 +157,7 @@ class PlanArguments(TypedDict, total=False):
         allow_rowcount_drop: Plan even if a kind lost more than half of its rows.
         allow_rowcount_drop_of: Allow such a drop for these kinds only.
         concurrent_load: Read source and destination at the same time.
+        full_extract: Read the whole destination instead of what has changed since the last plan.
         on_conflict: ``skip`` leaves a field that another source owns out of the plan. ``fail`` refuses the plan.
         force_conflicts: Take such fields over, unless their owner has precedence.
         confirm_renames: Accept renames that look like reassigned row ids.
@@ -168,6 +171,7 @@ class PlanArguments(TypedDict, total=False):
     allow_rowcount_drop: bool
     allow_rowcount_drop_of: Collection[str]
     concurrent_load: bool
+    full_extract: bool
     on_conflict: OnConflict
     force_conflicts: bool
     confirm_renames: bool
@@ -472,6 +476,7 @@ def _build_plan(planned: PlannedRun) -> Plan:
         claims_count=None if planned.manifest.claims is None else planned.manifest.claims.count,
         filtered_rows=dict(planned.filtered_rows),
         source_rows=dict(planned.source_rows),
+        destination_read=planned.destination_read,
         findings=planned.findings,
     )
 

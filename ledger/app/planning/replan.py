@@ -105,6 +105,7 @@ class SourceReplanner:
             allow_rowcount_drop=True,
             confirm_renames=True,
             confirm_prune=True,
+            use_cache=False,
             prune=reviewed.manifest.prune is not None,
             prune_adopted=reviewed.manifest.prune == "adopted",
             rebind_rows=reviewed.manifest.rebind_rows,

@@ -86,6 +86,9 @@ AllowDropOfOption = Annotated[
     list[str] | None,
     typer.Option("--allow-rowcount-drop-of", metavar="KIND", help="Allow such a drop for one kind. Repeatable."),
 ]
+FullExtractOption = Annotated[
+    bool, typer.Option("--full-extract/--no-full-extract", help="Read the whole destination, not only its changes.")
+]
 ConcurrentLoadOption = Annotated[
     bool, typer.Option("--concurrent-load/--no-concurrent-load", help="Read source and destination in parallel.")
 ]

@@ -65,9 +65,13 @@ class SourceServer:
 
 
 @contextmanager
-def run_source(name: str, home: Path, *, keep: bool = False) -> Iterator[SourceServer]:
-    """Start an installed server with an empty database. Stop it afterwards, unless ``keep`` is set."""
-    started = subprocess.check_output(["bash", _LAUNCHER, "start", name, home])
+def run_source(name: str, home: Path, *, keep: bool = False, reuse: bool = False) -> Iterator[SourceServer]:
+    """Start an installed server with an empty database. Stop it afterwards, unless ``keep`` is set.
+
+    With ``reuse``, a server that was kept is used as it is.
+    """
+    kept, command = home / name / "run/server.json", ("bash", _LAUNCHER, "start", name, home)
+    started = kept.read_bytes() if reuse and kept.exists() else subprocess.check_output(command)
     try:
         yield SourceServer(name, **json.loads(started))
     finally:

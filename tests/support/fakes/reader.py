@@ -91,6 +91,14 @@ class FakeDestination:
         """Return whether the branch is ``main``."""
         return self._binding.branch == "main"
 
+    async def read_timestamps(self, kind: str) -> dict[str, str | None]:
+        """Return the ids of a kind, without times."""
+        return dict.fromkeys(self.objects.get(kind, {}))
+
+    async def read_revision(self) -> str | None:
+        """Return None, so that every read is full."""
+        return None
+
     async def find_account(self, name: str, *, group: bool) -> Account | None:
         """Return a member of ``accounts`` or ``groups``."""
         return Account(id=f"id-{name}", name=name) if name in (self.groups if group else self.accounts) else None

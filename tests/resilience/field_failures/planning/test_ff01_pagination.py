@@ -28,7 +28,7 @@ def add_tags(lab: Pipeline) -> list[str]:
 
 def before_page(lab: Pipeline, number: int, kind: str, change: Callable[[], None]) -> None:
     """Call ``change`` just before the given page of a kind is served."""
-    rule = FaultRule(operation="query", kind=kind, contains='"offset"', nth=number)
+    rule = FaultRule(operation="query", kind=kind, contains="query Page", nth=number)
     lab.sandbox.faults.add(rule, before=change)
 
 
@@ -46,7 +46,7 @@ async def plan_expecting_error(lab: Pipeline, **options: int) -> IncompleteExtra
 async def test_ff01_stable_destination_is_read_fully_at_any_page_size(lab: Pipeline) -> None:
     add_tags(lab)
     for page_size in (2, 50, 101, 200):
-        run = await lab.plan(ROWS, [TAGS], page_size=page_size)
+        run = await lab.plan(ROWS, [TAGS], page_size=page_size, full_extract=True)
         assert (run.counts["none"], operations(run)) == (101, [])
 
 
@@ -87,6 +87,20 @@ async def test_ff01_change_between_pages_fails_extraction(lab: Pipeline, page: i
     error = await plan_expecting_error(lab)
     assert error.checked.startswith("the destination side, ")
     assert "LabTag" in error.checked
+
+
+@pytest.mark.rules("C37")
+@pytest.mark.parametrize("query", ["Timestamps", "Find"])
+async def test_ff01_delete_during_incremental_read_causes_full_read(lab: Pipeline, query: str) -> None:
+    ids, store = add_tags(lab), lab.sandbox.store
+    await lab.plan(ROWS, [TAGS])
+    store.update(ids[0], {"name": "renamed"}, branch=lab.branch)
+    rule = FaultRule(operation="query", contains=f"query {query}", nth=2 if query == "Timestamps" else 1)
+    lab.sandbox.faults.add(rule, before=lambda: store.delete(ids[0], branch=lab.branch))
+
+    run = await lab.plan(ROWS, [TAGS], page_size=10)
+
+    assert (run.destination_read, run.counts["none"], run.counts["create"]) == ("full", 100, 1)
 
 
 @pytest.mark.rules("A5", "C37")

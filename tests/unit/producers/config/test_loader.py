@@ -68,7 +68,6 @@ def test_example_configuration_has_all_entries_and_kinds() -> None:
 
 def test_g11_unsupported_keys_are_reported_together(tmp_path: Path) -> None:
     document = _make_document(
-        incremental={"full_resync_every": 10},
         adapters_path=["./adapters"],
         store={"type": "redis"},
         source={"name": "jsonl", "adapter": "mine:Adapter"},
@@ -77,7 +76,7 @@ def test_g11_unsupported_keys_are_reported_together(tmp_path: Path) -> None:
     with pytest.raises(PlanRefusedError) as caught:
         load_configuration(_write(tmp_path, document))
     checked = " ".join(finding.checked for finding in caught.value.findings)
-    for key in ("incremental", "adapters_path", "store.type", "source.adapter", "destination.name"):
+    for key in ("adapters_path", "store.type", "source.adapter", "destination.name"):
         assert key in checked
     assert caught.value.exit_code is ExitCode.REFUSED
     assert {finding.name for finding in caught.value.findings} == {"UnsupportedConfigurationKeyError"}

@@ -1,0 +1,25 @@
+"""Incremental reads against the update times of a real server."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.live.infrahub import LiveBranch, LiveInfrahub
+from tests.support.harness.hand_edits import HandEdits
+
+pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
+
+
+async def test_incremental_plan_equals_full_plan_after_random_edits(
+    live_infrahub: LiveInfrahub, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    # Times miss the most on the default branch, which only a disposable server lends to tests.
+    is_ours = live_infrahub.is_disposable
+    hand = HandEdits(LiveBranch(live_infrahub, "main") if is_ours else request.getfixturevalue("live_branch"), tmp_path)
+    try:
+        await hand.check([*hand.prepare_edits(), *hand.prepare_profile_edits()], seed=1, rounds=2)
+    finally:
+        for node_id in reversed(list(hand.kinds)):
+            hand.delete(node_id)

@@ -1,0 +1,44 @@
+"""An incremental plan equals a full one, whatever was edited in between."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.live.infrahub import LiveBranch, LiveInfrahub
+from tests.support.harness.hand_edits import HandEdits
+from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN
+from tests.support.servers.sandbox import RunningSandbox
+
+
+@pytest.fixture
+def main() -> Iterator[LiveBranch]:
+    with RunningSandbox(REAL_SCHEMA, token=TOKEN) as sandbox:
+        yield LiveBranch(LiveInfrahub(sandbox.url, TOKEN), "main")
+
+
+@pytest.mark.rules("A63", "C38")
+@pytest.mark.parametrize("on_main", [True, False])
+async def test_plans_agree_after_random_edits(main: LiveBranch, tmp_path: Path, on_main: bool) -> None:
+    hand = HandEdits(main if on_main else main.infrahub.new_branch(), tmp_path)
+
+    await hand.check(hand.prepare_edits(), seed=on_main, rounds=3)
+
+
+@pytest.mark.parametrize(("action", "read"), [("Merge", "incremental"), ("Rebase", "full")])
+async def test_plans_agree_after_edits_arrive_from_another_branch(
+    main: LiveBranch, tmp_path: Path, action: str, read: str
+) -> None:
+    hand = HandEdits(main, tmp_path)
+    edits, branch = hand.prepare_edits(), main.infrahub.new_branch()
+    hand.branch, destination = (branch, main) if action == "Merge" else (main, branch)
+    for edit in edits:
+        edit()
+    hand.branch = destination
+    await hand.plan()
+
+    main.query(f'mutation {{ Branch{action}(data: {{name: "{branch.name}"}}) {{ ok }} }}')
+
+    await hand.assert_plans_agree(read)

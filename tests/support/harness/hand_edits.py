@@ -1,0 +1,117 @@
+"""Edits by hand of every sort, and the comparison of incremental and full plans. Runs on sandbox and real server."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from pydantic import SecretStr
+
+from consumers.infrahub.adapter.connection import InfrahubSettings, open_reader
+from consumers.infrahub.adapter.schema import SchemaCache
+from ledger.plan.artifact.reader import read_raw_artifact
+from producers.planning.sync import PlannedRun, PlanOptions, make_plan
+from tests.e2e.live.infrahub import LiveBranch
+from tests.support.plans.planning import CLOCK, entry, mapped, operations, write_config
+
+SITE, GROUP, TAG, MAKER = "LocationSite", "LocationSiteGroup", "BuiltinTag", "OrganizationManufacturer"
+Edit = Callable[[], object]
+
+_MAPPING = [
+    entry(TAG, TAG, ["name"], mapped("name")),
+    entry(SITE, SITE, ["name"], mapped("name"), mapped("facility"), mapped("tags", reference=TAG)),
+    entry(GROUP, GROUP, ["name"], mapped("name"), mapped("sites", reference=SITE)),
+    entry(MAKER, MAKER, ["name"], mapped("name"), mapped("device_types", reference="DcimDeviceType")),
+]
+
+
+class HandEdits:
+    """Edits a branch. The source has a row with other values for each object, so plans show all that was observed."""
+
+    def __init__(self, branch: LiveBranch, folder: Path) -> None:
+        self.branch = branch
+        self.kinds: dict[str, str] = {}
+        self._folder = folder
+        self._rows: dict[str, list[dict[str, Any]]] = {item["name"]: [] for item in _MAPPING}
+        self._number = 0
+
+    def create(self, kind: str, **data: Any) -> str:
+        self._number += 1
+        name, key = f"edited-{self._number}", "profile_name" if kind.startswith("Profile") else "name"
+        node_id: str = self._mutate(kind, "Create", {key: {"value": name}, **data}, "object { id }")["object"]["id"]
+        self.kinds[node_id] = kind
+        if kind in self._rows:
+            self._rows[kind].append({"name": name, "facility": "mapped", "tags": [], "sites": [], "device_types": []})
+        return node_id
+
+    def update(self, node_id: str, **data: Any) -> None:
+        self._mutate(self.kinds[node_id], "Update", {"id": node_id, **data})
+
+    def delete(self, node_id: str) -> None:
+        self.branch.query(f'mutation {{ {self.kinds.pop(node_id)}Delete(data: {{id: "{node_id}"}}) {{ ok }} }}')
+
+    def relate(self, verb: str, node_id: str, name: str, peer: str) -> None:
+        data = f'{{id: "{node_id}", name: "{name}", nodes: [{{id: "{peer}"}}]}}'
+        self.branch.query(f"mutation {{ Relationship{verb}(data: {data}) {{ ok }} }}")
+
+    def _mutate(self, kind: str, verb: str, data: dict[str, Any], selection: str = "ok") -> Any:
+        query = f"mutation($data: {kind}{verb}Input!) {{ result: {kind}{verb}(data: $data) {{ {selection} }} }}"
+        return self.branch.query(query, {"data": data})["result"]
+
+    def prepare_edits(self) -> list[Edit]:
+        """Return edits that share no object, so that none can reveal another."""
+        tags, groups = ([self.create(kind) for _ in range(4)] for kind in (TAG, GROUP))
+        tagged = [self.create(SITE, tags=[{"id": tag}]) for tag in tags[:3]]
+        grouped = [self.create(SITE, site_group={"id": group}) for group in groups[:2]]
+        sites, maker = [self.create(SITE) for _ in range(4)], self.create(MAKER)
+        return [
+            lambda: self.update(sites[0], facility={"value": "by hand"}),
+            lambda: self.update(sites[1], site_group={"id": groups[2]}),
+            lambda: self.update(sites[2], tags=[]),  # Changes nothing.
+            lambda: self.relate("Add", sites[3], "tags", tags[3]),
+            lambda: self.relate("Remove", tagged[0], "tags", tags[0]),
+            lambda: self.update(tags[1], name={"value": "edited-name"}),
+            lambda: self.delete(tags[2]),
+            lambda: self.update(grouped[0], site_group=None),
+            lambda: self.delete(grouped[1]),
+            lambda: self.create(SITE, site_group={"id": groups[3]}),
+            lambda: self.create("DcimDeviceType", manufacturer={"id": maker}),  # This kind is not mapped.
+        ]
+
+    def prepare_profile_edits(self) -> list[Edit]:
+        """Return edits that assign, change, unassign and delete a profile. The sandbox does not apply profiles."""
+        profiles = [self.create(f"Profile{SITE}", facility={"value": "profile"}) for _ in range(3)]
+        sites = [self.create(SITE, profiles=[{"id": profile}]) for profile in profiles]
+        plain = self.create(SITE)
+        return [
+            lambda: self.update(plain, profiles=[{"id": profiles[0]}]),
+            lambda: self.update(sites[0], profiles=[]),
+            lambda: self.update(profiles[1], facility={"value": "changed"}),
+            lambda: self.delete(profiles[2]),
+        ]
+
+    async def plan(self, **options: Any) -> PlannedRun:
+        loaded = write_config(self._folder, self._rows, _MAPPING, incremental={"full_resync_every": 0})
+        settings = InfrahubSettings(url=self.branch.url, branch=self.branch.name, token=SecretStr(self.branch.token))
+        async with open_reader(settings, schema_cache=SchemaCache(self._folder / "schemas")) as reader:
+            chosen = PlanOptions(continue_on_error=True, **options)  # A device type cannot lose its manufacturer.
+            return await make_plan(loaded, reader, root=self._folder, options=chosen, clock=CLOCK)
+
+    async def assert_plans_agree(self, expected_read: str = "incremental") -> None:
+        cached, full = await self.plan(), await self.plan(use_cache=False)
+        assert (cached.destination_read, full.destination_read) == (expected_read, "full")
+        assert operations(cached) == operations(full)
+        first, second = (list(read_raw_artifact(run.run_dir).coverage_lines or ()) for run in (cached, full))
+        assert first == second
+        assert cached.manifest.delete_operations_computed
+
+    async def check(self, edits: list[Edit], *, seed: int, rounds: int) -> None:
+        """Fill the cache, make the edits in random order, and compare the plans after each of some rounds."""
+        await self.plan()
+        random.Random(seed).shuffle(edits)
+        for number in range(rounds):
+            for edit in edits[number::rounds]:
+                edit()
+            await self.assert_plans_agree()
