@@ -12,8 +12,9 @@ COPY producers producers
 COPY consumers consumers
 COPY sql sql
 RUN --mount=type=bind,from=packages,source=/packages,target=/packages \
-    pip install --quiet --no-cache-dir --no-index --find-links /packages . && rm -rf /src
-RUN useradd --system --create-home --home-dir /home/apply-ledger apply-ledger
+    pip install --quiet --no-cache-dir --no-index --find-links /packages ".[notifications]" && rm -rf /src
+RUN useradd --system --create-home --home-dir /home/apply-ledger apply-ledger \
+    && install --directory --owner apply-ledger /runs
 USER apply-ledger
 WORKDIR /home/apply-ledger
 ENV PYTHONUNBUFFERED=1

@@ -13,7 +13,7 @@ CLEAN = env -u PYTHONDONTWRITEBYTECODE $$(env | grep -v '^APPLY_LEDGER_TEST_' | 
 	XDG_STATE_HOME="$(CURDIR)/$(STATE)/state" XDG_CACHE_HOME="$(CURDIR)/$(STATE)/cache"
 STATE = .state/$@
 
-.PHONY: help demo dashboard docs demo-kafka test test-heavy test-full live live-crash live-sources live-start live-stop lint generate fuzz mutants bench bench-live faults soak soak-schedules tamper streams screenshots lock clean
+.PHONY: help demo dashboard docs demo-kafka test test-heavy test-full live live-crash live-sources live-start live-stop lint generate fuzz mutants bench bench-live faults soak soak-schedules tamper streams screenshots release-check lock clean
 
 help: ## list the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
@@ -194,6 +194,10 @@ streams: $(BIN)/.installed ## load-test the event stream with 50 readers
 screenshots: $(BIN)/.installed ## save a screenshot of every dashboard page in .state/screenshots
 	@bash scripts/require_chromium.sh
 	@$(CLEAN) $(BIN)/python -m tests.e2e.browser.screenshots --to $(STATE)
+
+PYTHONS = 3.11 3.13
+release-check: $(BIN)/.installed ## build the wheel and use it in clean environments (needs uv; PYTHONS="3.11 3.13")
+	@$(BIN)/python -m scripts.release_check --out $(STATE) $(PYTHONS)
 
 lock: ## update the lock files (needs uv)
 	uv pip compile pyproject.toml --group dev --universal --python-version 3.11 --no-emit-index-url --generate-hashes --output-file requirements.lock

@@ -4,7 +4,10 @@
 #   docker compose up --detach --build --wait
 #   docker compose run --rm worker token create NAME --role reader      # the API requires a token
 #
-# To commit from this host, keep plans in $RUNS (default ./.infrahub-sync-cache):
+# For scheduled syncs and notifications, put apply-ledger.toml and the files that it names in $SYNCS (default ./syncs),
+# and secrets such as NETBOX_TOKEN and APPRISE_URL in ./worker.env.
+#
+# To commit from this host, start with RUNS=./.infrahub-sync-cache, so that the worker sees your plans:
 #   export APPLY_LEDGER_KAFKA__BROKERS=127.0.0.1:19092
 #   apply-ledger commit RUN --expected-checksum ...
 #
@@ -27,7 +30,8 @@ x-ledger: &ledger
     INFRAHUB_API_TOKEN: ${INFRAHUB_API_TOKEN:-}
     INFRAHUB_SYNC_CACHE_DIR: /runs
   volumes:
-    - ${RUNS:-./.infrahub-sync-cache}:/runs:ro
+    - ${RUNS:-runs}:/runs
+    - ${SYNCS:-./syncs}:/home/apply-ledger/.config/apply-ledger:ro
   restart: unless-stopped
 x-infrahub: &infrahub
   image: registry.opsmill.io/opsmill/infrahub:1.11.9
@@ -141,10 +145,13 @@ services:
       kafka: {condition: service_healthy}
     restart: "no"
 
-  # Runs the intake, writers and relay. Add workers with `docker compose up --scale worker=3`.
+  # Runs schedules, writers, notifications, intake and relay. Add workers with `docker compose up --scale worker=3`.
   worker:
     <<: *ledger
     command: [work, --metrics-port, "9400", --metrics-host, 0.0.0.0]
+    env_file:
+      - {path: worker.env, required: false}
+    init: true # reaps the processes of scheduled passes
     depends_on:
       role: {condition: service_completed_successfully}
       topics: {condition: service_completed_successfully}
@@ -235,6 +242,7 @@ configs:
       ALTER ROLE apply_ledger PASSWORD :'password';
       GRANT ledger_writer, ledger_projector TO apply_ledger;
 volumes:
+  runs:
   postgres:
   kafka:
   infrahub-database:

@@ -34,6 +34,18 @@ groups:
           summary: Component {{ $labels.part }} of {{ $labels.instance }} keeps restarting.
           description: The database or the brokers are intermittently unreachable; the log names the error.
 
+      # A sync that has never succeeded has the timestamp 0, so `for` is the time allowed for its first pass.
+      # Give daily syncs a rule of their own, and exclude sources that you run by hand with {sync!~"..."}.
+      - alert: ApplyLedgerSyncStale
+        expr: >-
+          time() - max by (url, branch, sync) (apply_ledger_sync_last_success_timestamp_seconds) > 7200
+          unless on (url, branch, sync) apply_ledger_sync_state{state="paused"} == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: The sync {{ $labels.sync }} to {{ $labels.url }} [{{ $labels.branch }}] has no recent success.
+          description: "`apply-ledger syncs` shows its last error. If there is none, check that a worker schedules it."
+
       - alert: ApplyLedgerCommandsWaiting
         expr: max by (url, branch) (apply_ledger_oldest_open_command_age_seconds) > 1800
         labels: {severity: warning}

@@ -203,9 +203,7 @@ class _StoredOwnership(BindingQueries, PlanQueries):
         return position
 
     async def list_events(self, after: int, until: int, limit: int | None) -> list[StoredEvent]:
-        kinds = sorted(FOLDED_KINDS)
-        rows = await self._session.fetch_all("events_of_kinds", self._binding_id, after, until, kinds, limit)
-        return [parse_event(row) for row in rows]
+        return await self.list_events_of_kinds(self._binding_id, after, until, FOLDED_KINDS, limit)
 
     async def fetch(self, subject: str, items: Collection[str]) -> dict[str, str]:
         ordered = sorted(items)

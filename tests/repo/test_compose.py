@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -96,6 +97,18 @@ def test_g12_service_environment_is_valid_and_dsn_has_no_password(name: str, mon
     assert settings.kafka.is_configured == (name != "migrate")
     for dsn in (settings.dsn, settings.admin_dsn):
         assert dsn is None or re.fullmatch(r"postgresql://[a-z_]+@postgres:5432/apply_ledger", dsn.get_secret_value())
+
+
+def test_worker_finds_the_mounted_syncs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    runs, syncs = interpolate({})["services"]["worker"]["volumes"]
+    assert runs == "runs:/runs", "scheduled passes write their plans here"
+    folder = tmp_path / Path(syncs.split(":")[1]).relative_to("/home/apply-ledger")
+    folder.mkdir(parents=True)
+    (folder / "apply-ledger.toml").write_text('[[sync]]\nname = "a"\nconfig_file = "a.yml"\nschedule = "@daily"')
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.delenv("XDG_CONFIG_HOME", raising=False)
+    assert [sync.config_file for sync in load_settings().sync] == [folder / "a.yml"]
 
 
 def test_image_copies_existing_files_and_runs_unprivileged() -> None:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import configparser
+import json
 import os
 import re
 import shlex
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 import pytest
 import yaml
@@ -18,6 +19,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.metrics.catalog import METRICS
 from ledger.metrics.declarations import Metric
 from ledger.settings.installation import PREFIX, Settings, load_settings
+from ledger.store.queries.syncs import SyncState
 from scripts.paths import ROOT
 
 FOLDER = ROOT / "examples/deploy"
@@ -42,11 +44,23 @@ def _load_rules() -> Iterator[dict[str, Any]]:
 
 
 RULES = list(_load_rules())
+PANELS = json.loads((FOLDER / "grafana-dashboard.json").read_bytes())["panels"]
 
 
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule["alert"])
 def test_alert_uses_existing_series_and_labels(rule: dict[str, Any]) -> None:
-    expression = rule["expr"]
+    check_expression(rule["expr"], set(_TEMPLATE.findall(" ".join(rule["annotations"].values()))))
+
+
+@pytest.mark.parametrize("panel", PANELS, ids=lambda panel: panel["title"])
+def test_panel_uses_existing_series_and_labels(panel: dict[str, Any]) -> None:
+    [target] = panel["targets"]
+    assert expression_is_balanced(target["expr"])
+    check_expression(target["expr"], set(re.findall(r"{{(\w+)}}", target.get("legendFormat", ""))))
+
+
+def check_expression(expression: str, template_labels: set[str]) -> None:
+    assert set(re.findall(r'state!?="(\w+)"', expression)) <= set(get_args(SyncState))
     selected = _SELECTOR.findall(expression)
     assert selected, expression
     assert set(re.findall(r"apply_ledger_\w+", expression)) <= set(SERIES), expression
@@ -60,9 +74,8 @@ def test_alert_uses_existing_series_and_labels(rule: dict[str, Any]) -> None:
                 assert value in label_values[label], (name, label, value)
     for grouped in _GROUPED.findall(expression):
         assert set(_IDENTIFIER.findall(grouped)) <= labels, expression
-    template_labels = set(_TEMPLATE.findall(" ".join(rule["annotations"].values())))
     group_labels = [set(_IDENTIFIER.findall(grouped)) for grouped in _GROUPED.findall(expression)]
-    assert template_labels <= (set.union(*group_labels) if group_labels else labels), rule["alert"]
+    assert template_labels <= (set.union(*group_labels) if group_labels else labels), expression
 
 
 def test_alerts_have_severity_summary_and_description() -> None:

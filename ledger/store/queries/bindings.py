@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Collection, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from datetime import datetime
@@ -111,6 +111,13 @@ class BindingQueries:
             async for rows in pages:
                 encoded, hashes = zip(*rows, strict=True)
                 yield encoded, hashes
+
+    async def list_events_of_kinds(
+        self, binding_id: int, after: int, until: int, kinds: Collection[str], limit: int | None = PAGE_SIZE
+    ) -> list[StoredEvent]:
+        """Return the events of these kinds in ``(after, until]``. Applied and skipped operations are never included."""
+        rows = await self._session.fetch_all("events_of_kinds", binding_id, after, until, sorted(kinds), limit)
+        return [parse_event(row) for row in rows]
 
     async def count_events(self, binding_id: int, *, after: int, until: int) -> int:
         """Count the rows in ``(after, until]`` plus those with an invalid position.

@@ -1,4 +1,4 @@
-"""Queries for worker heartbeats. Only load balancing depends on them."""
+"""Queries for the state that workers share outside the log: heartbeats and the outboxes of notifications."""
 
 from __future__ import annotations
 
@@ -36,3 +36,12 @@ class WorkerQueries(BindingQueries):
     async def remove_worker(self, worker_id: str) -> None:
         """Unregister a worker that is shutting down."""
         await self._session.fetch_value("remove_worker", worker_id)
+
+    async def read_outbox(self, receiver: str) -> tuple[int, str, bool]:
+        """Return the version and JSON of a receiver's outbox, and whether it is locked. A new one has version 0."""
+        version, outbox, locked = await self._session.fetch_one("read_outbox", receiver) or (0, "", False)
+        return version, outbox, locked
+
+    async def save_outbox(self, receiver: str, version: int, outbox: str, lock_seconds: int = 0) -> bool:
+        """Store the next version of an outbox. Return False if another worker has stored it first."""
+        return bool(await self._session.fetch_value("save_outbox", receiver, version, outbox, lock_seconds))

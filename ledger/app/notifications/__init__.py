@@ -1,0 +1,1 @@
+"""Notifications about the plans, runs, conflicts and syncs that need attention."""
