@@ -3,6 +3,7 @@
 #   export INFRAHUB_ADDRESS=https://infrahub.example.com INFRAHUB_API_TOKEN=...
 #   docker compose up --detach --build --wait
 #   docker compose run --rm worker token create NAME --role reader      # the API requires a token
+#   docker compose run --rm migrate token create NAME --role approver   # only the administrator can
 #
 # For scheduled syncs and notifications, put apply-ledger.toml and the files that it names in $SYNCS (default ./syncs),
 # and secrets such as NETBOX_TOKEN and APPRISE_URL in ./worker.env.
@@ -78,6 +79,7 @@ services:
     <<: *ledger
     command: [migrate]
     environment:
+      APPLY_LEDGER_DSN: postgresql://postgres@postgres:5432/apply_ledger
       APPLY_LEDGER_ADMIN_DSN: postgresql://postgres@postgres:5432/apply_ledger
       PGPASSWORD: ${POSTGRES_PASSWORD:-}
     volumes: []

@@ -52,6 +52,7 @@ nav:
       - how-to/revert.md
       - how-to/schedules.md
       - how-to/approvals.md
+      - how-to/notifications.md
       - how-to/dashboard.md
       - how-to/conflicts-and-drift.md
       - how-to/audit.md

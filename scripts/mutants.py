@@ -264,6 +264,13 @@ MUTANTS = (
         "tests/unit/events/test_chain.py::test_g08_edit_is_reported_at_its_position",
     ),
     Mutant(
+        "an undelivered notification is kept",
+        "ledger/app/notifications/notifier.py",
+        "if sent := await self._send(outbox.pending[0], stop):",
+        "if (sent := await self._send(outbox.pending[0], stop)) or True:",
+        "tests/integration/notifications/test_notifier.py::test_message_is_kept_until_delivered",
+    ),
+    Mutant(
         "G3 deletes are not sent",
         "consumers/writer/apply.py",
         "if operation.is_recorded_delete:",

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, suppress
 
 from ledger.app.context import Context, get_embedded_server
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
@@ -72,6 +73,17 @@ class Database:
                 found="an external server",
                 next_action="manage that server with its own tools, and use `work` to run the service",
             )
+
+    @asynccontextmanager
+    async def stop_if_started(self) -> AsyncIterator[None]:
+        """Stop the embedded database on exit, if it was started inside the block and no other process uses it."""
+        was_stopped = self._settings.dsn is None and self.get_embedded_status().pid is None
+        try:
+            yield
+        finally:
+            if was_stopped and self.get_embedded_status().pid is not None:
+                with suppress(DatabaseInUseError):
+                    await self.stop()
 
     async def stop(self, *, force: bool = False) -> bool:
         """Stop the embedded database, and return whether it was running.

@@ -17,6 +17,7 @@ from consumers.service.topics import TopicState, create_topics
 from consumers.writer.balancing import LoadBalancer
 from ledger.app.apply import create_writer
 from ledger.app.context import Context, get_embedded_server
+from ledger.app.notifications.notifier import Notifier
 from ledger.app.ownership.projector import OwnershipProjector
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.plan.storage.private_copy import get_temp_folder
@@ -65,6 +66,9 @@ class ServiceRunner:
         service = await self._build_service(projector, intake=intake, writers=writers, relay=relay)
         parts = service.build_components() + [Component(*item) for item in (components or {}).items()]
         auxiliary = []
+        for receiver in self._settings.notification:
+            notifier = Notifier(receiver, self._settings.dashboard_url)
+            auxiliary.append(Component("notifications", partial(notifier.run_until, service.dsn)))
         if writers:
             dsns = await self._context.get_dsns()
             auxiliary.append(Component("ownership", partial(projector.run_until, dsns.projector)))
@@ -144,6 +148,8 @@ class ServiceRunner:
         reporter, brokers = self._context.reporter, self._settings.kafka.brokers
         for writer in service.writers:
             reporter.info(f"Serving {writer.binding}")
+        for receiver in self._settings.notification:
+            reporter.info(f"Sending notifications to {receiver.name}")
         if service.intake is not None:
             reporter.info(f"Consuming commits from topic {service.intake.topic} at {brokers}")
         if service.checkpoints is not None:

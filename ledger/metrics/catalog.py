@@ -10,7 +10,9 @@ BOTH = (Process.WORK, Process.SERVE)
 URL = Label("url", "the URLs of registered destinations")
 BRANCH = Label("branch", "the branches of registered destinations")
 PART = Label(
-    "part", "the parts of the service", ("writers", "sharing", "checkpoints", "intake", "relay", "database", "status")
+    "part",
+    "the parts of the service",
+    ("writers", "sharing", "checkpoints", "intake", "relay", "notifications", "dashboard", "database", "status"),
 )
 MESSAGE_OUTCOME = Label("outcome", "message outcomes", ("taken", "repeated", "refused"))
 OPERATION_OUTCOME = Label("outcome", "operation outcomes", ("applied", "skipped", "failed", "unknown"))

@@ -42,6 +42,7 @@ from ledger.events.precedence import Precedence
 from ledger.plan.artifact.object_store import ObjectStore
 from ledger.settings.api import ApiLimits
 from ledger.settings.kafka import KafkaSettings
+from ledger.settings.notifications import NotificationSettings
 from ledger.settings.secret_files import read_secret_file
 from ledger.settings.syncs import SyncSettings
 
@@ -159,14 +160,15 @@ class Settings(BaseSettings):
     log_level: LogLevel = "warning"
     destination: tuple[DestinationSettings, ...] = ()
     sync: tuple[SyncSettings, ...] = ()
+    notification: tuple[NotificationSettings, ...] = ()
     retention_days: float = Field(default=30.0, ge=0)
 
-    @field_validator("sync")
+    @field_validator("sync", "notification")
     @classmethod
-    def _reject_duplicate_syncs(cls, entries: tuple[SyncSettings, ...]) -> tuple[SyncSettings, ...]:
+    def _reject_duplicate_names(cls, entries: tuple[Any, ...]) -> tuple[Any, ...]:
         names = [entry.name for entry in entries]
         if duplicates := [name for name in names if names.count(name) > 1]:
-            raise ValueError(f"the name '{duplicates[0]}' is used twice; give each [[sync]] its own")
+            raise ValueError(f"the name '{duplicates[0]}' is used twice; give each entry its own")
         return entries
 
     @field_validator("cache_dir")
@@ -271,8 +273,9 @@ _TABLES: Mapping[str, type[BaseModel]] = {
     "api": ApiLimits,
     "destination": DestinationSettings,
     "sync": SyncSettings,
+    "notification": NotificationSettings,
 }
-"""The tables of the settings file. The keys of ``destination`` and ``sync`` have no environment variables."""
+"""The tables of the settings file. The keys of repeated tables have no environment variables."""
 
 
 def load_settings(*, config: Path | None = None) -> Settings:
@@ -320,7 +323,7 @@ def _describe_problem(error_type: str, location: tuple[int | str, ...], message:
     """Describe one validation error, with a close match for an unknown key."""
     if "require_approval" in location:  # Leave out the tag by which Pydantic names the member of a union.
         location = tuple(part for part in location if part not in ("value", "rules"))
-    if error_type == "tuple_type" and location in (("sync",), ("destination",)):
+    if error_type == "tuple_type" and location in (("sync",), ("destination",), ("notification",)):
         message = f"write [[{location[0]}]], with double brackets"
     if error_type != "extra_forbidden":
         return f"{'.'.join(map(str, location)) or 'settings'}: {message}"
@@ -336,7 +339,7 @@ def _describe_problem(error_type: str, location: tuple[int | str, ...], message:
 def _reject_unknown_variables() -> None:
     """Reject unknown variables with our prefix, so that a misspelt setting is not ignored."""
     keys = [*Settings.model_fields, "config", *(f"{key}_file" for key in _SECRET_KEYS)]
-    tables = _TABLES.keys() - {"destination", "sync"}
+    tables = _TABLES.keys() - {"destination", "sync", "notification"}
     keys += [f"{table}__{key}" for table in tables for key in _TABLES[table].model_fields]
     known = sorted(f"{PREFIX}{key.upper()}" for key in keys if key != "cache_dir")
     unknown = []

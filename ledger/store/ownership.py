@@ -29,7 +29,7 @@ from ledger.projections.ownership.documents import (
 from ledger.projections.ownership.fold import FOLDED_KINDS, OWNERSHIP, fold_event
 from ledger.store.db.pool import PAGE_SIZE, PinnedSession, Session, transaction
 from ledger.store.db.sql_files import get_query
-from ledger.store.queries.bindings import BindingQueries, parse_event
+from ledger.store.queries.bindings import BindingQueries
 from ledger.store.queries.plans import PlanQueries
 
 T = TypeVar("T")

@@ -17,13 +17,21 @@ create function ledger.save_outbox_v1(p_name text, p_version bigint, p_outbox js
 returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp
 as $$
+declare
+    v_until timestamptz := clock_timestamp() + make_interval(secs => p_lock_seconds);
 begin
-    insert into ledger.receiver as r (name, version, outbox, locked_until)
-    values (p_name, p_version, p_outbox, clock_timestamp() + make_interval(secs => p_lock_seconds))
-    on conflict (name) do update
-    set version = excluded.version, outbox = excluded.outbox, locked_until = excluded.locked_until
-    where r.version = excluded.version - 1;
+    if num_nulls(p_name, p_version, p_outbox, p_lock_seconds) > 0 then
+        raise exception using errcode = 'LG021', message = 'no argument may be null', detail = '{}';
+    end if;
+    if p_version = 1 then
+        insert into ledger.receiver (name, version, outbox, locked_until) values (p_name, 1, p_outbox, v_until);
+    else
+        update ledger.receiver r set version = p_version, outbox = p_outbox, locked_until = v_until
+        where r.name = p_name and r.version = p_version - 1;
+    end if;
     return found;
+exception when unique_violation then
+    return false;
 end
 $$;
 

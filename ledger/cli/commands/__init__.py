@@ -48,7 +48,7 @@ SECTIONS = {
         ("work", "service", "Run scheduled syncs and apply committed plans."),
         ("syncs", "syncs", "Show the state of each sync, or trigger or pause one."),
         ("serve", "api", "Serve the dashboard and the HTTP API."),
-        ("up", "service", "Start the embedded database and run `work`."),
+        ("up", "service", "Run the database, a worker and the dashboard."),
         ("down", "service", "Stop the embedded database."),
     ),
     "Set up and maintain": (

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
+import socket
 from dataclasses import asdict
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -45,6 +48,8 @@ def serve(
 
     The server queues commands but does not execute them. Run `work` for that.
     """
+    from ledger.api.serving import listen
+
     if (certificate is None) != (key is None):
         raise UsageError(
             "--tls-certificate and --tls-key must be used together.",
@@ -54,16 +59,25 @@ def serve(
             next_action="pass both files",
         )
     tls = None if certificate is None or key is None else (certificate, key)
-    call_app(context, lambda app: _serve(app, host, port, local=local, read_only=read_only, tls=tls), traced=True)
+    run = partial(run_server, local=local, read_only=read_only, tls=tls)
+    with listen(host, port, local=local) as listener:
+        call_app(context, lambda app: run(app, listener, create_stop_event()), traced=True)
     stderr.print("Server stopped.")
     return ExitCode.DONE
 
 
-async def _serve(
-    app: Application, host: str, port: int, *, local: bool, read_only: bool, tls: tuple[Path, Path] | None
+async def run_server(
+    app: Application,
+    listener: socket.socket,
+    stop: asyncio.Event,
+    *,
+    local: bool,
+    read_only: bool = False,
+    tls: tuple[Path, Path] | None = None,
 ) -> None:
+    """Print the address and how to log in, then serve the dashboard and the API until ``stop`` is set."""
     # Imported here so that the token commands do not load the web framework.
-    from ledger.api.serving import is_loopback, listen, open_api, serve_until
+    from ledger.api.serving import is_loopback, open_api, serve_until
     from ledger.app.ownership.reports import DriftChecker
     from ledger.app.queries.connections import Connections
     from ledger.app.submit import Submitter
@@ -72,33 +86,32 @@ async def _serve(
     from ledger.runtime.http_server import Certificate, get_listener_url
 
     settings, reporter = app.settings, app.context.reporter
-    with listen(host, port, local=local) as listener:
-        dsns = await app.context.get_dsns()
-        async with open_api(
-            Connections(reader=dsns.reader, writer=dsns.writer, projector=dsns.projector),
-            limits=settings.api,
-            submitter=None if read_only else Submitter(app.context, remote=True),
-            local=local,
-            keys=KeyFolder(settings.checkpoint_keys),
-            drift=DriftChecker(settings),
-            pages=Dashboard,
-        ) as (api, service):
-            stop = create_stop_event()
-            url = get_listener_url(listener, tls=tls is not None)
-            stderr.print(f"API: {url}/api/v1")
-            stderr.print(f"Dashboard: {url}/")
-            if tls is None and not settings.api.secure_cookies and not is_loopback(host):
-                reporter.warning(
-                    "Tokens and pages are sent unencrypted. Pass --tls-certificate and --tls-key, or set"
-                    " api.secure_cookies if a proxy terminates TLS."
-                )
-            if local:
-                access = "can read the ledger" if read_only else "has the operator role"
-                reporter.warning(f"Authentication is disabled: every user of this machine {access}.")
-            elif not any(token.state == "active" for token in await app.tokens.list()):
-                reporter.warning("There is no valid token yet, so all requests will be rejected.")
-                print_next("apply-ledger token create NAME --role reader")
-            await serve_until(stop, api, service, listener, certificate=tls and Certificate(*tls))
+    dsns = await app.context.get_dsns()
+    async with open_api(
+        Connections(reader=dsns.reader, writer=dsns.writer, projector=dsns.projector),
+        limits=settings.api,
+        submitter=None if read_only else Submitter(app.context, remote=True),
+        local=local,
+        keys=KeyFolder(settings.checkpoint_keys),
+        drift=DriftChecker(settings),
+        pages=Dashboard,
+    ) as (api, service):
+        url = get_listener_url(listener, tls=tls is not None)
+        stderr.print(f"API: {url}/api/v1")
+        stderr.print(f"Dashboard: {url}/")
+        if tls is None and not settings.api.secure_cookies and not is_loopback(listener.getsockname()[0]):
+            reporter.warning(
+                "Tokens and pages are sent unencrypted. Pass --tls-certificate and --tls-key, or set"
+                " api.secure_cookies if a proxy terminates TLS."
+            )
+        if local:
+            access = "can read the ledger" if read_only else "has the operator role"
+            reporter.warning(f"Authentication is disabled: every user of this machine {access}.")
+        else:
+            stderr.print("Log in with a token. To create one, run this in another terminal:")
+            stderr.print("  apply-ledger token create NAME --role operator  # or reader, or approver")
+        stderr.print("Press Ctrl-C to stop.")
+        await serve_until(stop, api, service, listener, certificate=tls and Certificate(*tls))
 
 
 @token_commands.command("create", short_help="Create a token and print it once.")

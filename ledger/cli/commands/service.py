@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ledger.cli.terminal.invocation import call_app, configure_logging, create_stop_event
+from ledger.cli.commands.api import DEFAULT_PORT, run_server
+from ledger.cli.terminal.invocation import call_app, configure_logging, create_stop_event, get_settings
 from ledger.cli.terminal.options import OutputOption, build_unused_option_error
 from ledger.cli.terminal.output import OutputFormat, print_next, print_warning, stderr, write_rows
 
@@ -75,14 +76,41 @@ def work(
     stderr.print("The service has stopped; open runs are left for the next writer.")
 
 
-def up(context: typer.Context, metrics_port: PortOption = None, metrics_host: HostOption = None) -> None:
-    """Start the embedded database and run `work` in the foreground."""
+def up(
+    context: typer.Context,
+    host: Annotated[str, typer.Option("--host", help="Address of the dashboard.")] = "127.0.0.1",
+    port: Annotated[int, typer.Option("--port", min=0, max=65535, help="Port; 0 selects a free one.")] = DEFAULT_PORT,
+    local: Annotated[bool, typer.Option("--local", help="Disable the login. Requires a loopback host.")] = False,
+    metrics_port: PortOption = None,
+    metrics_host: HostOption = None,
+) -> None:
+    """Run the database, a worker and the dashboard until Ctrl-C."""
+    from ledger.api.serving import listen
+    from ledger.runtime.http_server import get_listener_url
+    from ledger.scheduler.scheduler import Scheduler
 
-    async def check(app: Application) -> None:
-        app.database.require_embedded()
+    if metrics_host is not None and metrics_port is None:
+        raise build_unused_option_error("--metrics-host", "without --metrics-port")
 
-    call_app(context, check)
-    work(context, metrics_port=metrics_port, metrics_host=metrics_host)
+    async def serve(app: Application) -> None:
+        stop, dashboard = create_stop_event(), partial(run_server, app, listener, local=local)
+        async with app.database.stop_if_started():
+            if not app.settings.destination and not app.settings.sync:
+                print_warning("No destination is declared, so only the dashboard runs.")
+                print_next("add a [[destination]] and a [[sync]] to apply-ledger.toml")
+                await dashboard(stop)
+                return
+            scheduler = Scheduler(app, partial(configure_logging, app.settings.log_level))
+            components = {**scheduler.build_components(), "dashboard": dashboard}
+            await app.service.run(
+                stop, metrics_port=metrics_port, metrics_host=metrics_host or "127.0.0.1", components=components
+            )
+
+    with listen(host, port, local=local) as listener:
+        if "dashboard_url" not in (settings := get_settings(context)).model_fields_set:
+            context.obj.settings = settings.model_copy(update={"dashboard_url": get_listener_url(listener)})
+        call_app(context, serve, traced=True)
+    stderr.print("Stopped. Open runs continue at the next start.")
 
 
 def down(

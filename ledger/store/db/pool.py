@@ -49,6 +49,7 @@ QUERY_ACTIONS: Mapping[str, str] = {
     "release_relay": "release the relay",
     "send_heartbeat": "send the worker heartbeat",
     "remove_worker": "unregister the worker",
+    "save_outbox": "save the outbox of notifications",
     "create_api_token": "create the token",
     "revoke_api_token": "revoke the token",
     "use_api_token": "record the token's last use",

@@ -1,4 +1,4 @@
-"""End-to-end tests of the ``serve`` and ``token`` commands."""
+"""End-to-end tests of the ``serve``, ``up`` and ``token`` commands."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ import httpx
 import pytest
 
 from tests.support.harness.cli import CommandLine, InProcessCli
+from tests.support.servers.webhook import SECRET, Webhook
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
@@ -64,6 +65,29 @@ def test_plan_is_committed_and_streamed_over_http(
         assert (run["commit"]["traceparent"], run["actor"]) == (trace, "local")
     shown = json.loads(here.run("runs", "show", planned["run"], "--output", "json").stdout)
     assert (shown["state"], shown["applied"]) == ("applied", 2)
+
+
+def test_up_schedules_notifies_and_stops_its_database(cli: CommandLine, here: InProcessCli) -> None:
+    cli.data_dir = cli.data_dir.with_name("up")
+    (cli.folder / "apply-ledger.toml").write_text(
+        '[[sync]]\nname = "tags"\nconfig_file = "missing.yml"\nschedule = "* * * * * *"\n'
+        '[[notification]]\nname = "dead"\nurl_env = "DEAD_URL"\n[[notification]]\nname = "ops"\n'
+    )
+    with Webhook() as webhook:
+        cli.variables = {"APPRISE_URL": webhook.url, "DEAD_URL": f"json://127.0.0.1:1/{SECRET}"}
+        process = cli.start("up", "--port", "0")
+        try:
+            link = webhook.received.get(timeout=90)["message"].split()[-1]
+            page = httpx.get(f"{link}login", timeout=60)
+        finally:
+            process.send_signal(signal.SIGINT)
+            _, stderr = process.communicate(timeout=60)
+            down = here.run("down")
+    assert (process.returncode, page.status_code) == (0, 200), stderr
+    assert f"Dashboard: {link}" in stderr
+    assert "apply-ledger token create" in stderr
+    assert not any(text in stderr for text in (SECRET, "Traceback", "WARNING apprise"))
+    assert "was not running" in down.stderr
 
 
 def test_tokens_are_created_listed_used_and_revoked(cli: CommandLine, here: InProcessCli) -> None:

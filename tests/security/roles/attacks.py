@@ -87,6 +87,7 @@ TABLES = {
     "coverage_pool": "prefix",
     "artifact": "manifest",
     "detail": "data",
+    "receiver": "version",
     "relay": "position",
     "worker": "held",
     "event_kind": "by_control",

@@ -286,6 +286,7 @@ WORKERS = [
     Call(
         "a worker with infinite lifetime", "select ledger.worker_beat_v1('mine', 'host', '{}', 0, 'Infinity')", "LG021"
     ),
+    Call("an outbox with no version", "select ledger.save_outbox_v1('ops', null, '{}', 0)", "LG021"),
     Call("a worker with no name", "select ledger.worker_beat_v1(null, 'host', '{}', 0, 1)", "23502"),
     Call("a worker with a negative lease count", "select ledger.worker_beat_v1('mine', 'host', '{}', -1, 1)", "23514"),
     Call("a worker with no host", "select ledger.worker_beat_v1('mine', null, '{}', 0, 1)", "23502"),
