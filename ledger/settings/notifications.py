@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import Literal, Self, get_args
+from typing import Any, Literal, get_args
 
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 
@@ -23,13 +23,14 @@ class NotificationSettings(BaseModel):
     url_file: Path | None = None
     subjects: tuple[Subject, ...] = get_args(Subject)
 
-    @model_validator(mode="after")
-    def _validate_url_source(self) -> Self:
-        if {"url_env", "url_file"} <= self.model_fields_set:
+    @model_validator(mode="before")
+    @classmethod
+    def _validate_url_source(cls, table: Any) -> Any:
+        if "://" in str(table):
+            raise ValueError("the URL is a secret, so set url_env or url_file to the variable or file that holds it")
+        if isinstance(table, dict) and table.keys() >= {"url_env", "url_file"}:
             raise ValueError("set url_env or url_file, not both")
-        if ":/" in str(self.url_file or self.url_env):
-            raise ValueError("name the variable or file that holds the URL, not the URL itself")
-        return self
+        return table
 
     def read_url(self) -> str:
         """Return the Apprise URL, or "" if it is unset. Raise ``ConfigurationError`` if its file is unreadable."""

@@ -174,7 +174,7 @@ def test_invalid_url_is_not_quoted(url: str, monkeypatch: pytest.MonkeyPatch) ->
 @pytest.mark.parametrize("key", ["url", "url_env", "url_file"])
 def test_url_in_settings_is_rejected_and_not_quoted(key: str, tmp_path: Path) -> None:
     (tmp_path / "settings.toml").write_text(f'[[notification]]\nname = "ops"\n{key} = "slack://{SECRET}"')
-    with pytest.raises(ConfigurationError, match=r"url_env|variable or file") as caught:
+    with pytest.raises(ConfigurationError, match="set url_env or url_file") as caught:
         load_settings(config=tmp_path / "settings.toml")
     assert SECRET not in str(caught.value)
 
