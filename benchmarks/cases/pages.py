@@ -15,7 +15,7 @@ import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -23,7 +23,7 @@ from urllib.parse import quote
 
 import httpx
 
-from benchmarks.ledgers import SOURCE, record_runs
+from benchmarks.ledgers import BINDING, SOURCE, record_runs
 from benchmarks.model import Case, Figure, RunOptions, Series, Target
 from benchmarks.server import ledger_server, open_connection
 from ledger.api.http.permissions import PERMISSIONS
@@ -35,9 +35,9 @@ _PROGRAM = (sys.executable, "-m", "ledger.cli.main")
 _REQUESTS = 60
 _TARGET = Target("at most", 200)
 _EXCLUDED = re.compile(
-    r"/(stream|state|state/diff|export|ownership|drift|proofs/{operation_id}|checkpoints/{checkpoint})$"
+    r"/(stream|state|state/diff|export|ownership|drift|proofs/{operation_id}|checkpoints/{checkpoint})$|/plans/"
 )
-"""Streams, audits and whole inventories are not pages."""
+"""Streams, audits and whole inventories are not pages. Saved plans are not in the ledger."""
 _DEPTH = 3
 """Number of additional pages to follow in a list."""
 _FILTERS = {
@@ -51,6 +51,9 @@ _FILTERS = {
     "/objects": ["kind=BuiltinTag&identity=name%3D{name}"],
 }
 """Additional query strings to measure for each list."""
+_REVIEW = "/bindings/{binding_id}/runs/{run_id}/review"
+_REVIEW_QUERIES = ("start={ordinal}00", "text={name}", "kind=BuiltinTag&category=create")
+"""Query strings to measure on the review of a large plan."""
 _REQUIRED_QUERIES = {"/api/v1/objects": "kind=BuiltinTag&identity=%7B%22name%22%3A%22{name}%22%7D"}
 """Query strings of routes with required parameters."""
 
@@ -86,6 +89,8 @@ async def _measure(options: RunOptions) -> Sequence[Figure]:
     async with ledger_server(options.scratch) as dsns:
         runs, operations = options.choose_size(1000, 2), options.choose_size(1000, 2)
         await record_runs(dsns, runs=runs, operations=operations)
+        branch = BINDING.model_copy(update={"branch": "large"})
+        large_id = await record_runs(dsns, runs=1, operations=options.choose_size(100_000, 3), binding=branch)
         async with await ProjectionStore.open(dsns.projector) as projections:
             await projections.catch_up()
         async with open_connection(dsns.admin) as admin:
@@ -98,11 +103,19 @@ async def _measure(options: RunOptions) -> Sequence[Figure]:
                     route: await _time_route(client, route, ledger, options.choose_size(_REQUESTS, 1))
                     for route in _iter_routes()
                 }
+                large = replace(ledger, binding_id=large_id, runs=ledger.runs[:1])
+                first_view = await _time_route(client, _REVIEW, large, 1)
+                for query in _REVIEW_QUERIES:
+                    times = await _time_route(client, f"{_REVIEW}?{query}", large, options.choose_size(_REQUESTS, 1))
+                    timings[f"review of 100,000 operations, {query}"] = times
         scans = await _count_scans(dsns) - before
     scan_figure = Figure(
         "sequential scans of the event table", Series("scans", "scans", (scans,)), Target("at most", 0)
     )
-    return [*_build_figures(timings), scan_figure]
+    first_figure = Figure(
+        "review of 100,000 operations, first view", Series("time", "ms", tuple(first_view)), Target("at most", 10_000)
+    )
+    return [*_build_figures(timings), first_figure, scan_figure]
 
 
 def _build_figures(timings: Mapping[str, Sequence[float]]) -> Iterator[Figure]:
@@ -156,7 +169,8 @@ async def _load_parameters(dsns: Dsns) -> _Parameters:
         runs = [row["run_id"] for row in await connection.fetch("select run_id from ledger.artifact order by run_id")]
         operations = await connection.fetch(
             "select ordinal, operation_id, object_key, line::json -> 'identity' ->> 'name' as name"
-            " from ledger.plan_operation where plan_checksum = (select max(plan_checksum) from ledger.plan_operation)"
+            " from ledger.plan_operation where plan_checksum = "
+            "(select max(plan_checksum) from ledger.artifact where binding_id = 1)"
             " order by ordinal limit 1000"
         )
         head = await connection.fetchval("select head_position from ledger.binding where id = 1")

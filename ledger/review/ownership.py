@@ -28,7 +28,9 @@ def print_conflicts(page: Page, resources: Sequence[Resource], secrets: SecretFi
     """Print up to ``limit`` conflicts of each status, with both values and the owner."""
     conflicts = _list_conflicts(resources)
     for status, (heading, style) in _HEADINGS.items():
-        lines = sorted(_describe(resource, item, secrets) for resource, item in conflicts if item.status == status)
+        lines = sorted(
+            describe_conflict(resource, item, secrets) for resource, item in conflicts if item.status == status
+        )
         if not lines:
             continue
         page.add_line(Text(heading.format(len(lines)), style=style))
@@ -106,7 +108,8 @@ def _list_conflicts(resources: Sequence[Resource]) -> list[tuple[Resource, Field
     return [(resource, item) for resource in resources if resource.line for item in resource.line.conflicts]
 
 
-def _describe(resource: Resource, conflict: FieldConflict, secrets: SecretFields) -> str:
+def describe_conflict(resource: Resource, conflict: FieldConflict, secrets: SecretFields) -> str:
+    """Describe a conflict with both values and the owner."""
     kind, identity = conflict.locate(resource.kind, resource.identity)
     value, owner_value = conflict.format_values(kind, secrets)
     label = f"{format_object(kind, identity, secrets=secrets)} {format_name(conflict.field)}"

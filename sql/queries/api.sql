@@ -103,6 +103,11 @@ left join lateral (
 ) d on true
 order by o.ordinal;
 
+-- name: written_nodes
+-- The ordinal and node ID of the outcomes at the positions $2.
+select e.ordinal, e.body::jsonb ->> 'node_id' from unnest($2::bigint[]) as n (position)
+cross join lateral (select ordinal, body from ledger.event where binding_id = $1 and position = n.position offset 0) e;
+
 -- name: events_of_operation
 -- The outcomes of one operation at positions ($2, $3].
 select b.url, b.branch, e.position, e.event_id, e.kind, e.schema_version, e.run_id, e.operation_id, e.ordinal,

@@ -21,6 +21,7 @@ from ledger.api.http.streaming import CredentialCheck, HeadWatcher
 from ledger.app.approvals import Approvals
 from ledger.app.context import Context
 from ledger.app.ownership.reports import DriftChecker
+from ledger.app.planning.reviews import Reviews
 from ledger.app.queries.cursors import MAX_LENGTH
 from ledger.app.queries.objects import ObjectReader
 from ledger.app.queries.reader import LedgerReader
@@ -37,6 +38,7 @@ class ApiService:
     """The resources of a running API. ``submitter`` is None on a read-only server."""
 
     reader: LedgerReader
+    reviews: Reviews
     watch: HeadWatcher
     submitter: Submitter | None
     limits: ApiLimits

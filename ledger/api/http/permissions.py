@@ -32,6 +32,8 @@ PERMISSIONS: Permissions = {
     ("GET", f"{BASE}/bindings/{{binding_id}}/runs/{{run_id}}/summary"): _ALL,
     ("GET", f"{BASE}/bindings/{{binding_id}}/runs/{{run_id}}/operations"): _ALL,
     ("GET", f"{BASE}/bindings/{{binding_id}}/runs/{{run_id}}/operations/{{ordinal}}"): _ALL,
+    ("GET", f"{BASE}/bindings/{{binding_id}}/runs/{{run_id}}/review"): _ALL,
+    ("GET", f"{BASE}/plans/{{source}}/{{run_id}}"): _ALL,
     ("GET", f"{BASE}/bindings/{{binding_id}}/inbox"): _ALL,
     ("GET", f"{BASE}/bindings/{{binding_id}}/conflicts"): _ALL,
     ("GET", f"{BASE}/bindings/{{binding_id}}/not-converging"): _ALL,

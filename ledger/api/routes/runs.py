@@ -10,6 +10,7 @@ from starlette.responses import Response
 
 from ledger.api.http.dependencies import BindingId, CurrentCaller, Ordinal, Page, Paging, RunIdPath, Service, respond
 from ledger.api.http.permissions import BASE
+from ledger.app.planning.reviews import PlanReview, ReviewFilter
 from ledger.app.queries import models, run_models
 from ledger.app.queries.cursors import UtcDatetime
 from ledger.app.queries.filters import OperationFilter, RunFilter
@@ -123,6 +124,27 @@ async def get_operation(
 ) -> Response:
     """Return an operation with its payload, previous values and attempts."""
     return respond(request, await service.reader.get_operation(binding_id, run_id, ordinal))
+
+
+@router.get("/bindings/{binding_id}/runs/{run_id}/review", response_model=PlanReview, summary="Review a committed plan")
+async def review_run(
+    request: Request,
+    service: Service,
+    binding_id: BindingId,
+    run_id: RunIdPath,
+    query: Annotated[ReviewFilter, Query()],
+) -> Response:
+    """Return the changes in the ledger's copy of a plan. There are none until a writer has verified it."""
+    run = await service.reader.get_run_detail(binding_id, run_id)
+    return respond(request, await service.reviews.get_stored(run, query))
+
+
+@router.get("/plans/{source}/{run_id}", response_model=PlanReview, summary="Review a saved plan")
+async def review_plan(
+    request: Request, service: Service, source: RunIdPath, run_id: RunIdPath, query: Annotated[ReviewFilter, Query()]
+) -> Response:
+    """Return the changes of a plan in the server's `cache_dir`, and the checksum with which to commit it."""
+    return respond(request, await service.reviews.get_saved(source, run_id, query))
 
 
 @router.get("/bindings/{binding_id}/inbox", response_model=models.Page[models.CommandView], summary="List commands")

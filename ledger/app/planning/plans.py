@@ -51,7 +51,7 @@ from ledger.plan import SavedPlan, read_saved_plan
 from ledger.plan.artifact.reader import load_plan_artifact
 from ledger.plan.format.coverage import OnConflict
 from ledger.plan.format.manifest import decode_manifest, parse_manifest
-from ledger.plan.format.model import APPLICABLE_FORMATS
+from ledger.plan.format.model import APPLICABLE_FORMATS, PlanManifest
 from ledger.review.context import ReviewContext
 from ledger.review.origin import PlanOrigin
 from ledger.store.db.errors import LedgerUnavailableError
@@ -487,15 +487,12 @@ async def _compare_with_ledger(
     row = await ledger.get_binding(binding)
     if row is None:
         return ReviewContext()
-    try:
-        position = read_run_record(plan.run_dir).ledger_position
-    except RunDirectoryError:  # A plan from another tool has no run.json.
-        position = None
+    position = _read_position(plan.run_dir)
     committed = await ledger.get_run_commit(row.id, plan.manifest.run_id) is not None
     if not committed and position != row.head_position and (count := await _count_new_conflicts(ledger, row.id, plan)):
         objects = f"{count:,} object{'' if count == 1 else 's'}"
         reporter.warning(f"There are new conflicts on {objects} since this plan was made. Plan again to see them.")
-    return ReviewContext(stale=await _find_staleness(ledger, row.id, plan, position), committed=committed)
+    return ReviewContext(stale=await find_staleness(ledger, row.id, plan.manifest, plan.run_dir), committed=committed)
 
 
 async def _count_new_conflicts(ledger: Ledger, binding_id: int, plan: SavedPlan) -> int:
@@ -508,9 +505,15 @@ async def _count_new_conflicts(ledger: Ledger, binding_id: int, plan: SavedPlan)
     return count
 
 
-async def _find_staleness(ledger: Ledger, binding_id: int, plan: SavedPlan, position: int | None) -> list[Finding]:
+def _read_position(run_dir: Path) -> int | None:
+    try:
+        return read_run_record(run_dir).ledger_position
+    except RunDirectoryError:  # A plan from another tool has no run.json.
+        return None
+
+
+async def find_staleness(ledger: Ledger, binding_id: int, manifest: PlanManifest, run_dir: Path) -> list[Finding]:
     """Return the findings with which admission would refuse the plan as stale. An applied plan has none."""
-    manifest = plan.manifest
     if manifest.source is None:
         return []
     error = await check_staleness(
@@ -518,7 +521,7 @@ async def _find_staleness(ledger: Ledger, binding_id: int, plan: SavedPlan, posi
         binding_id,
         source=manifest.source,
         run_id=manifest.run_id,
-        ledger_position=position,
+        ledger_position=_read_position(run_dir),
         created_at=manifest.created_at,
     )
     if error is None:

@@ -11,7 +11,6 @@ from collections.abc import Mapping
 from typing import Annotated, Any, TypeVar
 
 from fastapi import APIRouter, Form, Request
-from fastapi import Query as Parameters
 from pydantic import BaseModel, Field, ValidationError
 from starlette.responses import RedirectResponse, Response
 
@@ -22,7 +21,7 @@ from ledger.app.commands import CommitRequest, ResumeRequest, StopRequest, deriv
 from ledger.app.queries.errors import IdempotencyConflictError
 from ledger.app.queries.run_models import RunDetail
 from ledger.core.errors import ApplyLedgerError, SecretInTextError
-from ledger.dashboard.rendering.pages import CsrfCheck, PageRenderer, Query, Renderer
+from ledger.dashboard.rendering.pages import CsrfCheck, PageRenderer, Renderer
 from ledger.dashboard.rendering.templating import href
 from ledger.events.commit import Policy
 
@@ -30,14 +29,7 @@ router = APIRouter()
 
 _RUN = "/bindings/{binding_id}/runs/{run_id}"
 _MAX_REASON_LENGTH = 70_000
-_LABELS = {"run": "Run", "expected_checksum": "Plan checksum", "reason": "Reason", "policy": "Policy"}
 RequestT = TypeVar("RequestT", bound=BaseModel)
-
-
-class CommitQuery(Query):
-    """Prefills the run. The checksum cannot be prefilled, because it must come from the reviewer."""
-
-    run: Annotated[str | None, Field(max_length=300)] = None
 
 
 class PolicyForm(BaseModel):
@@ -90,22 +82,14 @@ class StopForm(BaseModel):
     form_key: str = ""
 
 
-@router.get("/commit")
-async def commit_page(request: Request, renderer: Renderer, query: Annotated[CommitQuery, Parameters()]) -> Response:
-    """Show the commit form."""
-    return _render_commit_form(renderer, request, CommitForm(run=query.run or "").model_dump())
-
-
 @router.post("/commit", dependencies=[CsrfCheck])
 async def commit(request: Request, renderer: Renderer, form: Annotated[CommitForm, Form()]) -> Response:
     """Commit a reviewed plan. Submitting the form again has no effect."""
     try:
-        # Accept pasted checksums that contain spaces or capitals.
-        checksum = "".join(form.expected_checksum.split()).lower()
         body = _validate(
             CommitRequest,
-            run=form.run.strip(),
-            expected_checksum=checksum,
+            run=form.run,
+            expected_checksum=form.expected_checksum,
             url=form.url.strip() or None,
             branch=form.branch.strip() or None,
             reason=form.reason,
@@ -116,18 +100,18 @@ async def commit(request: Request, renderer: Renderer, form: Annotated[CommitFor
             **dict(body), actor=caller.actor, authenticated=caller.token_id is not None
         )
     except ApplyLedgerError as exc:
-        return _render_commit_form(renderer, request, form.model_dump(), exc)
+        return render_form(
+            renderer,
+            request,
+            "commit.html",
+            title="Commit a plan",
+            current="/plans",
+            error=exc,
+            entered=form.model_dump(),
+        )
     if receipt.binding_id is None or receipt.command_id is None:
         return RedirectResponse(href("/runs", submitted="commit"), status_code=303)
     return _redirect_to_run(receipt.binding_id, receipt.run_id, "commit")
-
-
-def _render_commit_form(
-    renderer: PageRenderer, request: Request, entered: Mapping[str, Any], error: ApplyLedgerError | None = None
-) -> Response:
-    return _render_form(
-        renderer, request, "commit.html", title="Commit a plan", current="/commit", error=error, entered=entered
-    )
 
 
 @router.get(_RUN + "/resume")
@@ -195,7 +179,8 @@ async def _render_run_form(
     entered: Mapping[str, Any],
     error: ApplyLedgerError | None = None,
 ) -> Response:
-    return _render_form(
+    renderer.service.require_submitter()
+    return render_form(
         renderer,
         request,
         f"{kind}.html",
@@ -221,7 +206,7 @@ async def _load_run(
         return None
 
 
-def _render_form(
+def render_form(
     renderer: PageRenderer,
     request: Request,
     template: str,
@@ -233,7 +218,6 @@ def _render_form(
     **values: Any,
 ) -> Response:
     """Render a form, preceded by the error of its last submission."""
-    renderer.service.require_submitter()
     if isinstance(error, UnauthenticatedError):
         raise error
     return renderer.render(
@@ -255,7 +239,7 @@ def _validate(kind: type[RequestT], **fields: Any) -> RequestT:
     try:
         return kind.model_validate(fields)
     except ValidationError as exc:
-        problems = sorted({_describe_field_error(str(error["loc"][0]), error["msg"], fields) for error in exc.errors()})
+        problems = sorted({f"{error['loc'][0]}: {error['msg']}" for error in exc.errors()})
         raise InvalidRequestError(
             f"The form is invalid ({'; '.join(problems)}).",
             checked="the form",
@@ -263,20 +247,6 @@ def _validate(kind: type[RequestT], **fields: Any) -> RequestT:
             found="; ".join(problems),
             next_action="correct these fields and submit the form again",
         ) from None
-
-
-def _describe_field_error(field: str, message: str, entered: Mapping[str, Any]) -> str:
-    """Describe an invalid field by its label, without quoting its value."""
-    text = str(entered.get(field, ""))
-    if not text and field in ("run", "expected_checksum"):
-        return f"{_LABELS[field]}: required"
-    if field == "expected_checksum":
-        invalid = sum(character not in "0123456789abcdef" for character in text)
-        detail = f", {invalid:,} of them not hexadecimal" if invalid else ""
-        return f"{_LABELS[field]}: {len(text):,} characters instead of 64 hexadecimal digits{detail}"
-    if field == "run":
-        return f"{_LABELS[field]}: must be SOURCE/RUN or RUN, using letters, digits, dots, dashes and underscores"
-    return f"{_LABELS.get(field, field)}: {message}"
 
 
 def _get_error_title(error: ApplyLedgerError) -> str:

@@ -1,25 +1,25 @@
-"""The overview and the destination page."""
+"""The home page and the pages of destinations."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated, Any
+from typing import Annotated, Literal
 
-from fastapi import APIRouter, Request
+from fastapi import APIRouter, Form, Request
 from fastapi import Query as Parameters
 from pydantic import Field
-from starlette.responses import Response
+from starlette.responses import RedirectResponse, Response
 
-from ledger.api.http.dependencies import BindingId
+from ledger.api.http.dependencies import BindingId, CurrentCaller, RunIdPath
 from ledger.app.queries.filters import RunFilter
 from ledger.app.queries.integrity import get_latest_checkpoints
 from ledger.app.queries.models import BindingHead
-from ledger.dashboard.rendering.overview import build_activity, get_destination_status, get_latest_event
-from ledger.dashboard.rendering.pages import PageRenderer, Query, Renderer
+from ledger.app.queries.run_models import RunView
+from ledger.dashboard.rendering.overview import get_destination_status, get_latest_event
+from ledger.dashboard.rendering.pages import CsrfCheck, PageRenderer, Query, Renderer
 
 router = APIRouter()
 
-CHARTED_RUNS = 300
 LISTED_RUNS = 10
 DESTINATIONS_PER_PAGE = 100
 
@@ -36,25 +36,56 @@ def get_next_after(bindings: Sequence[BindingHead], page: Sequence[BindingHead])
 
 
 @router.get("/")
-async def show_overview(
+async def show_home(request: Request, renderer: Renderer, caller: CurrentCaller) -> Response:
+    """Show every sync, what needs attention and the latest runs."""
+    syncs, bindings = await renderer.service.schedules.list(), await renderer.service.reader.list_bindings()
+    return renderer.render(
+        request,
+        "home.html",
+        fragment="_home.html",
+        title="Syncs",
+        current="/",
+        syncs=syncs if caller.can_read_events else [sync.redact() for sync in syncs],
+        unserved=[binding for binding in bindings if get_destination_status(binding) in ("no_writer", "stalled")],
+        recent=await _list_recent(renderer, None),
+    )
+
+
+@router.post("/syncs/{name}", dependencies=[CsrfCheck])
+async def control_sync(
+    renderer: Renderer,
+    caller: CurrentCaller,
+    name: RunIdPath,
+    command: Annotated[Literal["trigger", "pause", "unpause"], Form()],
+) -> Response:
+    """Start a pass, or pause or unpause a schedule."""
+    renderer.service.require_submitter()
+    schedules = renderer.service.schedules
+    if command == "pause":
+        await schedules.pause(name, actor=caller.actor, reason="Paused in the dashboard")
+    else:
+        await (schedules.trigger if command == "trigger" else schedules.unpause)(name)
+    return RedirectResponse("/", status_code=303)
+
+
+@router.get("/destinations")
+async def list_destinations(
     request: Request, renderer: Renderer, query: Annotated[DestinationsQuery, Parameters()]
 ) -> Response:
-    """Show the status of every destination and the latest runs."""
+    """Show the status of every destination."""
     reader = renderer.service.reader
     page = await reader.list_bindings(after=query.after, limit=DESTINATIONS_PER_PAGE)
     heads = await reader.list_heads()
     return renderer.render(
         request,
-        "overview.html",
-        title="Overview",
-        current="/",
+        "destinations.html",
+        title="Destinations",
+        current="/destinations",
         bindings=[(binding, get_destination_status(binding), get_latest_event(binding)) for binding in page],
         checkpoints=await get_latest_checkpoints(reader, page),
-        destinations={head.id: head for head in heads},
         total=len(heads),
         next_after=get_next_after(heads, page),
         has_previous=query.after > 0,
-        **await _load_activity(renderer, None),
     )
 
 
@@ -66,14 +97,12 @@ async def show_binding(request: Request, renderer: Renderer, binding_id: Binding
         request,
         "binding.html",
         title=f"{binding.branch} at {binding.url}",
-        current="/",
+        current="/destinations",
         binding=binding,
         state=get_destination_status(binding),
-        **await _load_activity(renderer, binding_id),
+        recent=await _list_recent(renderer, binding_id),
     )
 
 
-async def _load_activity(renderer: PageRenderer, binding_id: int | None) -> dict[str, Any]:
-    page = await renderer.service.reader.list_runs(RunFilter(binding_id), cursor=None, limit=CHARTED_RUNS)
-    runs = page.items
-    return {"activity": build_activity(runs), "recent": runs[:LISTED_RUNS], "all_charted": page.next is None}
+async def _list_recent(renderer: PageRenderer, binding_id: int | None) -> list[RunView]:
+    return (await renderer.service.reader.list_runs(RunFilter(binding_id), cursor=None, limit=LISTED_RUNS)).items

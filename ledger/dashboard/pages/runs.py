@@ -12,14 +12,15 @@ from starlette.responses import Response
 
 from ledger.api.http.dependencies import BindingId, CurrentCaller, Ordinal, RunIdPath
 from ledger.api.routes.runs import KindName, SourceName
+from ledger.app.planning.reviews import ReviewFilter
 from ledger.app.queries.cursors import MAX_LENGTH, to_utc
 from ledger.app.queries.filters import OperationFilter, RunFilter
 from ledger.app.queries.models import OutcomeName
-from ledger.app.queries.run_models import RunDetail, RunStateName
+from ledger.app.queries.run_models import RunStateName
 from ledger.audit.history.timeline import format_policy
 from ledger.audit.model.records import try_parse_object
 from ledger.dashboard.rendering import run_view
-from ledger.dashboard.rendering.pages import PageRenderer, Query, Renderer
+from ledger.dashboard.rendering.pages import Query, Renderer
 from ledger.events.catalog import StoredEvent
 from ledger.plan.format.asserted import asserted_fields, get_removed_fields
 from ledger.plan.format.canonical import object_key
@@ -28,6 +29,7 @@ router = APIRouter()
 
 RUNS_PER_PAGE = 50
 OPERATIONS_PER_PAGE = 100
+MAX_CHANGES = 25
 MAX_COMMANDS = 20
 MAX_STEPS = 20
 
@@ -109,7 +111,7 @@ async def show_run(
     run_id: RunIdPath,
     query: Annotated[RunQuery, Parameters()],
 ) -> Response:
-    """Show a run with its errors, progress, timeline and operations."""
+    """Show a run with its errors, changes and timeline."""
     reader = renderer.service.reader
     binding = await reader.get_head(binding_id)
     run = await reader.get_run_detail(binding_id, run_id, messages=caller.can_read_events)
@@ -118,7 +120,6 @@ async def show_run(
     failed_operation = None
     if run.unsettled and run.plan_stored:
         failed_operation = await reader.get_operation(binding_id, run_id, run.unsettled[-1].ordinal)
-    partial = request.headers.get("hx-request") == "true"
     return renderer.render(
         request,
         "run.html",
@@ -140,7 +141,7 @@ async def show_run(
         policy=format_policy(run.commit.policy.model_dump()),
         # The parameter may come from an old link, so confirm only a command that is still queued.
         submitted=next((command.kind for command in run.queued_commands if command.kind == query.submitted), None),
-        **({} if partial else await _load_operations(renderer, run, OperationsQuery())),
+        review=await renderer.service.reviews.get_stored(run, ReviewFilter(limit=MAX_CHANGES)),
     )
 
 
@@ -162,15 +163,12 @@ async def list_operations(
         current="/runs",
         run=run,
         binding=await renderer.service.reader.get_head(binding_id),
-        **await _load_operations(renderer, run, query),
+        operations=await renderer.service.reader.list_operations(
+            binding_id, run_id, query.to_filter(), cursor=query.cursor, limit=OPERATIONS_PER_PAGE
+        ),
+        query=query,
+        outcomes=get_args(OutcomeFilter),
     )
-
-
-async def _load_operations(renderer: PageRenderer, run: RunDetail, query: OperationsQuery) -> dict[str, Any]:
-    operations = await renderer.service.reader.list_operations(
-        run.binding_id, run.run_id, query.to_filter(), cursor=query.cursor, limit=OPERATIONS_PER_PAGE
-    )
-    return {"operations": operations, "query": query, "outcomes": get_args(OutcomeFilter)}
 
 
 @router.get("/bindings/{binding_id}/runs/{run_id}/operations/{ordinal}")

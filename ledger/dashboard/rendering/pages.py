@@ -53,20 +53,6 @@ def sanitize_local_url(url: str) -> str:
     return url if is_local and url.isascii() and url.isprintable() and "\\" not in url else "/"
 
 
-NAVIGATION: tuple[tuple[str, str], ...] = (
-    ("/", "Overview"),
-    ("/runs", "Runs"),
-    ("/objects", "Objects"),
-    ("/conflicts", "Conflicts"),
-    ("/inbox", "Inbox"),
-    ("/refused", "Refused"),
-    ("/verification", "Verification"),
-    ("/workers", "Workers"),
-    ("/commit", "Commit"),
-)
-"""The path and label of each navigation link."""
-
-
 class Query(BaseModel):
     """Base class of query parameters. Unknown parameters are rejected, and empty form fields are ignored."""
 
@@ -103,15 +89,6 @@ class Frame:
     def can_read_events(self) -> bool:
         """Whether the user may read events."""
         return self.caller is not None and self.caller.can_read_events
-
-    @property
-    def navigation(self) -> list[tuple[str, str]]:
-        """The navigation links that the user may follow."""
-        return [
-            (path, name)
-            for path, name in NAVIGATION
-            if self.can("GET", path) and (self.accepts_commands or path != "/commit")
-        ]
 
     @property
     def form_key(self) -> str:

@@ -1,4 +1,4 @@
-"""Labels and colours of states. The label of a run's status is its name in the run model."""
+"""Labels and colours of states."""
 
 from __future__ import annotations
 
@@ -26,9 +26,23 @@ STATES: Mapping[str, State] = {
     "failed": State("bad", "failed", "An operation failed and is proven to have written nothing"),
     "interrupted": State("bad", "interrupted", "Stopped at an operation that may have written"),
     "refused": State("bad", "refused", "The plan was refused, and this attempt wrote nothing"),
-    "waiting": State("warn", "waiting", "The plan is waiting for approval"),
+    "waiting": State("warn", "waiting for approval", "The plan is waiting for approval"),
     "rejected": State("bad", "rejected", "An approver rejected the plan"),
     "superseded": State("quiet", "superseded", "Another plan of the same source took its place"),
+    # Syncs
+    "in_sync": State("good", "in sync", "The last pass left nothing to apply"),
+    "syncing": State("busy", "syncing", "A run is queued or in progress"),
+    "conflicts": State("warn", "conflicts", "Another source owns a field and has a different value"),
+    "failing": State("bad", "failing", "The last pass or run did not succeed"),
+    "pending": State("quiet", "not synced yet", "No pass has succeeded yet"),
+    # Changes
+    "create": State("good", "create", "A new object"),
+    "update": State("busy", "update", "An object with changed fields"),
+    "delete": State("bad", "delete", "The object is removed from the destination"),
+    "conflict": State("warn", "conflict", "A value differs from that of its owner"),
+    "protected": State("warn", "protected", "The plan overwrites a protected value"),
+    "skip": State("quiet", "skipped", "Left out of the plan"),
+    "kept": State("quiet", "kept", "Not in the source. It stays at the destination."),
     # Operations
     "skipped": State("quiet", "skipped", "A delete that is recorded but not executed"),
     "unknown": State("bad", "unknown", "The response was lost, so the operation may have written"),

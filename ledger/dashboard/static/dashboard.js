@@ -11,7 +11,6 @@
   const applyTheme = () => {
     if (theme === "light" || theme === "dark") root.dataset.theme = theme;
     else delete root.dataset.theme;
-    document.dispatchEvent(new CustomEvent("theme"));
   };
   applyTheme();
 
@@ -71,7 +70,6 @@
     }, Math.max(0, MIN_REFRESH_INTERVAL - (Date.now() - lastRefresh)));
   };
   let stream = null;
-  let wasLive = false;
   const syncStream = () => {
     const live = document.querySelector("[data-live]");
     if (live === null || document.hidden) {
@@ -79,7 +77,6 @@
       stream = null;
       return;
     }
-    wasLive = true;
     if (stream === null && live.dataset.stream) {
       stream = new EventSource(live.dataset.stream);
       for (const kind of live.dataset.kinds.split(" ")) stream.addEventListener(kind, refresh);
@@ -145,10 +142,6 @@
     for (const details of findDetails("details:not([open])")) details.open = opened.has(getSummary(details));
     updateAges();
     syncStream();
-    if (wasLive && document.querySelector("[data-live]") === null) {
-      wasLive = false;
-      document.body.dispatchEvent(new CustomEvent("run-ended"));
-    }
     document.dispatchEvent(new CustomEvent("drawn"));
   });
   document.addEventListener("visibilitychange", () => {

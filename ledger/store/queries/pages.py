@@ -189,6 +189,10 @@ class PageQueries:
         )
         return [_parse_operation(row, binding_id, run_id) for row in rows]
 
+    async def get_written_nodes(self, binding_id: int, positions: Sequence[int]) -> dict[int, str | None]:
+        """Return the node IDs of the outcomes at these positions, by ordinal."""
+        return dict(await self._session.fetch_all("written_nodes", binding_id, positions))
+
     async def list_events(
         self,
         binding_id: int,

@@ -18,10 +18,8 @@ from tests.support.web.browser import NARROW, SCHEMES, WIDE, chromium
 from tests.support.web.page_examples import ALL, EMPTY, PUBLIC, Example
 
 SIZES = {"wide": WIDE, "narrow": NARROW}
-CHART_DELAY = 250
-"""Milliseconds to wait for the chart."""
 
-FORBIDDEN: Sequence[Example] = [("no-rights", "/commit")]
+FORBIDDEN: Sequence[Example] = [("no-rights", "/bindings/1/events")]
 MISSING: Sequence[Example] = [("not-there", "/bindings/9")]
 
 
@@ -55,7 +53,6 @@ async def _capture(site: Site, role: Role | None, examples: Sequence[Example], f
     window = await site.window(role)
     for name, path in examples:
         await window.page.goto(site.origin + path)
-        await window.page.wait_for_timeout(CHART_DELAY)
         for size, (width, height) in SIZES.items():
             await window.page.set_viewport_size({"width": width, "height": height})
             for scheme in SCHEMES:

@@ -28,15 +28,6 @@ async def live(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[LiveSi
         yield running
 
 
-async def _log_in(window: MonitoredPage, token: str, path: str) -> None:
-    """Log in by typing into the field, which has the focus."""
-    await window.page.goto(window.origin + path)
-    await expect(window.page).to_have_title("Log in · apply-ledger")
-    await window.page.keyboard.type(token)
-    await window.page.keyboard.press("Enter")
-    await expect(window.page.get_by_role("button", name="Log out")).to_be_visible()
-
-
 @pytest.mark.rules("G5", "P122", "P125", "P126")
 async def test_g05_commit_fail_and_resume_by_keyboard(live: LiveSite, browser: Browser) -> None:
     live.cli.source(*SIX)
@@ -47,11 +38,10 @@ async def test_g05_commit_fail_and_resume_by_keyboard(live: LiveSite, browser: B
     token = await live.token("ada", "operator")
     async with live.writer(), open_window(browser, live.origin) as window:
         page, keys = window.page, window.page.keyboard
-        await _log_in(window, token, "/commit")
-        await window.tab_to("Run")
-        await keys.type(planned["run"])
-        await window.tab_to("Plan checksum")
-        await keys.type(planned["plan_checksum"])
+        await window.log_in(token, "/plans")
+        await window.tab_to(planned["run"])
+        await keys.press("Enter")
+        await expect(page.locator("#list tbody tr")).to_have_count(6)
         await window.tab_to("Reason")
         await keys.type("from the page <b>by keys</b>")
         await window.tab_to("Commit this plan")
@@ -93,11 +83,12 @@ async def test_g05_commit_fail_and_resume_by_keyboard(live: LiveSite, browser: B
         # Every section shows the final state, still without a reload.
         await expect(_fact(window, "applied_operations")).to_have_text("6")
         await expect(_fact(window, "may_have_partially_written")).to_have_text("no")
+        await page.get_by_text("Timeline and technical details").click()
         commands = page.get_by_role("region", name="Commands for this run")
         await expect(commands.locator("tbody .chip")).to_have_text(["closed", "closed"])
         await expect(page.locator("dt", has_text=re.compile("^Ended$")).locator("+ dd")).to_contain_text("UTC")
         await expect(page.locator("#progress .notice.good")).to_have_count(0)
-        await expect(page.locator("#operations td .chip")).to_have_text(["applied"] * 6)
+        await expect(page.locator("#changed td .chip")).to_have_text(["create"] * 6)
         await expect(page.get_by_text("from the page <b>by keys</b>").first).to_be_visible()
         await window.require_accessible()
         await window.require_clean()
@@ -107,7 +98,7 @@ async def test_g05_commit_fail_and_resume_by_keyboard(live: LiveSite, browser: B
 async def test_dashboard_recovers_from_database_outage(live: LiveSite, browser: Browser) -> None:
     token = await live.token("bob", "auditor")
     async with open_window(browser, live.origin) as window:
-        await _log_in(window, token, "/runs")
+        await window.log_in(token, "/runs")
         await live.stop_database()
         await window.open("/runs", status=503)
         await expect(window.page.locator("h1")).to_have_text("The ledger cannot be reached")

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-
 import pytest
 from playwright.async_api import expect
 
@@ -37,31 +35,12 @@ async def test_refresh_keeps_focus(site: Site, name: str) -> None:
 async def test_refresh_keeps_details_open(site: Site) -> None:
     window = await site.window(Role.OPERATOR)
     await window.open("/bindings/1/runs/run-waits")
-    plan = window.page.locator("#progress details").first
+    await window.page.get_by_text("Timeline and technical details").click()
+    plan = window.page.locator("#internals details").first
     await plan.locator("summary").click()
     await expect(plan.locator(".hash")).to_be_visible()
     await window.page.evaluate(_REFRESH)
     await expect(window.page.locator("#progress h1")).to_have_text("Run run-waits")
     await expect(plan.locator(".hash")).to_be_visible()
-    await window.require_clean()
-    await window.page.context.close()
-
-
-async def test_chart_legend_shows_totals(site: Site) -> None:
-    window = await site.window(Role.READER)
-    await window.open("/bindings/1")
-    await expect(window.page.locator(".since time").first).to_have_text(re.compile(r" ago$|^just now$"))
-    values = window.page.locator(".u-legend .u-value")
-    await expect(values).to_have_count(4)
-    text = await values.all_inner_texts()
-    assert text[0].startswith("20")
-    assert "–" not in "".join(text)
-    counts = [int(value.replace(",", "")) for value in text[1:]]
-    table = await window.page.evaluate(
-        "[...document.querySelectorAll('#activity-table tbody tr')].map((row) =>"
-        " [...row.querySelectorAll('td[data-n]')].map((cell) => Number(cell.dataset.n)))"
-    )
-    applied, _, failed, unknown = (sum(column) for column in zip(*table, strict=True))
-    assert counts == [unknown, failed, applied]
     await window.require_clean()
     await window.page.context.close()

@@ -65,9 +65,13 @@ async def test_empty_ledger_pages_pass_checks(empty_site: Site) -> None:
 
 async def test_forbidden_page_names_required_role(site: Site) -> None:
     window = await site.window(Role.READER)
-    await window.open("/")
-    assert await window.page.get_by_role("link", name="Commit", exact=True).count() == 0
-    for path in ("/bindings/1/events", EXAMPLES["/bindings/{binding_id}/objects/{object_key}"][0][1], "/commit"):
+    await window.open("/bindings/1/runs/run-create")
+    assert await window.page.get_by_role("button", name="Plan a revert").count() == 0
+    for path in (
+        "/bindings/1/events",
+        EXAMPLES["/bindings/{binding_id}/objects/{object_key}"][0][1],
+        "/bindings/1/runs/run-waits/stop",
+    ):
         await window.open(path, status=403)
         text = await window.page.inner_text("main")
         assert "reader" in text
@@ -92,6 +96,7 @@ async def test_error_page_passes_checks(window: MonitoredPage, path: str, status
 async def _check_page(window: MonitoredPage) -> None:
     """Check both colour schemes, the narrow layout and the browser's error reports."""
     page = window.page
+    await page.evaluate("document.querySelector('#internals')?.setAttribute('open', '')")
     await page.emulate_media(color_scheme="light")
     await window.require_accessible()
     await page.emulate_media(color_scheme="dark")

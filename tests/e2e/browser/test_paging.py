@@ -13,7 +13,7 @@ from tests.support.web.browser import TIMEOUT
 pytestmark = [*BROWSER_MARKS, pytest.mark.timeout(120)]
 expect.set_options(timeout=TIMEOUT)
 
-RUN = "/bindings/1/runs/run-hostile"
+OPERATIONS = "/bindings/1/runs/run-hostile/operations"
 
 
 @pytest.fixture(autouse=True)
@@ -28,7 +28,7 @@ async def _expect_first_operation(page: Page, ordinal: int) -> None:
 
 async def test_pagination_updates_url_and_keeps_focus(site: Site) -> None:
     window = await site.window(Role.READER)
-    await window.open(RUN)
+    await window.open(OPERATIONS)
     await _expect_first_operation(window.page, 0)
     await window.tab_to("Next")
     await window.page.keyboard.press("Enter")
@@ -45,7 +45,7 @@ async def test_pagination_updates_url_and_keeps_focus(site: Site) -> None:
     await window.page.reload()
     await _expect_first_operation(window.page, 2)
     await window.page.go_back()
-    await expect(window.page).to_have_url(site.origin + RUN)
+    await expect(window.page).to_have_url(site.origin + OPERATIONS)
     await _expect_first_operation(window.page, 0)
     await window.require_clean()
     await window.page.context.close()
@@ -53,7 +53,7 @@ async def test_pagination_updates_url_and_keeps_focus(site: Site) -> None:
 
 async def test_filter_updates_url(site: Site) -> None:
     window = await site.window(Role.READER)
-    await window.open(RUN)
+    await window.open(OPERATIONS)
     await window.page.locator("#operations-outcome").focus()
     await window.page.keyboard.type("unknown")
     await window.tab_to("Filter")
@@ -68,7 +68,7 @@ async def test_filter_updates_url(site: Site) -> None:
 
 async def test_failed_fetch_keeps_table_and_marks_it_stale(site: Site) -> None:
     window = await site.window(Role.READER)
-    await window.open(RUN)
+    await window.open(OPERATIONS)
 
     async def unavailable(route: Route) -> None:
         await route.fulfill(status=503, body="<p>not now</p>", content_type="text/html")

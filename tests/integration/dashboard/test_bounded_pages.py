@@ -37,7 +37,7 @@ async def _read_all_pages(user: Visitor, path: str) -> list[str]:
     return pages
 
 
-@pytest.mark.parametrize("path", ["/", "/workers"])
+@pytest.mark.parametrize("path", ["/destinations", "/workers"])
 async def test_destinations_are_paginated_with_total(site: Served, monkeypatch: pytest.MonkeyPatch, path: str) -> None:
     async with visitor(site, Role.READER) as reader:
         [full] = await _read_all_pages(reader, path)
@@ -47,7 +47,7 @@ async def test_destinations_are_paginated_with_total(site: Served, monkeypatch: 
     assert _DESTINATIONS.findall(full) == ["1", "2"]
     assert [_DESTINATIONS.findall(page) for page in pages] == [["1"], ["2"]]
     for page in pages:
-        assert ("2 total" if path == "/" else "1 without a writer") in page
+        assert ("2 total" if path == "/destinations" else "1 without a writer") in page
         assert ("First page" in page) == (page is pages[1])
         assert page.count("/bindings/2/runs/") >= full.count("/bindings/2/runs/") - 1, "runs keep their destinations"
 

@@ -17,6 +17,7 @@ from ledger.app.tokens import Role
 from ledger.dashboard.application import ROUTERS
 from ledger.store.db.errors import LedgerUnavailableError
 from tests.support.ledgers.dashboard_scenario import ENDLESS, REVERSED
+from tests.support.ledgers.events import URL
 from tests.support.servers.postgres import ROLES, PostgresServer, migrate_fully
 from tests.support.web.api import Served, served
 from tests.support.web.page_examples import ALL, EXAMPLES
@@ -50,7 +51,8 @@ class _Page(HTMLParser):
             for name in attributes
             if name.startswith(("on", "hx-on", "data-hx-on")) or name == "style"
         ]
-        for name in _URLS & set(attributes):
+        is_infrahub_link = tag == "a" and (attributes.get("href") or "").startswith(f"{URL}/objects/")
+        for name in () if is_infrahub_link else _URLS & set(attributes):
             if not (attributes[name] or "").startswith(("/", "#")) or (attributes[name] or "").startswith("//"):
                 self.problems.append(f"{name}={attributes[name]}")
         if tag == "style" or (tag == "script" and "src" not in attributes):
@@ -129,7 +131,7 @@ async def test_static_files_are_public_and_immutable(site: Served) -> None:
     async with visitor(site, Role.OPERATOR) as user:
         text = (await user.get("/")).text
         files = set(re.findall(r'"(/static/[^"]+)"', text))
-        assert {path.rsplit("/", 1)[1] for path in files} >= {"dashboard.css", "dashboard.js", "chart.js", "mark.svg"}
+        assert {path.rsplit("/", 1)[1] for path in files} >= {"dashboard.css", "dashboard.js", "keys.js", "mark.svg"}
         user.client.cookies.clear()
         for path in files:
             response = await user.get(path)
@@ -169,7 +171,7 @@ async def test_g11_errors_are_rendered_as_pages(site: Served, monkeypatch: pytes
         "/runs?since=0001-01-01T00:00:00%2B14:00": (422, "InvalidRequestError"),
         "/runs?until=9999-12-31T23:59:59-14:00": (422, "InvalidRequestError"),
         "/runs?cursor=AAAA": (400, "InvalidCursorError"),
-        "/commit": (403, "OrdersNotTakenError"),
+        "/bindings/1/runs/run-waits/stop": (403, "OrdersNotTakenError"),
     }
     async with visitor(site, Role.OPERATOR) as user:
         for path, (status, code) in failures.items():

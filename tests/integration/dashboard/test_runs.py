@@ -35,7 +35,7 @@ def _runs(text: str) -> list[str]:
 
 async def test_overview_shows_destination_status(site: Served) -> None:
     async with visitor(site, Role.READER) as user:
-        text = _extract_text((await user.get("/")).text)
+        text = _extract_text((await user.get("/destinations")).text)
         assert "commands queued" in text
         assert "no writer" in text
         assert "1 command oldest" in text
@@ -46,19 +46,7 @@ async def test_overview_shows_destination_status(site: Served) -> None:
         signed = (await user.get(f"{BASE}/bindings/1")).json()["head_position"] - 1
         assert f"at event {signed:,}; 0 events since" in text, "the overview must not claim verification"
         assert "covers" not in text
-        assert 'href="/verification?binding=2">none</a>' in (await user.get("/")).text
-
-
-async def test_activity_table_matches_run_counts(site: Served) -> None:
-    async with visitor(site, Role.READER) as user:
-        text = (await user.get("/bindings/1")).text
-        table = re.search(r'(?s)<table id="activity-table".*?</table>', text)
-        assert table is not None
-        cells = [int(value) for value in re.findall(r'data-n="(\d+)"', table[0])]
-        runs = (await user.get(f"{BASE}/bindings/1/runs?limit=500")).json()["items"]
-        for index, name in enumerate(("applied", "skipped", "failed", "unknown")):
-            assert sum(cells[index::4]) == sum(run[name] for run in runs), name
-        assert 'data-chart="activity-table"' in text
+        assert 'href="/verification?binding=2">none</a>' in (await user.get("/destinations")).text
 
 
 async def test_run_filters(site: Served) -> None:

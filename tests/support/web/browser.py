@@ -98,6 +98,14 @@ class MonitoredPage:
         assert response is not None
         assert response.status == status, f"{path}: {response.status}"
 
+    async def log_in(self, token: str, path: str) -> None:
+        """Follow a link, and log in by typing into the field that has the focus."""
+        await self.page.goto(self.origin + path)
+        await self.page.locator("#token:focus").wait_for()
+        await self.page.keyboard.type(token)
+        await self.page.keyboard.press("Enter")
+        await self.page.wait_for_url(self.origin + path)
+
     async def tab_to(self, name: str) -> None:
         """Press Tab until the named element has the focus, and check that the focus is visible."""
         seen = []

@@ -23,7 +23,8 @@ _RUN = f"/bindings/1/runs/{HOSTILE_RUN.run_id}"
 _LAST = len(HOSTILE_RUN.operations) - 1
 
 EXAMPLES: Mapping[str, Sequence[Example]] = {
-    "/": [("overview", "/")],
+    "/": [("home", "/")],
+    "/destinations": [("destinations", "/destinations")],
     "/bindings/{binding_id}": [("binding", "/bindings/1"), ("binding-hostile", "/bindings/2")],
     "/runs": [("runs", "/runs"), ("runs-none", "/runs?state=refused&source=nobody")],
     "/bindings/{binding_id}/runs/{run_id}": [
@@ -39,7 +40,11 @@ EXAMPLES: Mapping[str, Sequence[Example]] = {
     ],
     "/bindings/{binding_id}/runs/{run_id}/resume": [("resume", f"{_RUN}/resume")],
     "/bindings/{binding_id}/runs/{run_id}/stop": [("stop", "/bindings/1/runs/run-waits/stop")],
-    "/commit": [("commit", "/commit")],
+    "/bindings/{binding_id}/runs/{run_id}/review": [
+        ("review", f"{_RUN}/review"),
+        ("review-unverified", "/bindings/2/runs/run-lost/review"),
+    ],
+    "/plans": [("plans", "/plans")],
     "/objects": [
         ("objects", "/objects"),
         ("objects-found", "/objects?kind=BuiltinTag&identity=name%3Dred"),
@@ -67,14 +72,14 @@ EXAMPLES: Mapping[str, Sequence[Example]] = {
 """Examples by route."""
 
 PUBLIC: Sequence[Example] = [("login", "/login")]
-EXEMPT_ROUTES = {"/static/{version}/{name:path}", "/login"}
-"""Routes that need no entry in ``EXAMPLES``."""
+EXEMPT_ROUTES = {"/static/{version}/{name:path}", "/login", "/plans/{source}/{run_id}"}
+"""Routes that need no entry in ``EXAMPLES``. Saved plans are checked by the tests that create them."""
 
 ALL: Sequence[Example] = [example for examples in EXAMPLES.values() for example in examples]
 EMPTY: Sequence[Example] = [
     (f"empty-{name}", path)
     for name, path in ALL
-    if path in ("/", "/runs", "/objects", "/conflicts", "/inbox", "/refused", "/verification", "/workers", "/commit")
+    if path in ("/", "/runs", "/objects", "/conflicts", "/inbox", "/refused", "/verification", "/workers", "/plans")
 ]
 """The pages that exist in an empty ledger."""
 

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from ledger.app.queries.models import BindingView, WriterView
 from ledger.dashboard.rendering.assets import Assets
-from ledger.dashboard.rendering.overview import MAX_BUCKETS, build_activity, get_destination_status, get_latest_event
+from ledger.dashboard.rendering.overview import get_destination_status, get_latest_event
 from ledger.dashboard.rendering.run_view import build_progress_bar, list_changes, parse_refusal
 from ledger.dashboard.rendering.states import STATES
 from ledger.dashboard.rendering.templating import (
@@ -91,32 +91,6 @@ def test_latest_event_has_highest_position() -> None:
     )
     assert actual is not None
     assert actual.position == 7
-
-
-@given(st.lists(st.tuples(st.integers(0, 4000 * 86400), st.integers(0, 9), st.integers(0, 9)), min_size=1, max_size=30))
-def test_activity_buckets_are_complete_and_contiguous(given_runs: list[tuple[int, int, int]]) -> None:
-    runs = [
-        make_run(ended_at=(NOW - timedelta(seconds=age)).isoformat(), applied=applied, failed=failed)
-        for age, applied, failed in given_runs
-    ]
-    actual = build_activity(runs)
-    assert actual is not None
-    assert sum(bucket.runs for bucket in actual.buckets) == len(runs)
-    assert sum(bucket.applied for bucket in actual.buckets) == sum(run.applied for run in runs)
-    assert sum(bucket.failed for bucket in actual.buckets) == sum(run.failed for run in runs)
-    assert len(actual.buckets) <= MAX_BUCKETS
-    steps = {later.start - former.start for former, later in zip(actual.buckets, actual.buckets[1:], strict=False)}
-    assert len(steps) <= 1
-
-
-def test_run_is_counted_at_its_end() -> None:
-    assert build_activity([]) is None
-    actual = build_activity([make_run(started_at="2026-11-29T10:59:00+00:00", ended_at="2026-11-29T11:01:00+00:00")])
-    assert actual is not None
-    assert (actual.width, [bucket.start.isoformat() for bucket in actual.buckets]) == (
-        "hour",
-        ["2026-11-29T11:00:00+00:00"],
-    )
 
 
 @given(st.integers(0, 10**6), st.integers(0, 10**6), st.integers(0, 3), st.integers(0, 3), st.integers(0, 10**6))
