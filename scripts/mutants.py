@@ -54,6 +54,13 @@ MUTANTS = (
         "tests/integration/incremental/test_cache.py::test_document_never_deletes_by_a_cached_value",
     ),
     Mutant(
+        "an altered plan is not offered for review",
+        "ledger/app/planning/reviews.py",
+        "plan.problems or ",
+        "",
+        "tests/integration/dashboard/test_reviews.py::test_saved_plan_is_shown_unless_altered",
+    ),
+    Mutant(
         "a stale batch is not written",
         "consumers/writer/apply.py",
         "raise BatchRefusedError(findings)",

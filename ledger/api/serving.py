@@ -17,6 +17,7 @@ from ledger.api.http.metrics import ApiMetrics
 from ledger.api.http.middleware import SecurityMiddleware
 from ledger.api.http.streaming import HeadWatcher
 from ledger.app.ownership.reports import DriftChecker
+from ledger.app.planning.reviews import Reviews
 from ledger.app.queries.connections import Connections, open_audit_ledger, open_reader, open_token_verifier
 from ledger.app.submit import Submitter
 from ledger.audit.checkpoints.keys import KeyFolder
@@ -26,6 +27,7 @@ from ledger.plan.storage.private_folder import remove_abandoned
 from ledger.runtime.http_server import Certificate, open_listener
 from ledger.runtime.http_server import serve_until as serve_application
 from ledger.settings.api import ApiLimits
+from ledger.settings.installation import Settings
 
 _SHUTDOWN_TIMEOUT = 5
 
@@ -38,7 +40,7 @@ async def open_api(
     submitter: Submitter | None,
     local: bool,
     keys: KeyFolder,
-    drift: DriftChecker,
+    settings: Settings,
     pages: PagesFactory | None = None,
 ) -> AsyncIterator[tuple[SecurityMiddleware, ApiService]]:
     """Connect to the ledger and yield the application and its service.
@@ -49,7 +51,7 @@ async def open_api(
         submitter: Accepts commit, resume and stop commands. None makes the server read-only.
         local: Disable authentication. ``listen`` allows this only on a loopback address.
         keys: The public keys that verify checkpoints.
-        drift: Reads the declared destinations.
+        settings: Declares the destinations and the folder of saved plans.
         pages: Creates the dashboard. None serves only the API.
 
     Raises:
@@ -69,7 +71,8 @@ async def open_api(
             metrics=metrics,
             audits=audits,
             keys=keys,
-            drift=drift,
+            drift=DriftChecker(settings),
+            reviews=Reviews(reader.ledger, settings),
         )
         try:
             yield create_app(service, None if local else tokens, pages), service

@@ -28,6 +28,7 @@ def build_document() -> dict[str, Any]:
         audits=unused,
         keys=unused,
         drift=unused,
+        reviews=unused,
     )
     return create_app(service, None).app.openapi()
 

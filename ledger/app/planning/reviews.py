@@ -126,7 +126,7 @@ class Reviews:
     async def _get_index(self, key: str, build: Callable[[], Awaitable[ChangeIndex]]) -> ChangeIndex:
         cache = self._indexes
         async with self._locks.setdefault(key, asyncio.Lock()):
-            index = cache[key] = cache.pop(key, None) or await build()
+            index = cache[key] = cache.pop(key) if key in cache else await build()
         while len(cache) > MAX_CACHED_PLANS or (
             len(cache) > 1 and sum(len(item.entries) for item in cache.values()) > MAX_CACHED_CHANGES
         ):

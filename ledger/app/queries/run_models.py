@@ -132,6 +132,7 @@ class CommitView(View):
     format_version: int
     reason: str
     policy: Policy
+    authenticated: bool = Field(default=False, description="Whether the API or the scheduler vouches for the actor.")
     traceparent: str | None
 
 

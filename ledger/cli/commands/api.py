@@ -78,7 +78,6 @@ async def run_server(
     """Print the address and how to log in, then serve the dashboard and the API until ``stop`` is set."""
     # Imported here so that the token commands do not load the web framework.
     from ledger.api.serving import is_loopback, open_api, serve_until
-    from ledger.app.ownership.reports import DriftChecker
     from ledger.app.queries.connections import Connections
     from ledger.app.submit import Submitter
     from ledger.audit.checkpoints.keys import KeyFolder
@@ -93,7 +92,7 @@ async def run_server(
         submitter=None if read_only else Submitter(app.context, remote=True),
         local=local,
         keys=KeyFolder(settings.checkpoint_keys),
-        drift=DriftChecker(settings),
+        settings=settings,
         pages=Dashboard,
     ) as (api, service):
         url = get_listener_url(listener, tls=tls is not None)

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterator
 
 import pytest
+from pathlib import Path
+from ledger.settings.installation import Settings
 
 from tests.support.ledgers.audit_scenario import create_audit_database
 from tests.support.ledgers.recorded_runs import Recorder, make_plan, recorder
@@ -19,10 +21,10 @@ async def recording(postgres18_ledger_dsns: dict[str, str]) -> AsyncIterator[Rec
 
 
 @pytest.fixture
-async def api(postgres18_ledger_dsns: dict[str, str], recording: Recorder) -> AsyncIterator[Served]:
+async def api(postgres18_ledger_dsns: dict[str, str], recording: Recorder, tmp_path: Path) -> AsyncIterator[Served]:
     """Serve a ledger with an applied, an interrupted and a queued run."""
     await record_sample_runs(recording)
-    async with served(postgres18_ledger_dsns) as server:
+    async with served(postgres18_ledger_dsns, settings=Settings(cache_dir=tmp_path / "runs")) as server:
         yield server
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import AsyncIterator
+from pathlib import Path
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -22,6 +23,7 @@ from ledger.settings.api import ApiLimits
 from ledger.store.ledger import ApiLedger
 from tests.support.ledgers.recorded_runs import Recorder, make_plan
 from tests.support.ledgers.store import connection_to
+from tests.support.plans.committed import save
 from tests.support.web.api import BASE, Served, served
 
 pytestmark = pytest.mark.integration
@@ -45,6 +47,8 @@ TABLE: dict[Endpoint, str] = {
     ("GET", "/api/v1/bindings/{binding_id}/inbox"): "reader auditor operator approver",
     ("GET", "/api/v1/bindings/{binding_id}/runs"): "reader auditor operator approver",
     ("GET", "/api/v1/bindings/{binding_id}/runs/{run_id}"): "reader auditor operator approver",
+    ("GET", "/api/v1/bindings/{binding_id}/runs/{run_id}/review"): "reader auditor operator approver",
+    ("GET", "/api/v1/plans/{source}/{run_id}"): "reader auditor operator approver",
     ("GET", "/api/v1/bindings/{binding_id}/runs/{run_id}/summary"): "reader auditor operator approver",
     ("GET", "/api/v1/bindings/{binding_id}/runs/{run_id}/operations"): "reader auditor operator approver",
     ("GET", "/api/v1/bindings/{binding_id}/runs/{run_id}/operations/{ordinal}"): "reader auditor operator approver",
@@ -80,6 +84,7 @@ _PLAN = make_plan("run-1")
 _NAMES = {
     "{binding_id}": "1",
     "{run_id}": "run-1",
+    "{source}": "sync",
     "{ordinal}": "0",
     "{name}": "tags",
     "{position}": "1",
@@ -106,7 +111,8 @@ def test_permissions_cover_exactly_the_routes(api: Served) -> None:
     assert documented == set(list_endpoints(api.app.app))
 
 
-async def test_each_role_on_each_endpoint(api: Served, recording: Recorder) -> None:
+async def test_each_role_on_each_endpoint(api: Served, recording: Recorder, tmp_path: Path) -> None:
+    save(tmp_path / "runs", "run-1", _PLAN.operations)
     [row] = await recording.ledger.list_bindings()
     signed = await publish_checkpoint(recording.ledger, row, [KEY])
     names = {"{checkpoint}": str(signed.event_position)}

@@ -34,6 +34,7 @@ from ledger.settings.installation import DestinationSettings, Settings
 from ledger.store.ledger import ApiLedger
 from tests.integration.api.conftest import record_sample_runs
 from tests.support.ledgers.recorded_runs import BINDING, make_plan, recorder
+from tests.support.plans.committed import save
 from tests.support.servers.postgres import run_in_thread
 from tests.support.web.api import BASE, listening, served
 
@@ -69,6 +70,7 @@ async def _record_examples(dsns: dict[str, str]) -> dict[str, Any]:
         return {
             "binding_id": recording.binding_id,
             "run_id": "run-1",
+            "source": "sync",
             "ordinal": 0,
             "operation_id": first.operation_id,
             "object_key": object_key(first.kind, first.identity).hex(),
@@ -87,6 +89,7 @@ def threaded_server(
 ) -> Iterator[tuple[str, str, dict[str, Any]]]:
     """Yield the URL, token and parameters of a server in another thread, because Schemathesis blocks this one."""
     target = run_in_thread(_record_examples(postgres18_ledger_dsns))
+    save(tmp_path / "runs", "run-1", make_plan("run-1").operations)
     ready: Future[tuple[str, str, asyncio.AbstractEventLoop, asyncio.Event]] = Future()
 
     async def serve() -> None:
@@ -95,7 +98,10 @@ def threaded_server(
         stop = asyncio.Event()
         async with await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger:
             commands = Submitter(Context(installation, ledger=ledger), remote=True)
-            async with served(postgres18_ledger_dsns, submitter=commands) as server, listening(server) as url:
+            async with (
+                served(postgres18_ledger_dsns, submitter=commands, settings=installation) as server,
+                listening(server) as url,
+            ):
                 ready.set_result((url, server.tokens[Role.OPERATOR], asyncio.get_running_loop(), stop))
                 await stop.wait()
 

@@ -268,7 +268,7 @@ async def test_footer_names_its_clocks(site: Served) -> None:
 async def test_empty_ledger_suggests_next_step(empty_dsns: Mapping[str, str]) -> None:
     async with served(empty_dsns) as site, visitor(site, Role.OPERATOR) as user:
         overview, runs = (await user.get("/")).text, (await user.get("/runs")).text
-        assert "Nothing has been committed yet" in overview
-        assert "apply-ledger plan --config-file" in overview
+        assert "No syncs yet" in overview
+        assert "apply-ledger sync --config-file" in overview
         assert "No runs yet" in runs
         assert "No matching run" in (await user.get("/runs?state=failed")).text

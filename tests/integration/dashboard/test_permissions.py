@@ -35,7 +35,13 @@ TABLE: dict[Endpoint, str] = {
     ("GET", "/bindings/{binding_id}/objects/{object_key}"): "auditor operator approver",
     ("GET", "/bindings/{binding_id}/events"): "auditor operator approver",
     ("GET", "/bindings/{binding_id}/events/{position}"): "auditor operator approver",
-    ("GET", "/commit"): "operator",
+    ("GET", "/destinations"): "reader auditor operator approver",
+    ("GET", "/plans"): "reader auditor operator approver",
+    ("GET", "/plans/{source}/{run_id}"): "reader auditor operator approver",
+    ("GET", f"{RUN}/review"): "reader auditor operator approver",
+    ("POST", f"{RUN}/review"): "approver",
+    ("POST", f"{RUN}/revert"): "operator",
+    ("POST", "/syncs/{name}"): "operator",
     ("POST", "/commit"): "operator",
     ("GET", f"{RUN}/resume"): "operator",
     ("POST", f"{RUN}/resume"): "operator",
@@ -50,7 +56,7 @@ _FORBIDDEN = "ForbiddenError"
 def _example(address: Endpoint) -> str:
     if address[1] in EXAMPLES:
         return EXAMPLES[address[1]][0][1]
-    return address[1].replace("{binding_id}", "1").replace("{run_id}", "run-create")
+    return address[1].format(binding_id=1, run_id="run-create", source="netbox", name="netbox")
 
 
 def test_permissions_cover_exactly_the_pages() -> None:
@@ -84,11 +90,11 @@ async def test_pages_require_session(site: Served) -> None:
             assert (response.status_code, response.text) == (303, ""), (address, headers)
 
 
-async def test_navigation_hides_unavailable_pages(site: Served) -> None:
+async def test_unavailable_commands_are_hidden(site: Served) -> None:
     async with visitor(site, Role.READER) as user:
-        assert 'href="/commit"' not in (await user.get("/")).text
+        assert "Plan a revert" not in (await user.get("/bindings/1/runs/run-create")).text
     async with visitor(site, Role.OPERATOR) as user:
-        assert 'href="/commit"' not in (await user.get("/")).text, "the server is read-only"
+        assert "Plan a revert" not in (await user.get("/bindings/1/runs/run-create")).text, "the server is read-only"
 
 
 async def test_reader_cannot_see_destination_messages(site: Served) -> None:

@@ -15,7 +15,6 @@ from ledger.api.application import PagesFactory
 from ledger.api.http.dependencies import ApiService
 from ledger.api.http.middleware import SecurityMiddleware
 from ledger.api.serving import listen, open_api, serve_until
-from ledger.app.ownership.reports import DriftChecker
 from ledger.app.queries.connections import Connections
 from ledger.app.submit import Submitter
 from ledger.app.tokens import Role, generate_token
@@ -78,9 +77,9 @@ async def served(
     created = tokens if tokens is not None else await make_tokens(dsns)
     chosen = limits or ApiLimits(requests_per_second=1e6, burst=10**6, failed_logins_per_minute=1e6)
     folder = KeyFolder(keys or Path("/nonexistent/keys"))
-    drift = DriftChecker(settings or Settings())
+    settings = settings or Settings()
     server = open_api(
-        connections(dsns), limits=chosen, submitter=submitter, local=local, keys=folder, drift=drift, pages=pages
+        connections(dsns), limits=chosen, submitter=submitter, local=local, keys=folder, settings=settings, pages=pages
     )
     async with server as (app, service):
         yield Served(app, service, created)
