@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
 
 import pytest
-from pathlib import Path
-from ledger.settings.installation import Settings
 
+from ledger.settings.installation import Settings
 from tests.support.ledgers.audit_scenario import create_audit_database
 from tests.support.ledgers.recorded_runs import Recorder, make_plan, recorder
 from tests.support.servers.postgres import PostgresServer
