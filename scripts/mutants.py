@@ -299,6 +299,13 @@ MUTANTS = (
         "tests/integration/writer/test_approvals.py::test_waiting_plan_claims_nothing_and_blocks_nobody",
     ),
     Mutant(
+        "a rejected write is skipped",
+        "producers/diff/planner.py",
+        "self._rejections.match(draft.operation, values)",
+        "self._rejections.match(draft.operation)",
+        "tests/integration/producers/test_rejections.py::test_only_the_rejected_change_of_an_object_is_skipped",
+    ),
+    Mutant(
         "G2 lease is checked before sending",
         "consumers/infrahub/client/transport.py",
         "self._guard.before_send(write=_may_write(method, payload))",

@@ -35,7 +35,7 @@ _PROGRAM = (sys.executable, "-m", "ledger.cli.main")
 _REQUESTS = 60
 _TARGET = Target("at most", 200)
 _EXCLUDED = re.compile(
-    r"/(stream|state|state/diff|export|ownership|drift|proofs/{operation_id}|checkpoints/{checkpoint})$|/plans/"
+    r"/(stream|state|state/diff|export|ownership|rejections|drift|proofs/{operation_id}|checkpoints/{checkpoint})$|/plans/"
 )
 """Streams, audits and whole inventories are not pages. Saved plans are not in the ledger."""
 _DEPTH = 3

@@ -9,7 +9,11 @@ from typing import Literal, Protocol
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
+from ledger.core.text import shorten_text
 from ledger.events.catalog import ApprovalRequested, PlanDecided, PlanSuperseded
+
+APPROVAL_KINDS = frozenset({"approval.requested", "plan.approved", "plan.rejected", "plan.reopened", "plan.superseded"})
+REJECTED_BY = "rejected by "
 
 
 class RunEvent(Protocol):
@@ -56,6 +60,16 @@ class Approval(BaseModel):
     def is_pending(self) -> bool:
         """Whether the plan is waiting, or is approved and has not started since."""
         return self.state in ("waiting", "approved") and self.admission != "passed"
+
+    @property
+    def grant(self) -> Decision | None:
+        """The decision that lets the run start, if there is one."""
+        return self.decision if self.state == "approved" else None
+
+    def describe_rejection(self) -> str:
+        """Return who rejected the plan, why, and how to reopen it."""
+        who = f"{self.decision.by}: {shorten_text(self.decision.reason)}" if self.decision else "nobody"
+        return f"{REJECTED_BY}{who} (undo with `apply-ledger reopen {self.run_id}`)"
 
     def covers(self, fingerprint: str) -> bool:
         """Return whether this pending request makes another one for a plan with this fingerprint unnecessary."""

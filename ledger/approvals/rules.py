@@ -2,23 +2,36 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 from ledger.core.schema import DestinationSchema
 from ledger.events.approval_policy import ApprovalPolicy, ApprovalRules
 from ledger.events.commit import Policy
 from ledger.plan.artifact.reader import PlanArtifact
 from ledger.plan.artifact.stored_operations import collect_removed
+from ledger.plan.format.claims import ClaimChange
+from ledger.plan.format.model import PlannedOperation
+
+
+class PlanContent(NamedTuple):
+    """The parts of a plan that the rules read, for callers without its files."""
+
+    operations: Sequence[PlannedOperation] = ()
+    claims: Sequence[ClaimChange] = ()
 
 
 def list_approval_reasons(
-    artifact: PlanArtifact, schema: DestinationSchema, required: ApprovalPolicy, policy: Policy | None = None
+    artifact: PlanArtifact | PlanContent,
+    schema: DestinationSchema | None,
+    required: ApprovalPolicy,
+    policy: Policy | None = None,
 ) -> list[str]:
     """Return why a verified plan needs an approval, as clauses such as "it deletes 2 objects". Empty if it needs none.
 
     Args:
         artifact: The plan.
-        schema: The destination's schema.
+        schema: The destination's schema. Without it, ``kinds`` matches neither generics nor the far ends of links.
         required: The destination's setting.
         policy: The commit's policy, which can only add reasons.
     """
@@ -39,25 +52,27 @@ def list_approval_reasons(
         written = {item.target for item in artifact.operations if item.action != "delete"}
         if (total := len(written.union(collect_removed(artifact.operations)))) > rules.more_than:
             reasons.append(f"it changes {_count(total, 'object')}, more than {rules.more_than:,}")
-    named = {kind for name in rules.kinds for kind in schema.concrete_kinds(name)}
+    named = {kind for name in rules.kinds for kind in (schema.concrete_kinds(name) if schema else [name])}
     if named and (kinds := named.intersection(_iter_changed_kinds(artifact, schema))):
         reasons.append(f"it changes {', '.join(sorted(kinds))}")
     return reasons
 
 
-def has_changes(artifact: PlanArtifact) -> bool:
+def has_changes(artifact: PlanArtifact | PlanContent) -> bool:
     """Return whether a plan writes to the destination or forces a conflict."""
     return any(not item.is_recorded_delete for item in artifact.operations) or bool(list_forced_fields(artifact))
 
 
-def list_forced_fields(artifact: PlanArtifact) -> list[str]:
+def list_forced_fields(artifact: PlanArtifact | PlanContent) -> list[str]:
     """Return the fields that a plan takes from their owners, as ``node.field``. Admission refuses unlisted ones."""
     return sorted(f"{change.node}.{name}" for change in artifact.claims or () for name in change.forced)
 
 
-def _iter_changed_kinds(artifact: PlanArtifact, schema: DestinationSchema) -> Iterator[str]:
+def _iter_changed_kinds(artifact: PlanArtifact | PlanContent, schema: DestinationSchema | None) -> Iterator[str]:
     for operation in (item for item in artifact.operations if not item.is_recorded_delete):
         yield from operation.affected_kinds
+        if schema is None:
+            continue
         for reference in operation.relationships or ():
             # Writing the devices of a rack changes the rack of each device.
             relationship = schema.kinds[operation.kind].relationships[reference.field]

@@ -72,10 +72,14 @@ class ObjectOwnership(BaseModel):
             return "write"
         return "conflict"
 
+    def get_owned_value(self, field: str) -> OwnedValue:
+        """Return the owner of an owned field, and its value."""
+        return OwnedValue(owner=self.owners[field], value=self.claims[self.owners[field]].get(field))
+
     def find_contested(self, source: str, claim: Claim | None) -> dict[str, OwnedValue]:
         """Return the fields of a new claim that another source owns with a different value."""
         return {
-            field: OwnedValue(owner=owner, value=self.claims[owner].get(field))
+            field: self.get_owned_value(field)
             for field, owner in self.owners.items()
             if owner != source and claim is not None and claim.get(field) is not None
             if not same_bytes(claim.get(field), self.claims[owner].get(field))
@@ -105,13 +109,10 @@ class ObjectOwnership(BaseModel):
         elif was_claimant:
             self.orphan_of = source
 
-    def restore(self, source: str, earlier: Restoration, precedence: Precedence, *, is_new: bool) -> None:
-        """Apply a revert by ``source``. It can give away its own fields, and take back those that it may write."""
+    def restore(self, source: str, earlier: Restoration, *, is_new: bool) -> None:
+        """Apply a revert by ``source``. It can give away its own fields. Taking one back is a forced conflict."""
         for field, owner in earlier.owners.items():
-            value = self.claims.get(owner, Claim()).get(field)
-            if value is None or (owner == source and precedence.outranks(self.owners[field], owner, self.kind, field)):
-                continue
-            if self.decide(source, field, value, precedence) == "write" and source in (owner, self.owners[field]):
+            if self.owners.get(field) == source and self.claims.get(owner, Claim()).get(field) is not None:
                 self.owners[field] = owner
         if not self.claimants:
             self.orphan_of = earlier.orphan_of

@@ -28,6 +28,7 @@ from ledger.review.page import Page
 from ledger.review.summary import SIGNS, STYLES
 
 _EXCERPT_STYLES = {"+": "green", "-": "red", "@": "cyan"}
+_MAX_REASON_LENGTH = 400
 SUMMARY_LIMIT = 20
 """The number of resources listed per tier, kind and action without ``--detail``."""
 
@@ -111,7 +112,7 @@ class ResourceLists:
             line.append(f"  in {len(resource.steps) + 1} writes", style="italic")
         reason = resource.line.reason if resource.line is not None else None
         if reason:
-            line.append(f"  {shorten_text(reason)}", style="italic")
+            line.append(f"  {shorten_text(reason, _MAX_REASON_LENGTH)}", style="italic")
         if resource.line is not None and resource.line.shared_with:
             line.append(f"  shared with {shorten_text(', '.join(resource.line.shared_with))}", style="dim")
         self._page.add_line(line, 2)

@@ -41,7 +41,7 @@ class CoverageBuilder:
         """Return the line of a create or update, with observed and desired values of changed fields (H7, H8, H16)."""
         operation, differences = draft.operation, {}
         if draft.observed is not None:
-            observed = _get_observed_values(draft.observed, draft.changed, self._destination)
+            observed = get_observed_values(draft.observed, draft.changed, self._destination)
             desired = operation.field_values | (draft.step.field_values if draft.step else {})
             differences = {name: Difference(observed=observed[name], desired=desired[name]) for name in draft.changed}
         return _build_line(
@@ -99,7 +99,7 @@ class CoverageBuilder:
     ) -> CoverageLine:
         """Return the line of a recorded delete, with the object's current values (H9)."""
         plan = self._mapping.kinds[observed.kind]
-        values = _get_observed_values(observed, plan.fields, self._destination)
+        values = get_observed_values(observed, plan.fields, self._destination)
         entry = plan.entries[0] if len(plan.entries) == 1 else None
         selected = {"providers": self._providers} if entry is None else self._describe_entry(entry)
         return CoverageLine(
@@ -129,7 +129,7 @@ class CoverageBuilder:
     def cover_unmatched(self, observed: ObservedRecord, reason: str) -> CoverageLine:
         """Return the line of a destination object that has no usable identity."""
         names = self._mapping.kinds[observed.kind].identifiers
-        values = _get_observed_values(observed, names, self._destination)
+        values = get_observed_values(observed, names, self._destination)
         return CoverageLine(
             kind=observed.kind,
             identity={**values, DESTINATION_ID: observed.id},
@@ -199,7 +199,7 @@ def _build_line(**values: Any) -> CoverageLine:
     return copy_compactly(line, identity=values["identity"], filters=values["filters"])
 
 
-def _get_observed_values(record: ObservedRecord, names: tuple[str, ...], side: DestinationSide) -> dict[str, Any]:
+def get_observed_values(record: ObservedRecord, names: tuple[str, ...], side: DestinationSide) -> dict[str, Any]:
     """Return the observed values of the named fields that were read. Peers are given by kind and identity."""
     values: dict[str, Any] = {}
     for name in names:

@@ -15,6 +15,7 @@ from ledger.plan.format.model import NODE_ID, PlannedOperation, RemovedObject
 from producers.diff.dependencies import is_inseparable
 from producers.diff.drafts import Draft
 from producers.diff.matching import Matches
+from producers.diff.rejections import Rejections
 from producers.extract.destination import DestinationSide
 from producers.ownership.index import OwnershipIndex
 
@@ -59,6 +60,7 @@ def plan_deletes(
     drafts: Iterable[Draft] = (),
     matches: Matches | None = None,
     gone: Collection[str] = (),
+    rejections: Rejections | None = None,
 ) -> DeletePlan:
     """Plan the deletes of some nodes. An object that another source claims, or that the plan writes, blocks them.
 
@@ -71,6 +73,7 @@ def plan_deletes(
         drafts: The writes that come before the deletes. Those of skipped rows are ignored.
         matches: The handles of their peers. Needed with ``drafts``.
         gone: The nodes that earlier deletes of the plan remove.
+        rejections: A rejected delete is blocked, and blocks those that depend on it.
     """
     graph = graph.copy()
     graph.remove_links(link for node_id in gone for link in graph.links[node_id])
@@ -79,6 +82,8 @@ def plan_deletes(
     namespace = destination.find_default_namespace()
 
     def explain(node_id: str) -> str | None:
+        if rejections and node_id in rejections.found:
+            return f"was {rejections.found[node_id]}"
         if others := owners.list_other_sources(node_id):
             return f"is claimed by {' and '.join(others)}"
         if namespace is not None and node_id == namespace.id:
@@ -87,8 +92,16 @@ def plan_deletes(
             return "is added to it by this plan"
         return keep(node_id) or ("is updated by this plan" if node_id in planned else None)
 
-    tiers, blocked = schedule_deletes(graph, (graph.objects.keys() & roots).difference(gone), explain)
-    plan = DeletePlan(_identify(graph.objects.values(), destination), blocked=blocked)
+    def mark_rejected(cascades: Iterable[list[str]]) -> bool:
+        deletes = (_build_delete([objects[key] for key in members if key in objects], 0) for members in cascades)
+        return bool(rejections and rejections.notes and rejections.match_deletes(deletes))
+
+    objects, roots = _identify(graph.objects.values(), destination), (graph.objects.keys() & roots).difference(gone)
+    mark_rejected(map(graph.get_cascade, roots))  # A rejected delete must not return inside a larger cascade.
+    tiers, blocked = schedule_deletes(graph, roots, explain)
+    while mark_rejected(members for cascades in tiers for members in cascades):
+        tiers, blocked = schedule_deletes(graph, roots, explain)
+    plan = DeletePlan(objects, blocked=blocked)
     for tier, cascades in enumerate(tiers):
         for members in cascades:
             operation = _build_delete([plan.objects[member] for member in members], tier)

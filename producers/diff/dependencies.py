@@ -150,7 +150,7 @@ class Dependencies:
             names = [name for name in value.fields if name in draft.changed] or list(value.fields)
             rivals = [handle for handle in self._unique.get_final_holders(value) if handle != draft.desired.handle]
             if rivals and draft.observed is not None:  # Creates have the collision check.
-                problem = f"{', '.join(value.fields)} must be unique, and {self._describe(rivals[0])} has the same"
+                problem = f"{', '.join(value.fields)} must be unique, and {self.describe(rivals[0])} has the same"
                 _reject(draft, names[0], problem, "change the value of one of them")
             for holder in self._unique.get_releasers(value):
                 name = next((name for name in names if self._unique.can_clear(draft, name)), names[0])
@@ -179,7 +179,7 @@ class Dependencies:
                 if change.peer in self._removed and is_inseparable(end, change.reverse):
                     self.awaited_deletes[draft.id][change.peer] = change.field
                 elif stated is not None and (draft.desired.handle in stated) != change.is_added:
-                    problem = f"{self._describe(change.peer)} contradicts it in {change.reverse.name}"
+                    problem = f"{self.describe(change.peer)} contradicts it in {change.reverse.name}"
                     _reject(draft, change.field, problem, "make both rows agree, or map only one end of the link")
                 elif _get_capacity(change.reverse):
                     limited[change.far_end].append(change)
@@ -223,16 +223,16 @@ class Dependencies:
                 if mover is not None:
                     self._wait(change, mover, reverse.name)
                 else:
-                    problem = f"{self._describe(peer)} would lose its mandatory {reverse.name}"
+                    problem = f"{self.describe(peer)} would lose its mandatory {reverse.name}"
                     next_action = f"map {reverse.name} on the peer instead of this field"
                     _reject(change.draft, change.field, problem, next_action)
         if len(holders | takers.keys()) <= capacity:
             return
         for handle, change in takers.items():
             if len(final) > capacity:
-                rival = self._describe(min(final - {handle}))
+                rival = self.describe(min(final - {handle}))
                 limit = f"one {reverse.name}" if capacity == 1 else f"{capacity} peers in {reverse.name}"
-                problem = f"{self._describe(peer)} can have only {limit}, and is also linked to {rival}"
+                problem = f"{self.describe(peer)} can have only {limit}, and is also linked to {rival}"
                 advice = "remove the other link in the source or in Infrahub"
                 if stated is None and len(takers) == 1:
                     advice = f"map {reverse.name} on the peer to move it, or {advice}"
@@ -252,7 +252,8 @@ class Dependencies:
         self._releasers[change.draft.id].append((change.field, releaser))
         self._awaited.add((releaser.desired.handle, field))
 
-    def _describe(self, handle: Handle) -> str:
+    def describe(self, handle: Handle) -> str:
+        """Return the name of an object for messages."""
         if handle in self._objects:
             return self._objects[handle].record.peer_label
         node = self._nodes.get(handle)

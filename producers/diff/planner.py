@@ -1,7 +1,7 @@
 """Computation of operations and coverage from the objects of both sides.
 
 The stages are: resolve references, match rows to nodes, build the desired state, yield to other sources, compare with
-the observed state, check the drafts, prune, and order them.
+the observed state, check the drafts, prune, skip what was rejected, and order them.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from ledger.plan.format.coverage import CoverageLine, Providers
 from ledger.plan.format.model import PlannedOperation
 from producers.compact import copy_compactly
 from producers.diff.compare import Side, compare
-from producers.diff.coverage import CoverageBuilder
+from producers.diff.coverage import CoverageBuilder, get_observed_values
 from producers.diff.deletes import DeletePlan, plan_deletes
 from producers.diff.dependencies import Dependencies
 from producers.diff.desired import DesiredObject, build_desired_objects
@@ -31,6 +31,7 @@ from producers.diff.drafts import Draft, draft_change, draft_delete
 from producers.diff.matching import Handle, Matcher, Matches
 from producers.diff.ordering import Delete, compute_kind_tiers, order_operations
 from producers.diff.peer_index import PeerIndex
+from producers.diff.rejections import Rejections
 from producers.diff.resolution import resolve_records
 from producers.diff.row_checks import (
     check_ambiguous,
@@ -87,6 +88,8 @@ class Planner:
         rebind_rows: Forget the tracked row ids and match rows by key.
         ignore_unclaimed: Record deletes only for the objects that this source has dropped.
         pruning: Execute the deletes of the objects that this source has dropped.
+        rejections: The changes to skip, with everything that depends on them.
+        destroyed: The nodes that were taken out of ``destination``, to be deleted first unless they are spared.
     """
 
     def __init__(
@@ -107,6 +110,8 @@ class Planner:
         rebind_rows: bool = False,
         ignore_unclaimed: bool = False,
         pruning: Pruning | None = None,
+        rejections: Rejections | None = None,
+        destroyed: Sequence[ObservedRecord] = (),
     ) -> None:
         self._name = name
         self._mapping = mapping
@@ -123,6 +128,9 @@ class Planner:
         self._rebind_rows = rebind_rows
         self._ignore_unclaimed = ignore_unclaimed
         self._pruning = pruning
+        self._rejections = rejections or Rejections()
+        self._destroyed = destroyed
+        self._undeleted = [node for node in destroyed if node.id in self._rejections.spared]
         self._providers = providers
         self._graph: DeleteGraph | None = None
         self._pruned = DeletePlan()
@@ -184,15 +192,19 @@ class Planner:
         check_drafts(self._drafts, self._mapping.schema)
         self._prune(matches)
         self._check_collisions(matches)
-        removed = self._pruned.removed
-        tiers = self._order(
-            Dependencies(self._drafts, objects, matches, self._mapping, self._destination, removed), matches
-        )
+        removed = {*self._pruned.removed, *(node.id for node in self._undeleted)}
+        destination = self._destination.including(self._undeleted) if self._undeleted else self._destination
+        dependencies = Dependencies(self._drafts, objects, matches, self._mapping, destination, removed)
+        if self._rejections.notes:
+            self._skip_rejected()
+        tiers = self._order(dependencies, matches)
         self._raise_for_errors()
         for record in self._records:
             record.dependencies.clear()  # The coverage report reuses their memory.
         self._report_phase("ordering operations", len(self._drafts))
         skipped = find_skipped_nodes(self._records, matches, self._owners, self._mapping)
+        if self._rejections.found:
+            skipped |= self._rejections.spared | removed.difference(self._pruned.removed)
         self._deletes = [(node, operation) for node, operation in self._deletes if node.id not in skipped]
         if self._ownership is not None:
             self._result.claims = encode_claims(
@@ -295,7 +307,7 @@ class Planner:
             and (node.kind, node.identity_text) not in self._index.destination_peers
         )
 
-    def _prune(self, matches: Matches) -> None:
+    def _prune(self, matches: Matches, rejections: Rejections | None = None) -> None:
         """Replace the recorded deletes of the objects that this source may delete with executed or blocked ones."""
         if self._pruning is None:
             return
@@ -315,8 +327,23 @@ class Planner:
             keep=keep,
             drafts=self._drafts,
             matches=matches,
+            rejections=rejections,
         )
         self._deletes = [(node, operation) for node, operation in self._deletes if node.id not in roots]
+
+    def _skip_rejected(self) -> None:
+        """Skip the rejected writes, and those that would overwrite an object whose delete is left out."""
+        self._rejections.match_deletes(self._pruned.operations)
+        holders = {(node.kind, node.identity_text): node for node in self._undeleted}
+        # A destroyed peer is observed by its id, but the rejected plan may have known it by its identity.
+        sides = [self._destination, self._destination.including(self._destroyed)]
+        for draft in (draft for draft in self._drafts if not draft.record.is_skipped):
+            record, node = draft.record, draft.observed
+            observed = [get_observed_values(node, draft.changed, side) for side in sides] if node else [{}]
+            if note := max(self._rejections.match(draft.operation, values) for values in observed):
+                record.skip_reason = f"{draft.operation.action} {note}"
+            elif holder := holders.get((record.kind, record.identity_text)):
+                record.skip_reason = _MISSING_RELEASE.format(field="its key", other=holder.label)
 
     def _check_collisions(self, matches: Matches) -> None:
         """Check for key collisions, ignoring rows that are already skipped."""
@@ -329,13 +356,13 @@ class Planner:
         """Return the tiers of the operations, skipping rows in unbreakable cycles until none remain."""
         while True:
             self._skip_dependants(dependencies, matches)
-            self._prune(matches)  # A row that is skipped no longer moves or unlinks anything.
+            self._prune(matches, self._rejections)  # A row that is skipped no longer moves or unlinks anything.
             planned = [item for item in self._drafts if not item.record.is_skipped]
             for draft in planned:
                 for node_id, name in dependencies.awaited_deletes.get(draft.id, {}).items():
                     if node_id not in self._pruned.removed:
                         draft.record.skip_reason = _MISSING_RELEASE.format(
-                            field=name, other=self._owners.nodes[node_id].label
+                            field=name, other=dependencies.describe(node_id)
                         )
             if any(draft.record.is_skipped for draft in planned):
                 continue

@@ -48,6 +48,13 @@ class DestinationSide:
         record = self.by_id[pointer.kind].get(pointer.id)
         return None if record is None or record.identity is None else to_peer(record)
 
+    def including(self, records: Iterable[ObservedRecord]) -> DestinationSide:
+        """Return a copy that also has the given objects, by id only."""
+        by_id = {kind: dict(nodes) for kind, nodes in self.by_id.items()}
+        for record in records:
+            by_id[record.kind][record.id] = record
+        return replace(self, by_id=by_id)
+
     def remove(self, record: ObservedRecord) -> None:
         """Forget an object that is deleted before the writes. Pointers to it stay, so replacing one is a change."""
         del self.by_id[record.kind][record.id]

@@ -15,6 +15,7 @@ from typing import Any, Literal
 
 import structlog
 
+from ledger.approvals.model import REJECTED_BY
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.destination import DestinationReader
 from ledger.ownership.model import Ownership
@@ -28,6 +29,7 @@ from ledger.plan.storage.files import write_durably
 from ledger.plan.storage.plan_table import write_plan_table
 from producers.config.model import FULL_RESYNC_EVERY
 from producers.diff.planner import ComputedPlan
+from producers.diff.rejections import Rejections
 from producers.extract.cache import CACHE_FILE, CachePolicy, CachingReader, FullReadRequiredError
 from producers.extract.mapping import CompiledMapping, compute_schema_hash
 from producers.extract.progress import PlanProgress, ProgressReporter
@@ -87,6 +89,7 @@ class PlanOptions:
         prune_adopted: Prune, and include objects that existed before a source mapped them.
         confirm_prune: Prune even if the source's address, user, filters or mapped kinds have changed.
         history: The manifests of the source's started runs, newest first. Only pruning needs them.
+        rejected: Who rejected each change that the plan must skip, and why, by fingerprint.
     """
 
     continue_on_error: bool = False
@@ -106,6 +109,7 @@ class PlanOptions:
     prune_adopted: bool = False
     confirm_prune: bool = False
     history: Sequence[PlanManifest] = ()
+    rejected: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def prune_mode(self) -> PruneMode | None:
@@ -153,6 +157,10 @@ class Run:
     reporter: ProgressReporter
     warnings: list[str] = field(default_factory=list)
     details: dict[str, Any] = field(default_factory=dict)
+    rejections: Rejections = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.rejections = Rejections(self.options.rejected)
 
     @property
     def read_mode(self) -> ReadMode:
@@ -212,7 +220,7 @@ class Run:
         # This table is only for queries (C40) and is derived from the plan files.
         files = (self.directory / OPERATIONS_FILE, self.directory / COVERAGE_FILE)
         await self.reporter.run_in_thread(write_plan_table, self.directory, *files)
-        self.warnings += computed.warnings
+        self.warnings += computed.warnings + self.rejections.list_warnings()
         record = self.finish("planned", action_counts, computed.findings)
         _log_skips(computed)
         self.reporter.report("saving the plan", len(computed.operations), len(computed.operations))
@@ -284,6 +292,7 @@ def open_run(
 
 def _log_skips(computed: ComputedPlan) -> None:
     for line in computed.coverage:
-        if line.action == "skip" and not line.conflicts:  # The review lists conflicts.
+        # The review lists conflicts, and each rejection has a warning.
+        if line.action == "skip" and not line.conflicts and REJECTED_BY not in (line.reason or ""):
             label = format_object(line.kind, line.identity)
             _log.warning("left out of the plan", object=label, reason=line.reason)

@@ -11,6 +11,7 @@ from diffsync.enum import DiffSyncFlags
 from ledger.core.errors import Finding
 from ledger.deletes.graph import DeleteGraph, read_graph
 from ledger.destination import PeerPointer
+from ledger.plan.artifact.stored_operations import collect_removed
 from ledger.plan.format.canonical import canonical_operation_id
 from ledger.plan.format.coverage import Providers
 from ledger.plan.format.model import RemovedObject
@@ -18,11 +19,12 @@ from producers.compact import copy_compactly
 from producers.diff.deletes import DeletePlan, plan_deletes
 from producers.diff.matching import Matches
 from producers.diff.planner import ComputedPlan, Planner
+from producers.diff.rejections import Rejections
 from producers.errors import DeleteBlockedError, PlanRefusedError
 from producers.extract.destination import DestinationSide
 from producers.extract.loading import Explainer, observe
 from producers.extract.mapping import CompiledMapping
-from producers.extract.records import SourceRecord
+from producers.extract.records import ObservedRecord, SourceRecord
 from producers.extract.snapshots import SnapshotSet
 from producers.ownership.index import End, OwnershipIndex
 from producers.planning.lineage import mark_protected
@@ -59,6 +61,8 @@ class StatePlanner:
         self._providers = Providers(source=provider, destination="infrahub")
         self._first = _Deletion({}, DeleteGraph(mapping.schema), {})
         self._gone: set[str] = set()
+        self._gone_nodes: list[ObservedRecord] = []
+        self._rejections = Rejections()
 
     @classmethod
     async def observe(
@@ -88,8 +92,9 @@ class StatePlanner:
         if roots and self._run.options.continue_on_error:
             owners = OwnershipIndex(self._run.name, self._run.options.ownership, self.mapping.schema, self.destination)
             self._gone = set(self._plan_first(owners, restated, ()).removed)
-        for node_id in self._gone & self.nodes.keys():
-            self.destination.remove(self.nodes.pop(node_id))
+        self._gone_nodes = [self.nodes.pop(node_id) for node_id in self._gone & self.nodes.keys()]
+        for node in self._gone_nodes:
+            self.destination.remove(node)
 
     async def compute(
         self, objects: Iterable[StatedObject], delete_last: Mapping[str, str], keep: Keep
@@ -123,6 +128,20 @@ class StatePlanner:
         return _Deletion(roots, graph, kept)
 
     def _compute(self, objects: Sequence[StatedObject], last: _Deletion) -> ComputedPlan:
+        """Check the plan as it is stated. Then leave out what was rejected, until no further delete depends on it."""
+        computed, rejections = self._compute_once(objects, last), self._run.rejections
+        if not rejections.notes:
+            return computed
+        self._rejections = rejections
+        rejections.match_deletes(computed.operations)
+        doomed = set(collect_removed(computed.operations))
+        while True:
+            computed = self._compute_once(objects, last)
+            if not (spared := doomed.difference(collect_removed(computed.operations), rejections.spared)):
+                return computed
+            rejections.spared |= spared
+
+    def _compute_once(self, objects: Sequence[StatedObject], last: _Deletion) -> ComputedPlan:
         options, builder = self._run.options, RecordBuilder(objects, self.mapping, self.destination, self.nodes)
         self.records = builder.records
         planner = Planner(
@@ -136,6 +155,8 @@ class StatePlanner:
             progress=self._run.reporter.report,
             ownership=options.ownership,
             force_conflicts=options.force_conflicts,
+            rejections=self._rejections,
+            destroyed=self._gone_nodes,
         )
         matches = planner.set_matches((record, self.nodes.get(key)) for key, record in self.records.items())
         computed = planner.compute_matched(matches)
@@ -157,7 +178,9 @@ class StatePlanner:
             link for link in optional if (link.holder.id, link.field) in updated or link.holder.id in doomed
         )
         roots, keep = self._first.roots, self._first.kept.get
-        return plan_deletes(graph, roots, owners=owners, destination=self.destination, keep=keep)
+        return plan_deletes(
+            graph, roots, owners=owners, destination=self.destination, keep=keep, rejections=self._rejections
+        )
 
     def _add_deletes(self, computed: ComputedPlan, planner: Planner, matches: Matches, last: _Deletion) -> None:
         drafts = [draft for draft in planner.drafts if not draft.record.is_skipped]
@@ -169,7 +192,8 @@ class StatePlanner:
             keep=last.kept.get,
             drafts=drafts,
             matches=matches,
-            gone=self._gone,
+            gone=self._gone - self._rejections.spared,
+            rejections=self._rejections,
         )
         updated = {(draft.desired.handle, name) for draft in drafts for name in draft.changed}
         before = self._plan_first(planner.owners, updated, after.removed)
@@ -183,6 +207,8 @@ class StatePlanner:
                 computed.coverage.append(line.model_copy(update={"origin": deletion.roots.get(operation.target)}))
             for node_id, reason in plan.blocked.items():
                 computed.coverage.append(plan.cover_blocked(node_id, self._providers))
+                if self._rejections.found:  # The plan as it is stated had no blockers.
+                    continue
                 computed.findings += DeleteBlockedError(
                     f"{deletion.roots[node_id]}: {deletion.graph.get_label(node_id)} cannot be deleted: {reason}.",
                     checked=f"the delete of {deletion.graph.get_label(node_id)} ({deletion.roots[node_id]})",
@@ -190,7 +216,7 @@ class StatePlanner:
                     found=reason,
                     next_action="update or delete what blocks it, or keep the object",
                 ).findings
-        if self._gone & before.blocked.keys():  # The writes rely on these deletes, so they cannot be skipped.
+        if computed.findings and self._gone & before.blocked.keys():  # The writes rely on these deletes.
             raise self._build_refusal(computed.findings)
 
     def _build_refusal(self, findings: Sequence[Finding]) -> PlanRefusedError:

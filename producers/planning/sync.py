@@ -195,4 +195,5 @@ def _compute(
         rebind_rows=run.options.rebind_rows,
         ignore_unclaimed=config.ignore_unclaimed,
         pruning=pruning,
+        rejections=run.rejections,
     ).compute()

@@ -79,8 +79,8 @@ class OwnershipHistory:
         ):
             return None
         claim = Claim(**merged) if any(merged.values()) else None
-        contested = now.find_contested(self.source, claim)
-        forced = sorted(field for field in contested if restore.owners.get(field) == self.source)
+        forced = sorted(field for field in (claim or Claim()).fields if restore.owners.get(field) == self.source)
+        contested = now.find_contested(self.source, claim) | {field: now.get_owned_value(field) for field in forced}
         return ClaimChange(kind=node.kind, node=name, claim=claim, forced=forced, contested=contested, restore=restore)
 
     def _get_states(self, node: PeerPointer) -> list[ObjectOwnership]:

@@ -139,7 +139,7 @@ class _Rules:
                 continue
             is_forced = name in change.forced
             is_overruled = self._precedence.outranks(owner, self._source, state.kind, name)
-            is_reviewed = name in contested and contested[name] == change.contested.get(name)
+            is_reviewed = state.get_owned_value(name) == change.contested.get(name)
             if not is_reviewed and (is_forced or name in contested):
                 self._errors[end] = self._build_changed_error(end, state, change)
             elif is_forced and (is_overruled or (name, owner) not in self._shown):

@@ -51,6 +51,7 @@ PERMISSIONS: Permissions = {
     ("GET", f"{BASE}/bindings/{{binding_id}}/objects/{{object_key}}/history"): _AUDITOR,
     ("GET", f"{BASE}/bindings/{{binding_id}}/objects/{{object_key}}/blame"): _AUDITOR,
     ("GET", f"{BASE}/bindings/{{binding_id}}/ownership"): _AUDITOR,
+    ("GET", f"{BASE}/bindings/{{binding_id}}/rejections"): _AUDITOR,
     # Reads the destination with the server's token.
     ("GET", f"{BASE}/bindings/{{binding_id}}/drift"): _AUDITOR,
     # Checkpoints, proofs and exports.

@@ -36,6 +36,7 @@ from ledger.audit.export.layout import EVENT_ROW_GROUP_SIZE
 from ledger.audit.history.window import parse_bound
 from ledger.audit.model.errors import InvalidAuditFileError, KeyUnreadableError
 from ledger.core.errors import UsageError
+from ledger.events.commit import SourceName
 
 router = APIRouter(prefix=BASE, tags=["audit"])
 
@@ -150,6 +151,18 @@ async def get_ownership(jobs: Jobs, binding_id: BindingId) -> Response:
     """Stream the position and the precedence, then the `node_id`, `kind`, `claims` and `owners` of each object."""
     audit = await _get_audit(jobs.service, binding_id)
     return await jobs.stream_records(audit, BindingAudit.iter_ownership, "ownership", {"Cache-Control": "no-store"})
+
+
+@router.get(
+    "/bindings/{binding_id}/rejections",
+    response_class=Response,
+    responses=_describe_stream("rejections", '{"fingerprint":"…","run_id":"…","note":"rejected by grace: …"}'),
+    summary="Get the rejected changes of a source",
+)
+async def get_rejections(jobs: Jobs, binding_id: BindingId, source: SourceName) -> Response:
+    """Stream the changes that the source's plans skip until an approver reopens them."""
+    audit, headers = await _get_audit(jobs.service, binding_id), {"Cache-Control": "no-store"}
+    return await jobs.stream_records(audit, lambda audit: audit.iter_rejections(source), "rejections", headers)
 
 
 @router.post("/bindings/{binding_id}/verify", response_model=VerifyView, summary="Verify a binding")

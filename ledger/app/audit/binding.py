@@ -72,6 +72,11 @@ class BindingAudit:
         for node_id, item in ownership.objects.items():
             yield {"node_id": node_id, **item.model_dump(exclude_defaults=True)}
 
+    async def iter_rejections(self, source: str) -> AsyncGenerator[dict[str, Any], None]:
+        """Yield each change that the plans of a source must skip."""
+        for fingerprint, item in (await self.ledger.read_rejected_operations(self.row.id, source)).items():
+            yield {"fingerprint": fingerprint, "run_id": item.run_id, "note": item.describe_rejection()}
+
     def require_own_checkpoints(self, evidence: Evidence) -> None:
         """Raise ``CheckpointBindingError`` if a checkpoint belongs to another binding."""
         require_known_bindings(evidence.checkpoints, [self.row])

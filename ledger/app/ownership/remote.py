@@ -1,10 +1,10 @@
-"""A client that reads ownership from the HTTP API, for a planner without database access."""
+"""A client that reads ownership and rejections from the HTTP API, for a planner without database access."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator
-from typing import Any
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import Any, TypeVar
 
 import httpx
 
@@ -16,6 +16,8 @@ from ledger.runtime.tls import create_tls_context
 from ledger.settings.installation import Settings
 from ledger.store.db.errors import LedgerUnavailableError
 
+T = TypeVar("T")
+
 _TIMEOUT = httpx.Timeout(120.0, connect=10.0)
 
 
@@ -26,6 +28,21 @@ async def fetch_ownership(settings: Settings, binding: DestinationBinding) -> Ow
         LedgerUnavailableError: The server is unreachable or busy, or its response is incomplete.
         ConfigurationError: The server rejects the token or is not apply-ledger.
     """
+    return await _fetch(settings, binding, "ownership", _parse_ownership) or Ownership({}, Precedence(), 0)
+
+
+async def fetch_rejections(settings: Settings, binding: DestinationBinding, source: str) -> dict[str, str]:
+    """Read the note of each rejected change of a source, by fingerprint. Raises like :func:`fetch_ownership`."""
+    return await _fetch(settings, binding, "rejections", _parse_rejections, source=source) or {}
+
+
+async def _fetch(
+    settings: Settings,
+    binding: DestinationBinding,
+    name: str,
+    parse: Callable[[AsyncIterator[str]], Awaitable[T]],
+    **params: str,
+) -> T | None:
     token = settings.ledger_token
     try:
         async with httpx.AsyncClient(
@@ -37,9 +54,9 @@ async def fetch_ownership(settings: Settings, binding: DestinationBinding) -> Ow
             rows = (await client.get("/bindings")).raise_for_status().json()
             ids = [row["id"] for row in rows if (row["url"], row["branch"]) == (binding.url, binding.branch)]
             if not ids:
-                return Ownership({}, Precedence(), 0)
-            async with client.stream("GET", f"/bindings/{ids[0]}/ownership") as response:
-                return await _parse_stream(response.raise_for_status().aiter_lines())
+                return None
+            async with client.stream("GET", f"/bindings/{ids[0]}/{name}", params=params) as response:
+                return await parse(response.raise_for_status().aiter_lines())
     except httpx.HTTPStatusError as exc:
         status = exc.response.status_code
         found, transient = f"HTTP status {status}", exc.response.is_server_error or status == 429
@@ -48,7 +65,7 @@ async def fetch_ownership(settings: Settings, binding: DestinationBinding) -> Ow
     except (ValueError, KeyError, TypeError):
         found, transient = "an invalid response", False
     raise (LedgerUnavailableError if transient else ConfigurationError)(
-        f"Cannot read ownership from {settings.ledger_url}: {found}.",
+        f"Cannot read {name} from {settings.ledger_url}: {found}.",
         checked="ledger_url and ledger_token",
         expected="a response of `apply-ledger serve`",
         found=found,
@@ -56,7 +73,14 @@ async def fetch_ownership(settings: Settings, binding: DestinationBinding) -> Ow
     )
 
 
-async def _parse_stream(lines: AsyncIterator[str]) -> Ownership:
+async def _parse_rejections(lines: AsyncIterator[str]) -> dict[str, str]:
+    records = [json.loads(line) async for line in lines]
+    if not (records and records[-1].get("complete")):
+        raise EOFError
+    return {record["fingerprint"]: record["note"] for record in records if "fingerprint" in record}
+
+
+async def _parse_ownership(lines: AsyncIterator[str]) -> Ownership:
     head: dict[str, Any] = {}
     objects: dict[str, ObjectOwnership] = {}
     async for line in lines:

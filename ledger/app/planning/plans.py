@@ -40,7 +40,7 @@ from ledger.app.lookup import (
 from ledger.app.ownership.convergence import check_convergence
 from ledger.app.ownership.service import OwnershipService
 from ledger.app.planning.documents import DocumentSource, plan_document, validate_document_source
-from ledger.app.planning.policy import describe_approval, predict_policy
+from ledger.app.planning.policy import describe_approval, predict_policy, read_rejection_notes
 from ledger.approvals.rules import list_approval_reasons
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding
@@ -265,6 +265,7 @@ class Plans:
                 baseline=baseline,
                 ledger_position=ownership.position if position is None and ownership else position,
                 ownership=ownership,
+                rejected=await read_rejection_notes(self._context, reader.binding, name) if ownership else {},
                 **arguments,
             )
             if options.prune_mode and position:

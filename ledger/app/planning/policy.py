@@ -35,6 +35,15 @@ async def read_rejections(context: Context, binding: DestinationBinding, source:
     return await (await context.get_ledger()).read_rejected_operations(row.id, source) if row else {}
 
 
+async def read_rejection_notes(context: Context, binding: DestinationBinding, source: str) -> dict[str, str]:
+    """Return ``PlanOptions.rejected`` for a source, from the database or from the server at ``ledger_url``."""
+    if context.settings.ledger_url is not None:
+        from ledger.app.ownership.remote import fetch_rejections  # httpx is slow to import
+
+        return await fetch_rejections(context.settings, binding, source)
+    return {key: item.describe_rejection() for key, item in (await read_rejections(context, binding, source)).items()}
+
+
 async def _find_binding(context: Context, binding: DestinationBinding) -> BindingRow | None:
     if context.settings.ledger_url is None and ledger_exists(context.settings):
         with suppress(LedgerUnavailableError):  # The writer enforces the policy regardless.

@@ -22,6 +22,7 @@ from consumers.infrahub.adapter.connection import open_reader
 from ledger.app.context import Context, build_infrahub_settings, get_schema_cache, open_infrahub_connector
 from ledger.app.ownership.service import OwnershipService
 from ledger.app.planning.documents import plan_document
+from ledger.app.planning.policy import read_rejection_notes
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.destination import DestinationUnavailableError
@@ -111,6 +112,7 @@ class SourceReplanner:
             rebind_rows=reviewed.manifest.rebind_rows,
             force_conflicts=await asyncio.to_thread(_has_forced_conflict, reviewed),
             ownership=None if reviewed.claims is None else await OwnershipService(self.context).read(self.binding),
+            rejected=await read_rejection_notes(self.context, self.binding, name),
         )
         destination = self.context.get_destination(self.binding)
         infrahub = build_infrahub_settings(self.context.settings, destination)

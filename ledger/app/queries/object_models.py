@@ -33,6 +33,12 @@ class ResumptionView(View):
     reason: str | None
 
 
+class GrantView(ResumptionView):
+    """The approval of a run."""
+
+    at: str
+
+
 class OutcomeView(View):
     """An outcome event and the commit that led to it."""
 
@@ -54,6 +60,7 @@ class OutcomeView(View):
     node_id: str | None = Field(description="The object ID that the destination returned.")
     error: str | None
     message: str | None
+    approval: GrantView | None
     cascade_of: dict[str, Any] | None = Field(
         default=None, description="The `id`, `kind` and `identity` of the object whose delete includes this one."
     )
@@ -123,6 +130,7 @@ class AttributeView(View):
     error: str | None = None
     message: str | None = None
     resumed: ResumptionView | None = None
+    approval: GrantView | None = None
     earlier: list[ValueView] = Field(description="The most recent previous values, newest first.")
     earlier_total: int
     in_doubt: list[UncertainValueView] = Field(description="Later attempts with an unknown outcome, newest first.")

@@ -27,7 +27,7 @@ EVENTS = pa.schema(
 )
 """One row per event, in order, with all hashed fields. ``body`` is the exact hashed text."""
 
-RUNS = pa.schema(
+RUNS_V1 = pa.schema(
     [
         pa.field("run_id", pa.string(), nullable=False),
         pa.field("source", pa.string()),
@@ -47,6 +47,10 @@ RUNS = pa.schema(
     ]
 )
 """One row per committed run. ``stored_*`` and ``manifest`` are null if its plan was never admitted."""
+
+APPROVAL_COLUMNS = ("approval", "approver", "approval_reason", "decided_at")
+RUNS = pa.schema([*RUNS_V1, *(pa.field(name, pa.string()) for name in APPROVAL_COLUMNS)])
+"""Version 2 adds the state of the run's request for approval, and who approved or rejected it."""
 
 OPERATIONS = pa.schema(
     [

@@ -29,7 +29,7 @@ DETAILS = "details"
 PLAN_BODY, PLAN_OPERATIONS, PLAN_COVERAGE = "body.json", "operations.jsonl", "coverage.jsonl"
 PLAN_CLAIMS = "claims.jsonl"
 PLAN_FILES = (PLAN_BODY, PLAN_OPERATIONS, PLAN_COVERAGE, PLAN_CLAIMS, "plan.parquet")
-FORMAT, VERSION = "apply-ledger-export", 1
+FORMAT, VERSION = "apply-ledger-export", 2
 EVENT_ROW_GROUP_SIZE = 50_000
 """The default number of events per Parquet row group."""
 
@@ -53,7 +53,7 @@ class ExportManifest(BaseModel):
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
     format: Literal["apply-ledger-export"] = "apply-ledger-export"
-    version: Literal[1] = 1
+    version: Literal[1, 2] = 2
     program: str
     url: str
     branch: str

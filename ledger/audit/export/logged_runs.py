@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import UTC
+from itertools import zip_longest
 from typing import Any
 
-from ledger.audit.export.columns import to_int64
+from ledger.approvals.model import APPROVAL_KINDS, fold_approval
+from ledger.audit.export.columns import APPROVAL_COLUMNS, to_int64
 from ledger.audit.export.reader import ExportedLedger
 from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import PlanRefused, RunStarted, StoredEvent
+from ledger.events.commit import format_utc
 from ledger.plan.format.canonical import canonical_json_text
 
 _COMMIT_KEYS = ("source", "actor", "reason", "committed_at", "commit_id", "operations_count", "plan_checksum")
@@ -28,13 +33,28 @@ class LoggedRuns:
     def iter_rows(self) -> Iterator[dict[str, Any]]:
         """Yield the expected row of each committed run, in log order."""
         seen: set[str | None] = set()
+        approvals: dict[str | None, list[StoredEvent]] = defaultdict(list)
+        for event in (
+            self._exported.iter_all_events(kinds=APPROVAL_KINDS) if self._exported.manifest.version > 1 else ()
+        ):
+            approvals[event.run_id].append(event)
         for event in self._exported.iter_all_events(kinds={"plan.committed", *_TRUNCATABLE}):
             if event.kind in _TRUNCATABLE:
                 if digest := get_detail_digest(event):
                     self.details.add(digest)
             elif event.run_id not in seen:
                 seen.add(event.run_id)
-                yield _build_row(event)
+                yield _build_row(event) | build_approval_columns(approvals.get(event.run_id, ()))
+
+
+def build_approval_columns(events: Iterable[StoredEvent]) -> dict[str, str | None]:
+    """Return the approval columns of the run that has these events."""
+    values: list[str] = []
+    if approval := fold_approval("", events):
+        values.append(approval.state)
+        if decision := approval.decision:
+            values += [decision.by, decision.reason, format_utc(decision.at.astimezone(UTC))]
+    return dict(zip_longest(APPROVAL_COLUMNS, values))
 
 
 def get_detail_digest(event: StoredEvent) -> str | None:

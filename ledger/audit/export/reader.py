@@ -49,7 +49,7 @@ class ExportedLedger:
         with ExitStack() as stack:
             group = self.manifest.events_in_a_row_group
             self._events = stack.enter_context(closing(Table(root, layout.EVENTS_TABLE, EVENTS, max_group_size=group)))
-            self.runs = stack.enter_context(closing(RunsTable(root)))
+            self.runs = stack.enter_context(closing(RunsTable(root, self.manifest.version)))
             self.operations = stack.enter_context(
                 closing(Table(root, layout.OPERATIONS_TABLE, OPERATIONS, max_group_size=OPERATION_ROW_GROUP_SIZE))
             )

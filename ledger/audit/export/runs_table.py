@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from ledger.audit.export import layout
-from ledger.audit.export.columns import RUNS
+from ledger.audit.export.columns import RUNS, RUNS_V1
 from ledger.audit.export.parquet import Table
 
 _MAX_ROW_GROUP_SIZE = 10_000
@@ -24,8 +24,9 @@ class RunsTable:
         InvalidAuditFileError: The table is missing or malformed.
     """
 
-    def __init__(self, root: Path) -> None:
-        self._table = Table(root, layout.RUNS_TABLE, RUNS, max_group_size=_MAX_ROW_GROUP_SIZE)
+    def __init__(self, root: Path, version: int) -> None:
+        self.columns = RUNS_V1 if version == 1 else RUNS
+        self._table = Table(root, layout.RUNS_TABLE, self.columns, max_group_size=_MAX_ROW_GROUP_SIZE)
         self._locations: dict[str, tuple[int, int]] = {}
         self._cached_group: tuple[int, list[Any]] = (-1, [])
         try:
@@ -54,7 +55,7 @@ class RunsTable:
 
     def iter_rows(self) -> Iterator[Mapping[str, Any]]:
         """Yield all rows in file order, without the manifest column."""
-        for batch in self._table.iter_batches(columns=[name for name in RUNS.names if name != "manifest"]):
+        for batch in self._table.iter_batches(columns=[name for name in self.columns.names if name != "manifest"]):
             yield from batch.to_pylist()
 
     def close(self) -> None:

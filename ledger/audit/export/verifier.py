@@ -17,6 +17,7 @@ from typing import Any
 from ledger.audit.checkpoints.signed_note import MAX_NOTE_BYTES, VerifyingKey
 from ledger.audit.checkpoints.verifier import TrustedCheckpoint, load_trusted_checkpoint, require_known_bindings
 from ledger.audit.export import layout
+from ledger.audit.export.columns import APPROVAL_COLUMNS
 from ledger.audit.export.layout import describe_file, list_entries, list_files, sanitize_digest
 from ledger.audit.export.logged_runs import COMMIT_COLUMNS, LoggedRuns
 from ledger.audit.export.parquet import Table
@@ -201,4 +202,4 @@ def _read_plan_table(root: Path, name: str) -> Iterator[Mapping[str, Any]]:
 
 
 def _select_commit_columns(row: Mapping[str, Any]) -> dict[str, Any]:
-    return {name: row[name] for name in COMMIT_COLUMNS}
+    return {name: row.get(name) for name in (*COMMIT_COLUMNS, *APPROVAL_COLUMNS)}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
@@ -14,6 +14,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from ledger.approvals.model import APPROVAL_KINDS
 from ledger.audit.export import layout
 from ledger.audit.export.columns import EVENTS, RUNS, to_int64
 from ledger.audit.export.layout import (
@@ -24,7 +25,7 @@ from ledger.audit.export.layout import (
     list_files,
     write_manifest,
 )
-from ledger.audit.export.logged_runs import get_detail_digest
+from ledger.audit.export.logged_runs import build_approval_columns, get_detail_digest
 from ledger.audit.export.runs_table import RUN_ROW_GROUP_SIZE
 from ledger.audit.export.tables import build_event_columns, write_operations_table
 from ledger.audit.model.errors import AlreadyExistsError
@@ -40,9 +41,9 @@ from ledger.store.queries.records import BindingRow
 
 @dataclass(slots=True)
 class _References:
-    """The run ids and detail digests that the events refer to."""
+    """The runs and detail digests that the events refer to. Each run has the events of its approval."""
 
-    runs: list[str]
+    runs: dict[str, list[StoredEvent]]
     details: list[str]
 
 
@@ -123,8 +124,7 @@ def _make_folder(root: Path) -> None:
 async def _write_events(
     ledger: Ledger, row: BindingRow, root: Path, row_group_size: int, *, ndjson: bool, progress: Progress | None
 ) -> _References:
-    references = _References([], [])
-    seen_runs: set[str] = set()
+    references = _References({}, [])
     with DurableFile(root / layout.EVENTS_TABLE) as table, DurableFile(root / layout.EVENTS_LINES) as text:
         with pq.ParquetWriter(table.file, EVENTS, compression="zstd") as writer:
             async for events in _iter_batches(ledger.iter_events(row.id, until=row.head_position), row_group_size):
@@ -132,7 +132,7 @@ async def _write_events(
                     pa.Table.from_pydict(build_event_columns(events), schema=EVENTS), row_group_size=row_group_size
                 )
                 for event in events:
-                    _collect_references(event, references, seen_runs)
+                    _collect_references(event, references)
                     if ndjson:
                         text.file.write(encode_event_line(event))
                 if progress:
@@ -159,19 +159,22 @@ async def _iter_batches(events: AsyncIterator[StoredEvent], size: int) -> AsyncI
         yield batch
 
 
-def _collect_references(event: StoredEvent, references: _References, seen_runs: set[str]) -> None:
-    if event.kind == "plan.committed" and event.run_id is not None and event.run_id not in seen_runs:
-        seen_runs.add(event.run_id)
-        references.runs.append(event.run_id)
+def _collect_references(event: StoredEvent, references: _References) -> None:
+    if event.kind == "plan.committed" and event.run_id is not None:
+        references.runs.setdefault(event.run_id, [])
+    elif event.kind in APPROVAL_KINDS and event.run_id in references.runs:
+        references.runs[event.run_id].append(event)
     if (digest := get_detail_digest(event)) and digest not in references.details:
         references.details.append(digest)
 
 
-async def _write_runs(ledger: Ledger, row: BindingRow, root: Path, runs: Sequence[str]) -> list[str]:
+async def _write_runs(
+    ledger: Ledger, row: BindingRow, root: Path, runs: Mapping[str, Sequence[StoredEvent]]
+) -> list[str]:
     """Write the runs table and return the sorted, distinct checksums of the runs' plans."""
     records, plans = [], set()
-    for run_id in runs:
-        record = await _build_run_row(ledger, row, run_id)
+    for run_id, events in runs.items():
+        record = await _build_run_row(ledger, row, run_id) | build_approval_columns(events)
         records.append(record)
         if record["stored_checksum"] is not None:
             plans.add(record["stored_checksum"])

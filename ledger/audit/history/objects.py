@@ -10,8 +10,10 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC
 from functools import cached_property, partial
+from operator import itemgetter
 from typing import Any, Literal, TypeVar
 
+from ledger.approvals.model import Approval, Decision
 from ledger.audit.history.before_images import find_coverage
 from ledger.audit.history.lookup import describe_near_matches, find_objects
 from ledger.audit.history.nodes import Node, NodeFinder
@@ -56,6 +58,7 @@ class Assertion:
         fields: The values that the request carries.
         coverage: The operation's coverage record, which has the previous values of changed fields.
         resumed: The resumption that preceded this attempt, if any.
+        approval: The approval that preceded this attempt, if any.
         preceding: The values that earlier operations of the same run wrote to the object.
         removed: For an executed delete, the object as the plan observed it.
     """
@@ -67,6 +70,7 @@ class Assertion:
     resumed: Resumption | None = None
     preceding: Mapping[str, Any] = field(default_factory=dict)
     removed: RemovedObject | None = None
+    approval: Decision | None = None
 
     @property
     def action(self) -> str:
@@ -103,6 +107,7 @@ class Assertion:
             "error": get_text(body, "error"),
             "message": get_text(body, "message"),
             "resumed": None if self.resumed is None else _describe_resumption(self.resumed),
+            "approval": self.approval and _describe_approval(self.approval),
             **self._describe_removal(),
         }
 
@@ -285,7 +290,7 @@ def build_assertions(node: Node) -> list[Assertion]:
 
 
 async def load_details(ledger: Ledger, binding_id: int, assertions: Sequence[Assertion]) -> list[Assertion]:
-    """Return copies of ``assertions`` with their coverage records and resumptions, and without unsent fields."""
+    """Return copies of ``assertions`` with their coverage, approvals and resumptions, and without unsent fields."""
     coverage_queries, resumption_queries, plan_queries = {}, {}, {}
     for assertion in assertions:
         outcome = assertion.outcome
@@ -296,11 +301,15 @@ async def load_details(ledger: Ledger, binding_id: int, assertions: Sequence[Ass
         plan_queries[outcome.plan_checksum] = partial(_has_partial_updates, ledger, outcome.plan_checksum)
     is_partial = await _run_queries(plan_queries)
     coverage, resumptions = await _run_queries(coverage_queries), await _run_queries(resumption_queries)
+    # An approval queues its run with a resume command, so other runs need no query.
+    resumed = (run_id for run_id, items in resumptions.items() if any(_describe_resumption(i)["by"] for i in items))
+    approval_queries = {run_id: partial(ledger.get_approval, binding_id, run_id) for run_id in resumed}
+    approvals = await _run_queries(approval_queries)
     detailed = [
-        replace(
-            assertion,
-            coverage=coverage[assertion.outcome.plan_checksum, assertion.outcome.operation_id],
-            resumed=_find_resumption(resumptions[assertion.outcome.run_id], before=assertion.outcome.position),
+        _attribute(
+            replace(assertion, coverage=coverage[assertion.outcome.plan_checksum, assertion.outcome.operation_id]),
+            resumptions[assertion.outcome.run_id],
+            approvals.get(assertion.outcome.run_id),
         )
         for assertion in assertions
     ]
@@ -330,9 +339,14 @@ async def _run_queries(queries: Mapping[Any, Callable[[], Awaitable[T]]]) -> dic
     return dict(zip(queries, results, strict=True))
 
 
-def _find_resumption(resumptions: Sequence[Resumption], *, before: int) -> Resumption | None:
+def _attribute(assertion: Assertion, resumptions: Sequence[Resumption], approval: Approval | None) -> Assertion:
+    """Add the approval and the resumption before an attempt. The start that an approval causes is no resumption."""
+    before = assertion.outcome.position
+    grant = approval.grant if approval and approval.grant and approval.grant.position < before else None
     earlier = [entry for entry in resumptions if entry.position < before and _describe_resumption(entry)["by"]]
-    return earlier[-1] if earlier else None
+    if grant and earlier and itemgetter("by", "reason")(_describe_resumption(earlier[-1])) == (grant.by, grant.reason):
+        earlier = []
+    return replace(assertion, approval=grant, resumed=earlier[-1] if earlier else None)
 
 
 async def require_histories(
@@ -371,6 +385,10 @@ async def require_histories(
 def _format_matches(kind: str, matches: Sequence[Mapping[str, Any]]) -> str:
     shown = "; ".join(format_object(kind, identity) for identity in matches[:_MAX_LISTED_MATCHES])
     return f"{len(matches):,} matching objects: {shown}{'; …' if len(matches) > _MAX_LISTED_MATCHES else ''}"
+
+
+def _describe_approval(grant: Decision) -> dict[str, Any]:
+    return grant.model_dump(include={"position", "by", "reason"}) | {"at": format_utc(grant.at.astimezone(UTC))}
 
 
 def _describe_resumption(resumed: Resumption) -> dict[str, Any]:

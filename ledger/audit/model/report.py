@@ -36,6 +36,7 @@ class Level(StrEnum):
     CATALOGUE = "catalogue"
     PLANS = "plans"
     OUTCOMES = "outcomes"
+    APPROVALS = "approvals"
     COMMANDS = "commands"
     GUARDS = "guards"
     CHECKPOINTS = "checkpoints"
@@ -57,6 +58,7 @@ LEVEL_DESCRIPTIONS: Mapping[Level, str] = {
     " earlier events",
     Level.PLANS: "each stored plan is sealed and matches its checksum, digests, commit and index columns",
     Level.OUTCOMES: "outcomes follow the plan's operations in order, with no gaps or duplicates",
+    Level.APPROVALS: "each run that needed an approval started only after somebody else approved its checksum",
     Level.COMMANDS: "the inbox contains every command that the log refers to, in the state that the log implies",
     Level.GUARDS: "the database's triggers, unique keys and functions are enabled and match the migrations",
     Level.CHECKPOINTS: "the log matches each checkpoint that was stored outside this database",
@@ -73,6 +75,7 @@ LEVEL_UNITS: Mapping[Level, str] = {
     Level.CATALOGUE: "events",
     Level.PLANS: "plans",
     Level.OUTCOMES: "outcomes",
+    Level.APPROVALS: "runs",
     Level.COMMANDS: "commands",
     Level.GUARDS: "databases",
     Level.CHECKPOINTS: "checkpoints",

@@ -15,7 +15,8 @@ from ledger.audit.verification.log_order import Contradiction, check_epoch, chec
 from ledger.audit.verification.projections import ProjectionCheck
 from ledger.audit.verification.run_traces import RunTrace, try_parse_body
 from ledger.core.errors import get_error_code
-from ledger.events.catalog import BODIES, SCHEMA_VERSION, StoredEvent
+from ledger.events.approval_policy import ApprovalPolicy
+from ledger.events.catalog import BODIES, SCHEMA_VERSION, PolicyChanged, StoredEvent
 from ledger.events.chain import GENESIS, BreakKind, ChainBreak, ChainVerifier
 from ledger.events.encoding import decode_event
 from ledger.projections.fold import AppliedBatch
@@ -54,6 +55,7 @@ class EventPass:
     applied: set[str] = field(default_factory=set)
     unreadable: bool = False
     epoch: int | None = None
+    _required: ApprovalPolicy = "never"
     _finished: list[str] = field(default_factory=list)
 
     def __post_init__(self) -> None:
@@ -218,6 +220,8 @@ class EventPass:
             )
         self._report_contradictions(event, check_references(event, body))
         self._report_contradictions(event, check_epoch(event, body, current))
+        if isinstance(body, PolicyChanged):
+            self._required = body.require_approval
         if event.run_id is not None:
             self._track_run(event.run_id, event, body)
 
@@ -235,6 +239,8 @@ class EventPass:
         trace = self.runs.setdefault(run_id, RunTrace(run_id))
         self._report_contradictions(event, trace.lifecycle.feed(event))
         trace.feed(event, body)
+        if event.kind in ("run.started", "run.resumed") and event.position > self.after:
+            trace.starts[event.position] = self._required
         if event.kind == "run.applied":
             self.applied.add(run_id)
             self._finished.append(run_id)

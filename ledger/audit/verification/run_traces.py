@@ -5,10 +5,13 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from hashlib import sha256
 
+from ledger.approvals.model import APPROVAL_KINDS
 from ledger.audit.model.records import try_parse_object
 from ledger.audit.verification.log_order import RunLifecycle
 from ledger.audit.verification.plan_lines import OutcomeDigest
+from ledger.events.approval_policy import ApprovalPolicy
 from ledger.events.catalog import BODIES, OUTCOME_KINDS, PlanCommitted, PlanRefused, RunStarted, StoredEvent, Truncation
+from ledger.events.commit import Policy
 from ledger.plan.format.canonical import canonical_json_bytes
 
 
@@ -22,11 +25,13 @@ class CommitSummary:
     operations_count: int
     source: str
     digest: bytes
+    actor: str
+    policy: Policy
 
 
 @dataclass(slots=True)
 class RunTrace:
-    """The facts collected about one run."""
+    """The facts collected about one run. ``starts`` has the policy in force at each start or resumption."""
 
     run_id: str
     commit: CommitSummary | None = None
@@ -37,6 +42,8 @@ class RunTrace:
     last_end: str | None = None
     truncations: list[Truncation] = field(default_factory=list)
     lifecycle: RunLifecycle = field(default_factory=RunLifecycle)
+    approval_events: list[StoredEvent] = field(default_factory=list)
+    starts: dict[int, ApprovalPolicy] = field(default_factory=dict)
 
     def feed(self, event: StoredEvent, body: object) -> None:
         """Process the run's next event. ``body`` is its parsed body, or None."""
@@ -51,11 +58,15 @@ class RunTrace:
                 commit.operations_count,
                 commit.source,
                 sha256(received).digest(),
+                commit.actor,
+                commit.policy,
             )
             self.committed_at = event.position
         if isinstance(body, PlanRefused | RunStarted) and body.cut is not None:
             self.truncations.append(body.cut)
-        if event.kind == "run.started":
+        if event.kind in APPROVAL_KINDS:
+            self.approval_events.append(event)
+        elif event.kind == "run.started":
             self.started = True
         elif event.kind in OUTCOME_KINDS:
             self.outcomes += 1

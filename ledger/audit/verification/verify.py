@@ -77,7 +77,7 @@ async def verify_binding(
         verifier = await create_checkpoint_verifier(
             ledger, row, external, resume_from, reports[Level.CHECKPOINTS], keys
         )
-        runs = RunAudits(ledger, row, verifier, reports[Level.PLANS], reports[Level.OUTCOMES])
+        runs = RunAudits(ledger, row, verifier, reports[Level.PLANS], reports[Level.OUTCOMES], reports[Level.APPROVALS])
         after, trusted = (0, GENESIS) if resume_from is None else (resume_from.position, resume_from.head_hash)
         events = EventPass(row, reports, verifier, after, trusted, projections, runs.audit)
         await events.run(ledger, progress)
@@ -116,6 +116,7 @@ def _report_skipped(start: TrustedCheckpoint, reports: Mapping[Level, LevelRepor
     trusted = f"{start.name} was trusted instead"
     for level in (Level.POSITIONS, Level.CHAIN, Level.CATALOGUE, Level.CHECKPOINTS):
         reports[level].skip(f"events 1 to {start.position:,} were not read again: {trusted}")
+    reports[Level.APPROVALS].skip(f"the starts and the policy before event {start.position + 1:,}: {trusted}")
     for level in (Level.PLANS, Level.OUTCOMES):
         reports[level].skip(f"runs with no event after {start.position:,} were not checked")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
@@ -52,6 +52,7 @@ from ledger.cli.terminal.output import (
 from ledger.cli.terminal.runs import format_apply_command
 from ledger.core.exit_codes import ExitCode
 from ledger.review.document import build_review_document
+from ledger.review.markdown import render_markdown
 from ledger.review.render import render_review
 
 if TYPE_CHECKING:
@@ -164,13 +165,19 @@ def show(
     run: RunArgument,
     detail: Annotated[bool, typer.Option("--detail", help="Show every resource with its fields.")] = False,
     kind: Annotated[str | None, typer.Option("--kind", help="Show only resources of this kind.")] = None,
-    output: OutputOption = OutputFormat.TABLE,
+    output: Annotated[
+        Literal["table", "json", "ndjson", "markdown"],
+        typer.Option("--output", "-o", metavar="FORMAT", help="table, json, ndjson, or markdown for a pull request."),
+    ] = "table",
 ) -> int:
     """Show what a saved plan would change, its conflicts with other sources, and whether the plan is stale."""
     review = call_app(context, lambda app: app.plans.review(run))
     saved = review.plan
     require_kind(kind, saved.kinds)
-    if output is OutputFormat.TABLE:
+    if output == "markdown":
+        text = render_markdown(saved, detail=detail, kind=kind, ledger=review.ledger, origin=review.origin)
+        sys.stdout.buffer.write(text.encode())
+    elif output == "table":
         render_review(saved, get_stdout_console(), detail=detail, kind=kind, ledger=review.ledger, origin=review.origin)
         if review.ledger.committed:
             print_next(f"apply-ledger runs show {review.run}")
@@ -181,7 +188,7 @@ def show(
             print_next(format_apply_command(review.run, saved.manifest.plan_checksum, deletes=deletes))
     else:
         document = build_review_document(saved, kind=kind, ledger=review.ledger, origin=review.origin)
-        if output is OutputFormat.JSON:
+        if output == "json":
             write_document(document)
         else:
             write_records(document["resources"], stream="plan-review")

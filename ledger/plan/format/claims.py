@@ -74,7 +74,7 @@ class ClaimChange(BaseModel):
         claim: None releases the object.
         forced: The fields that are taken from their owners with ``--force-conflicts``.
         contested: The claimed fields that another source owned with a different value when the plan was made. The
-            writer refuses the plan if it finds other conflicts than these.
+            writer refuses the plan if it finds other conflicts than these. Every forced field is among them.
     """
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True, hide_input_in_errors=True)

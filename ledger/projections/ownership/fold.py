@@ -255,7 +255,7 @@ class _RunFold:
                 claim = claim.model_copy(update={"identity": {NODE_ID: node}})
             owned.set_claim(self.run.source, claim, self.precedence, forced)
             if change.restore is not None:
-                owned.restore(self.run.source, change.restore, self.precedence, is_new=node in self.run.created)
+                owned.restore(self.run.source, change.restore, is_new=node in self.run.created)
             batch.put(node, owned)
             if node in names:
                 batch.add_identity(names[node], node)

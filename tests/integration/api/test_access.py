@@ -65,6 +65,7 @@ TABLE: dict[Endpoint, str] = {
     ("POST", "/api/v1/bindings/{binding_id}/verify"): "auditor operator approver",
     ("GET", "/api/v1/bindings/{binding_id}/state"): "auditor operator approver",
     ("GET", "/api/v1/bindings/{binding_id}/ownership"): "auditor operator approver",
+    ("GET", "/api/v1/bindings/{binding_id}/rejections"): "auditor operator",
     ("GET", "/api/v1/bindings/{binding_id}/state/diff"): "auditor operator approver",
     ("GET", "/api/v1/bindings/{binding_id}/export"): "auditor operator approver",
     ("GET", "/api/v1/bindings/{binding_id}/runs/{run_id}/proofs/{operation_id}"): "auditor operator approver",
@@ -91,7 +92,7 @@ _NAMES = {
     "{object_key}": object_key("BuiltinTag", {"name": "create-0"}).hex(),
     "{operation_id}": _PLAN.operations[0].operation_id,
 }
-_QUERIES = {"/events/stream": "after=999999999", "/state/diff": "from=1&to=2"}
+_QUERIES = {"/events/stream": "after=999999999", "/state/diff": "from=1&to=2", "/rejections": "source=netbox"}
 """Required parameters. Streams start beyond the end of the log, so that they respond immediately."""
 
 

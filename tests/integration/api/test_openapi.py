@@ -78,6 +78,7 @@ async def _record_examples(dsns: dict[str, str]) -> dict[str, Any]:
             "checkpoint": published.event_position,
             "of": {
                 f"GET {BASE}/objects": {"kind": first.kind, "identity": json.dumps(first.identity)},
+                f"GET {BASE}/bindings/{{binding_id}}/rejections": {"source": "netbox"},
                 f"GET {BASE}/bindings/{{binding_id}}/state/diff": {"from": "1", "to": str(published.position)},
             },
         }

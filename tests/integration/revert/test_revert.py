@@ -69,6 +69,14 @@ async def test_forced_fields_return_to_their_owner_and_can_be_taken_again(lab: R
     assert await lab.dump() == after
 
 
+async def test_taking_a_field_back_from_an_agreeing_owner_is_forced(lab: RevertLab) -> None:
+    await lab.load("a", host(note="same"))
+    await lab.load("b", host(note="same"))
+    before = await lab.dump()
+    assert (await lab.revert(await lab.load("a", host()))).conflicts == {"forced": 1}
+    assert await lab.dump() == before
+
+
 async def test_adopted_object_is_not_left_as_an_orphan(lab: RevertLab) -> None:
     lab.pipeline.add("LabHost", name="h", note="manual")
     before = await lab.dump()

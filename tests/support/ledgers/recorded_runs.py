@@ -14,6 +14,7 @@ from ledger.core.errors import Finding
 from ledger.events.catalog import (
     TERMINAL_KINDS,
     WRITER_DIED,
+    ApprovalRequested,
     Body,
     NewEvent,
     OperationApplied,
@@ -180,6 +181,18 @@ class Recorder:
     async def submit_resume(self, plan: RecordedPlan, *, by: str, reason: str) -> None:
         """Submit a resume command with the default policy."""
         await self.ledger.submit_resume(self.binding_id, run_id=plan.run_id, by=by, reason=reason, policy=Policy())
+
+    async def requested(self, plan: RecordedPlan) -> AppendResult:
+        """Append ``approval.requested``."""
+        body = ApprovalRequested(
+            plan_checksum=plan.checksum,
+            source=plan.source,
+            reasons=["it is risky"],
+            fingerprint="f" * 64,
+            policy=Policy(),
+            created_at="2026-01-01T00:00:00+00:00",
+        )
+        return await self.event("approval.requested", body, plan.run_id, n=0)
 
     async def refused(self, plan: RecordedPlan) -> AppendResult:
         """Append ``plan.refused`` for a stale plan."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from ledger.events.precedence import Precedence
 from ledger.ownership.model import Conflict, ObjectOwnership
 from ledger.plan.format.claims import Claim, Restoration
@@ -60,7 +62,8 @@ def test_object_becomes_orphan_of_its_last_claimant() -> None:
     assert (device.owners, device.orphan_of) == ({}, "cmdb")
 
 
-def test_restoration_takes_neither_contested_field_nor_existing_object() -> None:
-    device = build_device(netbox="core", cmdb="edge")
-    device.restore("cmdb", Restoration(owners={"note": "cmdb"}, created_by="cmdb"), NO_PRECEDENCE, is_new=False)
+@pytest.mark.parametrize("value", ["edge", "core"])
+def test_restoration_takes_neither_field_nor_existing_object(value: str) -> None:
+    device = build_device(netbox="core", cmdb=value)
+    device.restore("cmdb", Restoration(owners={"note": "cmdb"}, created_by="cmdb"), is_new=False)
     assert (device.owners, device.created_by) == ({"note": "netbox"}, None)

@@ -161,11 +161,19 @@ def _print_object(entry: ObjectHistory, rows: Sequence[Mapping[str, Any]], colum
     print_line(heading if node_id is None else f"{heading}, node id {node_id}")
     for identity in entry.node.identities[:-1]:
         print_line(f"also known as {format_object(entry.kind, identity)}", "dim")
+    approvals = {row["run_id"]: row["approval"] for row in rows if row.get("approval")}
+    if approvals:
+        rows = [{**row, "approver": (row.get("approval") or {}).get("by")} for row in rows]
+        columns = (*columns, "approver")
     write_rows(rows, form=OutputFormat.TABLE, stream="history", columns=columns, spare=SPARE, folded=FOLDED)
     if not entry.assertions:
         print_line("No run has had to write this object.")
     if delete := entry.find_delete():
         print_line(_format_delete(delete.provenance), "red")
+        if delete.approval:
+            approvals[delete.outcome.run_id] = delete.provenance["approval"]
+    for run_id, grant in approvals.items():
+        print_line(f"Run {run_id} was approved by {grant['by']} at {format_timestamp(grant['at'])}: {grant['reason']}")
     for change in entry.node.successions:
         print_line(
             f"This object took an identity of node {change['before']} in run {change['run_id']}"

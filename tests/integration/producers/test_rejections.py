@@ -1,0 +1,129 @@
+"""Plans skip rejected changes and what depends on them, with the real planner and writer."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from ledger.core.exit_codes import ExitCode
+from ledger.events.commit import Policy
+from ledger.plan import read_saved_plan
+from producers.planning.run import PlannedRun
+from tests.integration.producers.test_later_days import open_branch
+from tests.support.harness.documents import SCHEMA, DocumentLab, Operation, create, destroy, reconcile, upsert
+from tests.support.harness.lab import REFERENCES, Inventory, is_settled
+from tests.support.harness.pipeline import operations
+from tests.support.servers.sandbox import RunningSandbox
+
+pytestmark = pytest.mark.integration
+
+PRUNE: dict[str, Any] = {"prune": True, "confirm_prune": True, "allow_rowcount_drop": True}
+HOST: Inventory = {"Site": {"s": {}}, "Host": {"h": {"site": "s"}}, "Port": {"p": {"host": "h"}}}
+EMPTY: Inventory = {"Site": {}, "Host": {"x": {"site": None}}, "Port": {"y": {"host": "x"}}}
+BASE = [upsert("Site", "s"), upsert("Host", h={"site": "#s"}), upsert("Port", p={"host": "#h"})]
+
+
+@pytest.fixture(scope="module")
+def sandbox() -> Iterator[RunningSandbox]:
+    with RunningSandbox(SCHEMA, token="rejections-token") as running:
+        yield running
+
+
+@pytest.fixture
+def lab(sandbox: RunningSandbox, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> DocumentLab:
+    monkeypatch.setitem(REFERENCES, "site", "LabSite")
+    return DocumentLab(open_branch(sandbox, tmp_path))
+
+
+def extend(**rows: dict[str, dict[str, Any]]) -> Inventory:
+    return {kind: items | rows.get(kind, {}) for kind, items in EMPTY.items()}
+
+
+async def reject(lab: DocumentLab, run: PlannedRun) -> dict[str, str]:
+    """Reject a plan, and return the notes of all rejections."""
+    ledger, policy = lab.pipeline.ledger, Policy(allow_deletes=True, require_approval="always")
+    outcome = await lab.pipeline.apply(run, policy=policy, ledger_position=len(ledger.log))
+    assert outcome.exit_code is ExitCode.APPROVAL_MISSING
+    ledger.decide("plan.rejected", run.run_id)
+    return {key: item.describe_rejection() for key, item in (await ledger.read_rejected_operations(1, "git")).items()}
+
+
+def get_skips(run: PlannedRun) -> dict[str, str]:
+    """Check that a plan is idle, and return the reason for each skipped object."""
+    assert (operations(run), is_settled(run)) == ([], True)
+    lines = read_saved_plan(run.run_dir).coverage or ()
+    return {line.identity["name"]: line.reason or "" for line in lines if line.action == "skip"}
+
+
+async def test_only_the_rejected_change_of_an_object_is_skipped(lab: DocumentLab) -> None:
+    await lab.sync("git", {"Host": {"a": {"note": "1"}, "b": {"note": "1"}}})
+    hosts = {"a": {"note": "2"}, "b": {"note": "2"}}
+    first = await lab.plan("git", {"Host": hosts})
+    run = await lab.sync("git", {"Host": hosts | {"b": {"note": "3"}}}, rejected=await reject(lab, first))
+    assert (
+        f"Skipping 1 change rejected by grace: seen (undo with `apply-ledger reopen {first.run_id}`)." in run.warnings
+    )
+    assert [lab.find(name).values["note"] for name in "ab"] == ["1", "3"]
+    assert [(await lab.get_state(name)).claims["git"].values["note"] for name in "ab"] == ["1", "3"]
+
+
+async def test_dependants_of_a_rejected_create_are_skipped(lab: DocumentLab) -> None:
+    rejected = await reject(lab, await lab.plan("git", {"Site": {"s": {}}}))
+    assert get_skips(await lab.plan("git", HOST, rejected=rejected)).keys() == {"s", "h", "p"}
+
+
+@pytest.mark.parametrize("kept", [[], ["Site"], ["Site", "Host"]])
+async def test_rejected_prune_keeps_claims_and_blocks_larger_deletes(lab: DocumentLab, kept: list[str]) -> None:
+    await lab.sync("git", extend(**HOST))
+    rejected = await reject(lab, await lab.plan("git", extend(**{kind: HOST[kind] for kind in kept}), **PRUNE))
+    skips = get_skips(await lab.plan("git", EMPTY, rejected=rejected, **PRUNE))
+    assert skips.keys() == {"s", "h", "p"}
+    assert "was rejected by grace" in skips["h"]
+
+
+async def test_rejected_move_blocks_the_prune_of_the_old_peer(lab: DocumentLab) -> None:
+    await lab.sync("git", {"Site": {"s": {}, "t": {}}, "Host": {"h": {"site": "s"}}})
+    moved: Inventory = {"Site": {"s": {}, "t": {}}, "Host": {"h": {"site": "t"}}}
+    rejected = await reject(lab, await lab.plan("git", moved))
+    run = await lab.plan("git", moved | {"Site": {"t": {}}}, rejected=rejected, **PRUNE)
+    assert get_skips(run).keys() == {"s", "h"}
+
+
+DOCUMENTS = {
+    "destroy": [destroy("Host", name="h"), BASE[0]],
+    "replace": [destroy("Host", name="h"), BASE[0], create("Host", h={"note": "new"})],
+    "reconcile": [reconcile("Site", "t"), upsert("Host", h={"site": "#t"}), BASE[2]],
+    "unlink": [destroy("Site", name="s"), upsert("Host", h={"site": None}), BASE[2]],
+    "cycle": [
+        *BASE,
+        upsert("Host", "k"),
+        upsert("Port", q={"host": "#k"}),
+        upsert("Host", k2={"name": "k", "uplink": "#q"}),
+    ],
+    "keyless": [*BASE, create("Cable", c={"ends": ["#h"]})],
+}
+
+
+@pytest.mark.parametrize("document", DOCUMENTS.values(), ids=DOCUMENTS)
+async def test_rejected_document_is_idle_and_additions_are_applied(lab: DocumentLab, document: list[Operation]) -> None:
+    await lab.run(*BASE)
+    rejected = await reject(lab, await lab.compile(*document))
+    idle = await lab.compile(*document, rejected=rejected)
+    assert (operations(idle), is_settled(idle), bool(idle.counts["skip"])) == ([], True, True)
+    run = await lab.run(*document, upsert("Host", "new"), rejected=rejected)
+    assert [item.identity for item in operations(run)] == [{"name": "new"}]
+
+
+async def test_create_does_not_overwrite_the_object_of_a_rejected_destroy(lab: DocumentLab) -> None:
+    await lab.run(*BASE)
+    rejected = await reject(lab, await lab.compile(*DOCUMENTS["destroy"]))
+    assert get_skips(await lab.compile(*DOCUMENTS["replace"], rejected=rejected)).keys() == {"h"}
+
+
+async def test_destroy_that_needs_a_rejected_update_is_skipped(lab: DocumentLab) -> None:
+    await lab.run(*BASE)
+    rejected = await reject(lab, await lab.compile(BASE[0], *DOCUMENTS["unlink"][1:]))
+    assert get_skips(await lab.compile(*DOCUMENTS["unlink"], rejected=rejected)).keys() == {"s", "h"}
