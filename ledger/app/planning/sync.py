@@ -18,8 +18,11 @@ from ledger.app.planning.plans import Plan, PlanArguments, Plans, Review
 from ledger.app.queries.run_models import Run
 from ledger.app.runs import Runs
 from ledger.app.schedules.tracking import mark_disposable, resolve_target, track_pass
+from ledger.approvals.fingerprint import fingerprint_plan
+from ledger.approvals.model import Approval
 from ledger.events.commit import Policy
 from ledger.plan import SavedPlan
+from ledger.plan.artifact.reader import load_plan_artifact
 from ledger.plan.format.errors import DeletesNotAllowedError
 from ledger.plan.format.manifest import decode_manifest, parse_manifest
 from producers.config.starter import StarterSource, write_starter
@@ -34,14 +37,14 @@ class SyncResult(BaseModel):
 
     Attributes:
         outcome: ``unchanged`` if there was nothing new to write or record, ``declined`` if the plan was not
-            confirmed, and otherwise ``committed``.
+            confirmed, ``duplicate`` if approval of the same changes was already requested, and otherwise ``committed``.
         plan: The saved plan.
-        run: The run of a committed plan. Check its ``state``: a failed run raises no error.
+        run: The committed run, or the one with that request. Check its ``state``: a failed run raises no error.
     """
 
     model_config = ConfigDict(frozen=True)
 
-    outcome: Literal["unchanged", "declined", "committed"]
+    outcome: Literal["unchanged", "declined", "duplicate", "committed"]
     plan: Plan
     run: Run | None = None
 
@@ -90,10 +93,17 @@ class Syncs:
                 source, branch=branch, source_settings=source_settings, apply_here=True, **arguments
             )
             review = await self._plans.review(plan.run)
-            if not await self.needs_commit(plan, review, policy or Policy()):
+            duplicate = await self._find_duplicate(plan, review.plan, policy)
+            if duplicate or not await self.needs_commit(plan, review, policy or Policy()):
                 mark_disposable(plan)
                 await tracker.record(plan, succeeded=True)
-                return SyncResult(outcome="unchanged", plan=plan)
+                if duplicate is None:
+                    return SyncResult(outcome="unchanged", plan=plan)
+                # This returns at once, unless the run has been approved and still needs a writer.
+                run = await self._runs.wait(
+                    duplicate.run_id, wait_timeout=wait_timeout, stop=stop, detach=detach, actor=actor
+                )
+                return SyncResult(outcome="duplicate", plan=plan, run=run)
             if confirm is not None and not confirm(review):
                 return SyncResult(outcome="declined", plan=plan)
             receipt = await self._runs.commit(
@@ -104,17 +114,36 @@ class Syncs:
         return SyncResult(outcome="committed", plan=plan, run=run)
 
     async def needs_commit(self, plan: Plan, review: Review, policy: Policy) -> bool:
-        """Return whether the plan of a pass has anything new to write or record.
+        """Return whether the plan of a pass has anything new to write or record, or supersedes a waiting plan.
 
         Raises:
             DeletesNotAllowedError: The plan executes deletes, and the policy does not allow that.
         """
-        if not plan.needs_apply and await self._is_recorded(review.plan):
+        if await self._find_duplicate(plan, review.plan, policy):
+            return False
+        rivals = [
+            item for item in await self._list_pending(review.plan) if item.yields_to(has_changes=plan.has_changes)
+        ]
+        if not (plan.needs_apply or rivals) and await self._is_recorded(review.plan):
             write_rowcounts(plan.run_dir.parent, count_snapshot_rows(review.plan.manifest.source_snapshot))
             return False
         if plan.deletes_count and not policy.allow_deletes:
             raise DeletesNotAllowedError(plan.run, plan.deletes_count)
+        for rival in rivals:
+            self._context.reporter.info(f"This plan supersedes the request for approval of run {rival.run_id}.")
         return True
+
+    async def _list_pending(self, saved: SavedPlan) -> list[Approval]:
+        ledger, binding = await self._context.get_ledger(), saved.manifest.destination_binding
+        row = await ledger.get_binding(binding) if binding else None
+        return await ledger.list_pending_approvals(row.id, saved.manifest.source) if row else []
+
+    async def _find_duplicate(self, plan: Plan, saved: SavedPlan, policy: Policy | None) -> Approval | None:
+        """Return the pending request that this plan would repeat."""
+        if not plan.needs_approval(policy) or not (pending := await self._list_pending(saved)):
+            return None
+        fingerprint = await asyncio.to_thread(lambda: fingerprint_plan(load_plan_artifact(plan.run_dir)))
+        return next((item for item in pending if item.covers(fingerprint)), None)
 
     async def _is_recorded(self, plan: SavedPlan) -> bool:
         """Return whether a plan without writes adds nothing to the last applied run of its source.

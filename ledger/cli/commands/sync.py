@@ -148,7 +148,10 @@ def _print_result(app: Application, result: SyncResult, output: OutputFormat) ->
     plan, table = result.plan, output is OutputFormat.TABLE
     write_result(result.model_dump(mode="json"), output, stream="sync")
     if result.run is not None:
-        show_result(result.run, plan.run, table=table, fresh=get_replan_command(app.settings.cache_dir, plan.run))
+        name = plan.run.removesuffix(plan.run_id) + result.run.run_id
+        if result.outcome == "duplicate":
+            stderr.print(f"Run {result.run.run_id} has the same changes, so this plan was not committed.")
+        show_result(result.run, name, table=table, fresh=get_replan_command(app.settings.cache_dir, plan.run))
         return result.run.exit_code
     if result.outcome == "declined":
         stderr.print("Nothing was applied. The plan is saved.")

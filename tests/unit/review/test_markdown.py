@@ -34,7 +34,10 @@ def test_values_cannot_leave_their_code_block(tmp_path: Path) -> None:
 def test_long_lists_are_cut_and_leave_room_for_later_ones(tmp_path: Path) -> None:
     names = [f"{'é' * 70}{number}" for number in range(400)]
     deletes = [
-        executed_delete(RemovedObject(id=name[70:], kind="BuiltinTag", identity={"name": name})) for name in names
+        executed_delete(
+            RemovedObject(id=name[70:], kind="BuiltinTag", identity={"name": name}, values={}, links={}, secrets=[])
+        )
+        for name in names
     ]
     text = render_markdown(read_saved_plan(save(tmp_path, "run", [*deletes, *(tag(f"n{name}") for name in names)])))
     assert MAX_BYTES - 1_000 < len(text.encode()) <= MAX_BYTES

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+
+import pyarrow.parquet as pq
 import pytest
 
 from tests.support.harness.cli import CommandLine, InProcessCli
@@ -9,6 +12,8 @@ from tests.support.harness.cli import CommandLine, InProcessCli
 pytestmark = pytest.mark.integration
 
 SYNC = ("sync", "--config-file", "config.yml", "--yes")
+PRUNE = (*SYNC, "--output", "json", "--prune", "--allow-deletes")
+TAGS = [{"name": name, "description": "x"} for name in "abc"]
 
 
 def declare(cli: CommandLine, value: str) -> None:
@@ -55,6 +60,57 @@ def test_idle_pass_records_the_policy_and_keeps_a_waiting_revert(cli: CommandLin
     revert, code = apply("revert", run)
     assert (code, apply("plan", "--config-file", "config.yml")[1]) == (7, 0)
     assert cli.summary(here.run("runs", "show", revert, "--output", "json"), 0)["state"] == "waiting"
+
+
+def start_delete(cli: CommandLine, here: InProcessCli) -> str:
+    """Sync three tags, drop the last one, and return the run that waits to delete it."""
+    declare(cli, "{ deletes = true }")
+    cli.source(*TAGS)
+    cli.summary(here.run(*PRUNE), 0)
+    cli.source(*TAGS[:2])
+    return str(cli.summary(here.run(*PRUNE), 7)["run"]["run_id"])
+
+
+@pytest.mark.parametrize(("rows", "command"), [(3, PRUNE), (2, PRUNE[:-2])], ids=["row is back", "no prune"])
+def test_pass_without_writes_supersedes_a_delete(
+    cli: CommandLine, here: InProcessCli, rows: int, command: tuple[str, ...]
+) -> None:
+    run = start_delete(cli, here)
+    cli.source(*TAGS[:rows])
+    assert [cli.summary(here.run(*command), 0)["outcome"] for _ in range(2)] == ["committed", "unchanged"]
+    assert cli.summary(here.run("runs", "show", run, "--output", "json"), 0)["state"] == "superseded"
+    assert cli.mutations() == 3
+
+
+def test_delete_is_rejected_reopened_approved_and_audited(cli: CommandLine, here: InProcessCli) -> None:
+    run, approver = start_delete(cli, here), f"grace-{cli.branch}"
+    token = cli.summary(here.run("token", "create", approver, "--role", "approver", "--output", "json"), 0)["token"]
+
+    def decide(*arguments: str) -> None:
+        result = here.run(*arguments, "--reason", "CHG-1", APPLY_LEDGER_LEDGER_TOKEN=token)
+        assert result.returncode == 0, result.stderr
+
+    log = here.run("replay", "--branch", cli.branch, "--output", "ndjson").stdout
+    again = cli.summary(here.run(*PRUNE), 7)
+    assert (again["outcome"], run in again["run"]["review_url"]) == ("duplicate", True)
+    assert here.run("replay", "--branch", cli.branch, "--output", "ndjson").stdout == log != ""
+
+    decide("reject", run)
+    idle = cli.summary(here.run(*PRUNE), 0)
+    assert idle["outcome"] == "unchanged"
+    assert f"rejected by {approver}: CHG-1" in here.run("show", idle["plan"]["run"], "--output", "markdown").stdout
+
+    decide("reopen", run)
+    decide("approve", cli.summary(here.run(*PRUNE), 7)["run"]["run_id"], "--no-wait")
+    assert cli.summary(here.run(*PRUNE), 0)["run"]["state"] == "applied"
+    blame = ("blame", "BuiltinTag", "name=c", "--branch", cli.branch)
+    assert f"approved by {approver}" in here.run(*blame).stdout
+    deleted = json.loads(here.run(*blame, "--output", "json").stdout)[0]["deleted"]
+    assert (deleted["approval"]["reason"], deleted["resumed"]) == ("CHG-1", None)
+    assert here.run("export", "--to", "out", "--branch", cli.branch).returncode == 0
+    rows = pq.read_table(cli.folder / "out" / "runs.parquet").to_pydict()
+    assert (rows["approval"], rows["approver"]) == ([None, "reopened", "approved"], [None, approver, approver])
+    assert here.run("verify", "--export", "out").returncode == 0
 
 
 @pytest.mark.parametrize(

@@ -47,6 +47,7 @@ async def test_g08_untouched_ledger_verifies_and_lists_unchecked_levels(recorded
         Level.CATALOGUE: Status.PASSED,
         Level.PLANS: Status.PASSED,
         Level.OUTCOMES: Status.PASSED,
+        Level.APPROVALS: Status.PASSED,
         Level.COMMANDS: Status.PASSED,
         Level.GUARDS: Status.PASSED,
         Level.CHECKPOINTS: Status.NOT_CHECKED,
