@@ -6,6 +6,7 @@ ends at the last deadline or when the pipe closes, so it outlives neither its le
 
 from __future__ import annotations
 
+import gc
 import os
 import pickle
 import signal
@@ -26,4 +27,7 @@ if __name__ == "__main__":
     _pipe = os.fdopen(sys.stdin.fileno(), "rb", buffering=0, closefd=False)
     _job = bytes.fromhex(_pipe.readline().decode())
     threading.Thread(target=_enforce_deadlines, args=(_pipe,), daemon=True).start()
-    sys.exit(pickle.loads(_job)())  # noqa: S301 - only the parent can write to the pipe
+    gc.set_threshold(100_000)  # Collections during imports and at exit would dominate an idle pass.
+    _status = pickle.loads(_job)()  # noqa: S301 - only the parent can write to the pipe
+    gc.freeze()
+    sys.exit(_status)

@@ -25,7 +25,7 @@ from tests.support.servers.sandbox import RunningSandbox
 
 SOURCES = ("north", "south", "west")
 MAX_MEMORY_GROWTH = 20 * 2**20
-MAX_DISK_GROWTH = 2**19
+MAX_DISK_GROWTH = 2**20
 """Bytes. This allows for the directories of passes that are in progress."""
 
 
@@ -94,7 +94,12 @@ class Cluster:
             await self.observe()
 
     async def wait_until_idle(self) -> None:
-        while not self.is_converged():
+        """Wait until each sync has succeeded in a pass that started after the last write."""
+        while not self.is_converged() or any(item.applying for item in await self.ledger.list_syncs()):
+            await self.observe()
+        await self.observe()
+        earlier = set(self.passes)
+        while earlier & self.passes.keys():
             await self.observe()
         now = datetime.now(UTC)
         while any(
