@@ -1,0 +1,284 @@
+"""Attempts to get a plan applied without a second person, against the real database, API and writer."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from collections.abc import AsyncIterator, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import asyncpg
+import pytest
+from pydantic import SecretStr
+
+from consumers.infrahub.adapter.connection import InfrahubOpener
+from consumers.intake.handler import MessageHandler, ReceivedMessage
+from consumers.writer.state.ports import postgres_connector
+from consumers.writer.state.settings import WriterSettings
+from consumers.writer.writer import BindingWriter
+from ledger.app.approvals import Approvals
+from ledger.app.context import Context
+from ledger.app.submit import Submitter
+from ledger.app.tokens import Role, Tokens, generate_token, hash_token
+from ledger.core.errors import UsageError
+from ledger.events.catalog import PlanDecided
+from ledger.events.commit import PlanCommit, Policy
+from ledger.kafka.commit_message import encode_commit
+from ledger.settings.installation import Settings
+from ledger.store.db import errors
+from ledger.store.ledger import ApiLedger
+from ledger.store.queries.records import MessageLocation
+from tests.integration.producers.test_later_days import open_branch
+from tests.security.roles.calls import append, claim, control, event
+from tests.security.roles.test_attacks import try_statement
+from tests.support.harness.lab import SCHEMA, Lab
+from tests.support.harness.pipeline import Pipeline
+from tests.support.ledgers.store import connection_to
+from tests.support.plans.committed import commit_of, save
+from tests.support.plans.operations import create
+from tests.support.servers.sandbox import RunningSandbox, build_settings_lookup
+from tests.support.web.api import BASE, served
+
+pytestmark = pytest.mark.integration
+
+WAITING = "approval.requested"
+
+
+@dataclass
+class Site:
+    """A destination that requires approval for everything. ``ledger`` is a committer's connection."""
+
+    pipeline: Pipeline
+    dsns: dict[str, str]
+    admin: ApiLedger
+    ledger: ApiLedger
+    token: str = ""
+
+    async def create_token(self, name: str, role: Any = "approver", seconds: float | None = None) -> str:
+        token = generate_token()
+        await self.admin.create_token(token.token_id, name=name, role=role, digest=token.digest, seconds=seconds)
+        return token.text
+
+    def plan(self, run: str, host: str = "a", **fields: Any) -> PlanCommit:
+        root, binding = self.pipeline.root, self.pipeline.binding
+        run_dir = save(root, run, [create("LabHost", {"name": host}, {"name": host})], binding=binding)
+        return commit_of(root, run_dir, binding=binding, **({"actor": "mallory", "ledger_position": None} | fields))
+
+    async def request(self, run: str = "run", host: str = "a", **fields: Any) -> PlanCommit:
+        commit = self.plan(run, host, **fields)
+        await self.ledger.submit_commit(1, commit)
+        assert await self.drain(run) == WAITING
+        return commit
+
+    async def drain(self, run: str = "run") -> str:
+        settings = WriterSettings(artifact_root=self.pipeline.root, require_approval="always")
+        opener = InfrahubOpener(build_settings_lookup(self.pipeline.settings()))
+        connect = postgres_connector(settings, allow_unsafe_fsync=True)
+        writer = BindingWriter(self.dsns["writer"], self.pipeline.binding, opener, settings, connect=connect)
+        return (await writer.drain(run, by="worker")).ending
+
+    async def decide(self, commit: PlanCommit, state: str = "approved", *, token: str = "", reason: str = "ok") -> None:
+        kind, checksum = f"plan.{state}", commit.plan_checksum
+        await self.ledger.decide_plan(1, commit.run_id, kind, checksum, reason=reason, token=token or self.token)
+
+    async def resume(self, by: str = "mallory") -> None:
+        await self.ledger.submit_resume(1, run_id="run", by=by, reason="", policy=Policy(freshness="none"))
+
+    async def assert_unwritten(self, ending: str = WAITING) -> None:
+        assert (await self.drain(), self.pipeline.mutations()) == (ending, [])
+
+    def build_context(self, **settings: Any) -> Context:
+        values = {"cache_dir": self.pipeline.root, "destination": [self.pipeline.binding.model_dump()]}
+        return Context(Settings(**values, **settings), ledger=self.admin)
+
+
+@pytest.fixture(scope="module")
+def sandbox() -> Iterator[RunningSandbox]:
+    with RunningSandbox(SCHEMA, token="bypass-token") as running:
+        yield running
+
+
+@pytest.fixture
+async def site(sandbox: RunningSandbox, tmp_path: Path, ledger_dsns: dict[str, str]) -> AsyncIterator[Site]:
+    async with (
+        await ApiLedger.open(ledger_dsns["admin"], allow_unsafe_fsync=True) as admin,
+        await ApiLedger.open(ledger_dsns["committer"], allow_unsafe_fsync=True) as committer,
+    ):
+        site = Site(open_branch(sandbox, tmp_path), ledger_dsns, admin, committer)
+        await admin.register_binding(site.pipeline.binding)
+        site.token = await site.create_token("grace")
+        yield site
+
+
+async def test_kafka_message_can_claim_neither_approval_nor_identity(site: Site) -> None:
+    message = encode_commit(site.plan("run", actor="scheduler", authenticated=True))
+    handler = MessageHandler(site.admin, [site.pipeline.binding])
+    bodies = [
+        message.value.replace(b'"actor"', b'"approved_by":"grace","actor"'),
+        message.value.replace(b'"on_crash"', b'"require_approval":"never","on_crash"'),
+        message.value,
+        message.value,
+    ]
+    for offset, body in enumerate(bodies):
+        received = ReceivedMessage(MessageLocation("commits", 0, offset), message.key, body, message.headers)
+        assert bool(await handler.handle(received)) == (body == message.value)
+    await site.assert_unwritten()
+    stored = await site.ledger.get_run_commit(1, "run")
+    assert stored is not None
+    assert not stored.authenticated
+
+
+async def test_committer_has_no_function_that_gets_around_approval(site: Site) -> None:
+    await site.request()
+    statements = [
+        control("plan.approved", "run"),
+        append(event(kind="array['policy.changed']")),
+        claim('{"epoch": 2, "role": "ledger_committer"}'),
+        "select ledger.create_api_token_v1(repeat('1', 16), 'me', 'approver', sha256('x'), null)",
+        "select ledger.register_binding_v1('http://alias.example', 'main')",
+        "update ledger.inbox set state = 'open', closed_at = null",
+        "set role ledger_writer",
+    ]
+    async with connection_to(site.dsns["committer"]) as connection:
+        assert {await try_statement(connection, statement) for statement in statements} == {"42501"}
+    await site.assert_unwritten()
+
+
+async def test_writer_cannot_forge_a_decision_or_an_approver(site: Site) -> None:
+    await site.request()
+    token = "select ledger.create_api_token_v1(repeat('1', 16), 'me', 'approver', sha256('x'), null)"
+    async with connection_to(site.dsns["writer"]) as connection:
+        await connection.execute(claim('{"epoch": 2, "role": "ledger_writer"}'))
+        assert await try_statement(connection, token) == "LG031"
+        for kind in ("plan.approved", "plan.rejected", "plan.reopened"):
+            for statement in (control(kind, "run"), append(event(kind=f"array['{kind}']"), holder="1, 'mine', 2")):
+                assert await try_statement(connection, statement) == "LG009"
+
+
+async def test_only_the_secret_of_an_active_approver_decides(site: Site) -> None:
+    commit = await site.request()
+    revoked = [await site.create_token("gone", role) for role in ("operator", "approver")]
+    await Tokens(site.build_context(dsn=site.dsns["admin"])).revoke("gone")
+    others = [await site.create_token("grace", "operator"), await site.create_token("expired", seconds=1e-6)]
+    for token in (*revoked, *others, hash_token(site.token).hex(), site.token[:21] + "A" * 43):
+        for state in ("approved", "rejected"):
+            with pytest.raises(errors.DecisionForbiddenError):
+                await site.decide(commit, state, token=token)
+    assert [token.name for token in await site.ledger.list_tokens() if token.active] == ["grace", "grace"]
+    with pytest.raises(errors.InvalidCallError):
+        await site.decide(commit, "superseded")
+    await site.assert_unwritten()
+
+
+async def test_old_snapshot_does_not_revive_a_revoked_token(site: Site) -> None:
+    commit = await site.request()
+    statement = "select ledger.decide_plan_v1(1, 'run', 'plan.approved', $1, 'ok', $2)"
+    async with connection_to(site.dsns["committer"]) as connection:
+        await connection.execute("begin isolation level repeatable read")
+        await site.admin.revoke_token(await connection.fetchval("select token_id from ledger.api_token"))
+        with pytest.raises(asyncpg.SerializationError):
+            await connection.execute(statement, commit.plan_checksum, site.token)
+    await site.assert_unwritten()
+
+
+async def test_resume_starts_no_waiting_rejected_or_reopened_plan(site: Site) -> None:
+    commit = await site.request()
+    with pytest.raises(errors.ApprovalMissingError):
+        await site.resume(by="grace")
+    with pytest.raises(errors.CommandConflictError, match="has not been rejected"):
+        await site.decide(commit, "reopened")
+    for state in ("rejected", "reopened"):
+        await site.decide(commit, state)
+        with pytest.raises(errors.RunFinishedError):
+            await site.resume()
+        with pytest.raises(errors.CommandConflictError, match=f"already {state}"):
+            await site.decide(commit)
+        await site.ledger.submit_commit(1, commit)
+        await site.assert_unwritten("plan.rejected")
+
+
+async def test_nobody_approves_what_they_committed_or_resumed(site: Site) -> None:
+    commit = site.plan("run", actor=" \uff27race ")
+    await site.ledger.submit_commit(1, commit)
+    await site.ledger.submit_stop(1, run_id="run", by="mallory", reason="")
+    await site.assert_unwritten("plan.refused")
+    await site.resume(by="ada")
+    await site.assert_unwritten()
+    for token in (site.token, await site.create_token("Ada")):
+        with pytest.raises(errors.DecisionForbiddenError, match="own commit"):
+            await site.decide(commit, token=token)
+    await site.decide(commit, "rejected")
+
+
+async def test_approval_covers_only_its_binding_run_and_checksum(site: Site) -> None:
+    first = await site.request("first")
+    other = await site.admin.register_binding(first.binding.model_copy(update={"branch": "other"}))
+    for binding, checksum in ((other, first.plan_checksum), (1, "0" * 64)):
+        with pytest.raises(errors.CommandConflictError):
+            await site.ledger.decide_plan(binding, "first", "plan.approved", checksum, reason="ok", token=site.token)
+    await site.decide(first)
+    assert await site.drain("first") == "run.applied"
+    replay = await site.request("replay", policy=Policy(allow_stale=True))
+    assert replay.plan_checksum == first.plan_checksum
+    later = await site.request("later", "b", policy=Policy(allow_stale=True))
+    with pytest.raises(errors.CommandConflictError, match="already superseded"):
+        await site.decide(replay)
+    with pytest.raises(errors.RunChecksumConflictError):
+        await site.ledger.submit_commit(1, later.model_copy(update={"run_id": "first"}))
+    assert len(site.pipeline.mutations()) == 1
+
+
+async def test_files_swapped_after_approval_are_refused(site: Site) -> None:
+    commit = await site.request()
+    await site.decide(commit)
+    shutil.rmtree(site.pipeline.root / commit.artifact)
+    swapped = site.plan("run", "backdoor")
+    await site.assert_unwritten("plan.refused")
+    with pytest.raises(errors.CommitConflictError):
+        await site.ledger.submit_commit(1, commit.model_copy(update={"artifact_digest": swapped.artifact_digest}))
+    await site.resume()
+    await site.assert_unwritten("plan.refused")
+
+
+async def test_concurrent_decisions_record_one_event(site: Site) -> None:
+    commit, reason = await site.request(), 'CHG "1"\n\\ é'
+    decisions = (site.decide(commit, state, reason=reason) for state in ("approved", "rejected") * 2)
+    assert (await asyncio.gather(*decisions, return_exceptions=True)).count(None) == 2
+    body = PlanDecided(plan_checksum=commit.plan_checksum, by="grace", token_id=site.token[4:20], reason=reason)
+    assert [item.body async for item in site.ledger.iter_events(1, run_id="run")][2:] == [body.canonical_bytes()]
+
+
+async def test_server_does_not_lend_its_own_token(site: Site) -> None:
+    await site.request()
+    approvals = Approvals(site.build_context(ledger_token=site.token), remote=True)
+    with pytest.raises(errors.DecisionForbiddenError):
+        await approvals.decide("approve", "run", reason="ok")
+    for reason in (" ", "\0", f"see {site.token}"):
+        with pytest.raises(UsageError):
+            await approvals.decide("approve", "run", reason=reason, token=SecretStr(site.token))
+    await site.assert_unwritten()
+
+
+async def test_api_needs_a_second_person(site: Site) -> None:
+    plan = await Lab(site.pipeline).plan("netbox", {"Host": {"a": {}}})
+    body = {"expected_checksum": plan.manifest.plan_checksum, "reason": "CHG-1"}
+    path = f"{BASE}/bindings/1/runs/{plan.run_id}"
+    tokens = {Role.OPERATOR: await site.create_token("grace", "operator"), Role.APPROVER: site.token}
+    second = {"Authorization": f"Bearer {await site.create_token('ada')}"}
+    submitter = Submitter(site.build_context(kafka={"brokers": "127.0.0.1:1"}), remote=True)
+    async with (
+        served(site.dsns, submitter=submitter, tokens=tokens, pages=None) as api,
+        api.client(Role.OPERATOR) as operator,
+        api.client(Role.APPROVER) as approver,
+    ):
+        assert (await operator.post(f"{BASE}/commits", json=body | {"run": plan.run_id})).status_code == 202
+        assert (await approver.post(f"{path}/approve", json=body, headers=second)).status_code == 409
+        assert await site.drain(plan.run_id) == WAITING
+        assert (await approver.get(path)).json()["commit"]["authenticated"]
+        for client in (operator, approver):
+            assert (await client.post(f"{path}/approve", json=body)).status_code == 403
+        assert site.pipeline.mutations() == []
+        approved = await approver.post(f"{path}/approve", json=body, headers=second)
+    assert (approved.json()["decision"]["by"], await site.drain(plan.run_id)) == ("ada", "run.applied")
