@@ -6,6 +6,7 @@ import asyncio
 import os
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import ExitStack, aclosing, suppress
+from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
 
@@ -94,7 +95,17 @@ class Doctor:
             aclosing(run_checks(subject, checks)) as results,
         ):
             async for result in results:
-                yield result
+                yield await self._accept_read_only(result)
+
+    async def _accept_read_only(self, result: CheckResult) -> CheckResult:
+        """Pass a check for write permissions if this login leaves writing to a worker."""
+        facts = result.diagnosis.facts
+        is_write = "rights" in facts or "view" not in facts.get("actions", ["view"])
+        with suppress(ApplyLedgerError):  # The checks of the ledger report this.
+            if is_write and result.diagnosis.verdict == "failure" and self._settings.dsn:
+                ledger = await self._context.get_ledger()
+                return replace(result, diagnosis=good("a committer need not write")) if ledger.is_committer else result
+        return result
 
     async def _check_source(self, loaded: LoadedConfiguration, destinations: Sequence[DestinationSettings]) -> Results:
         infrahub = None

@@ -57,9 +57,9 @@ class ChangeText:
 def get_field_changes(resource: Resource) -> list[FieldChange]:
     """Return the changed fields of a resource, sorted by name.
 
-    If the coverage report records no differences, return all fields that are sent, except the identity.
+    For a create, or if the coverage report has no differences, return all fields that are sent except the identity.
     """
-    if resource.line is not None and resource.line.differences:
+    if resource.line is not None and resource.line.differences and resource.action != "create":
         differences = resource.line.differences
         return [
             FieldChange(name, differences[name].observed, differences[name].desired) for name in sorted(differences)

@@ -26,6 +26,8 @@ from ledger.core.errors import UsageError
 from ledger.events.catalog import PlanDecided
 from ledger.events.commit import PlanCommit, Policy
 from ledger.kafka.commit_message import encode_commit
+from ledger.plan import read_saved_plan
+from ledger.review.changes import get_field_changes
 from ledger.settings.installation import Settings
 from ledger.store.db import errors
 from ledger.store.ledger import ApiLedger
@@ -36,7 +38,7 @@ from tests.security.roles.test_attacks import try_statement
 from tests.support.harness.lab import SCHEMA, Lab
 from tests.support.harness.pipeline import Pipeline
 from tests.support.ledgers.store import connection_to
-from tests.support.plans.committed import commit_of, save
+from tests.support.plans.committed import commit_of, cover, save
 from tests.support.plans.operations import create
 from tests.support.servers.sandbox import RunningSandbox, build_settings_lookup
 from tests.support.web.api import BASE, served
@@ -240,6 +242,13 @@ async def test_files_swapped_after_approval_are_refused(site: Site) -> None:
         await site.ledger.submit_commit(1, commit.model_copy(update={"artifact_digest": swapped.artifact_digest}))
     await site.resume()
     await site.assert_unwritten("plan.refused")
+
+
+def test_coverage_cannot_hide_a_field_of_a_create(tmp_path: Path) -> None:
+    host = create("LabHost", {"name": "a"}, {"name": "a", "note": "harmless", "mtu": 1})
+    run_dir = save(tmp_path, "run", [host], coverage=cover([host], {host.target: {"note": (None, "harmless")}}))
+    (resource,) = read_saved_plan(run_dir).resources()
+    assert [change.field for change in get_field_changes(resource)] == ["mtu", "note"]
 
 
 async def test_concurrent_decisions_record_one_event(site: Site) -> None:

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
 from ledger.app import Application
 from ledger.app.approvals import Action
-from ledger.approvals.model import Approval
 from ledger.cli.commands.commit import wait_and_print
 from ledger.cli.terminal import options
 from ledger.cli.terminal.invocation import call_app
@@ -67,13 +66,8 @@ def decide(
 ) -> None:
     """Reject or reopen a plan, according to the name of the command."""
     action: Action = "reject" if context.command.name == "reject" else "reopen"
-
-    async def submit(app: Application) -> Approval:
-        return await app.approvals.decide(
-            action, run, reason=reason, expected_checksum=expected_checksum, url=url, branch=branch
-        )
-
-    approval = call_app(context, submit)
+    selection: dict[str, Any] = {"expected_checksum": expected_checksum, "url": url, "branch": branch}
+    approval = call_app(context, lambda app: app.approvals.decide(action, run, reason=reason, **selection))
     write_result(approval.model_dump(mode="json"), output, stream="approval")
     effect = "skip its changes until it is reopened" if action == "reject" else "can propose its changes again"
     stderr.print(f"Run {approval.run_id} is {approval.state}. Later passes of {approval.request.source} {effect}.")

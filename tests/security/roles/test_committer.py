@@ -1,19 +1,24 @@
-"""A committer cannot put anything into the log that its readers would choke on."""
+"""The role ``ledger_committer`` submits only valid commands, and needs no right to write."""
 
 from __future__ import annotations
 
 import json
 import uuid
 from collections.abc import Iterator
+from contextlib import aclosing
 from typing import Any
 
 import asyncpg
 import pytest
 
+from ledger.app.context import Context
+from ledger.app.doctor import Doctor
 from ledger.events.catalog import PlanCommitted
 from ledger.events.commit import PlanCommit, Policy
-from ledger.store.ledger import Ledger
+from ledger.settings.installation import Settings
+from ledger.store.ledger import ApiLedger, Ledger
 from tests.security.roles.conftest import RUN, rolled_back
+from tests.support.fakes.doctor_infrahub import TOKEN, serve_doctor_infrahub
 from tests.support.ledgers.store import connection_to, make_commit
 
 pytestmark = pytest.mark.integration
@@ -84,3 +89,19 @@ async def test_stop_needs_an_actor_and_a_reason_that_fit_an_event(populated_dsns
         for body in (*VALUES, *(valid | change for change in changes)):
             assert not await submit(connection, "stop", RUN, json.dumps(body))
         assert await submit(connection, "stop", RUN, json.dumps(valid))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("role", "verdict"), [("committer", "good"), ("writer", "failure")])
+async def test_doctor_accepts_a_read_only_infrahub_token(
+    populated_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch, role: str, verdict: str
+) -> None:
+    monkeypatch.setenv("INFRAHUB_API_TOKEN", TOKEN)
+    async with (
+        serve_doctor_infrahub(global_permissions=[]) as server,
+        await ApiLedger.open(populated_dsns[role], allow_unsafe_fsync=True) as ledger,
+    ):
+        values: dict[str, Any] = {"dsn": populated_dsns[role], "destination": [{"url": server.url}]}
+        async with aclosing(Doctor(Context(Settings(**values), ledger=ledger)).check()) as results:
+            verdicts = {result.check: result.diagnosis.verdict async for result in results}
+    assert verdicts["role"] == verdict

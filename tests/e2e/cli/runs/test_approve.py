@@ -22,6 +22,7 @@ def approver(cli: CommandLine, here: InProcessCli) -> dict[str, str]:
     """Require approval for a source, and return the environment of an approver."""
     declare(cli, '"always"')
     cli.source({"name": "edge", "description": "a"})
+    cli.variables |= {"APPLY_LEDGER_WRITER__LEASE_TTL": "120", "APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "30"}
     path = cli.folder / "token"
     path.touch(0o600)
     path.write_text(here.run("token", "create", cli.branch, "--role", "approver").stdout, encoding="utf-8")
@@ -68,7 +69,6 @@ def test_committer_submits_and_waits(
     assert (alone.returncode, "This login cannot write" in alone.stderr) == (8, True), alone.stderr
 
     declare(cli, '"always"')
-    cli.variables |= {"APPLY_LEDGER_WRITER__LEASE_TTL": "120", "APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "30"}
     request.getfixturevalue("service")
     declare(cli, '"never"')
     cli.source({"name": "edge", "description": "c"})
