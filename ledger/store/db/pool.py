@@ -50,6 +50,8 @@ QUERY_ACTIONS: Mapping[str, str] = {
     "send_heartbeat": "send the worker heartbeat",
     "remove_worker": "unregister the worker",
     "save_outbox": "save the outbox of notifications",
+    "submit_checked": "submit the command",
+    "decide_plan": "record the decision",
     "create_api_token": "create the token",
     "revoke_api_token": "revoke the token",
     "use_api_token": "record the token's last use",

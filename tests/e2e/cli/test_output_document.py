@@ -16,8 +16,8 @@ from tests.support.harness.output_document import parse_shape, read_documented_r
 pytestmark = pytest.mark.integration
 
 CLI = ROOT / "ledger/cli"
-NOT_RUN = {"kafka init", "verify --from-kafka", "replay --onto"}
-"""These commands need brokers or an empty Infrahub."""
+NOT_RUN = {"kafka init", "verify --from-kafka", "replay --onto", "reject"}
+"""These commands need brokers, an empty Infrahub or a waiting plan."""
 
 Call = tuple[str, ...]
 

@@ -40,7 +40,7 @@ TABLE: dict[Endpoint, str] = {
     ("GET", "/api/v1/bindings/{binding_id}/not-converging"): "reader auditor operator approver",
     ("GET", "/api/v1/bindings/{binding_id}/drift"): "auditor operator approver",
     ("GET", "/api/v1/workers"): "reader auditor operator approver",
-    ("GET", "/api/v1/syncs"): "reader auditor operator",
+    ("GET", "/api/v1/syncs"): "reader auditor operator approver",
     ("GET", "/api/v1/objects"): "reader auditor operator approver",
     ("GET", "/api/v1/bindings/{binding_id}/objects/{object_key}/history"): "auditor operator approver",
     ("GET", "/api/v1/bindings/{binding_id}/objects/{object_key}/blame"): "auditor operator approver",
