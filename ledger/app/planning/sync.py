@@ -99,7 +99,9 @@ class Syncs:
                 await tracker.record(plan, succeeded=True)
                 if duplicate is None:
                     return SyncResult(outcome="unchanged", plan=plan)
-                # This returns at once, unless the run has been approved and still needs a writer.
+                if duplicate.state == "waiting":
+                    return SyncResult(outcome="duplicate", plan=plan, run=await self._runs.get(duplicate.run_id))
+                # It has been approved, and may need this process as its writer.
                 run = await self._runs.wait(
                     duplicate.run_id, wait_timeout=wait_timeout, stop=stop, detach=detach, actor=actor
                 )

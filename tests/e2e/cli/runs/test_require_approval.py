@@ -107,7 +107,7 @@ def test_delete_is_rejected_reopened_approved_and_audited(cli: CommandLine, here
     assert f"approved by {approver}" in here.run(*blame).stdout
     deleted = json.loads(here.run(*blame, "--output", "json").stdout)[0]["deleted"]
     assert (deleted["approval"]["reason"], deleted["resumed"]) == ("CHG-1", None)
-    assert here.run("export", "--to", "out", "--branch", cli.branch).returncode == 0
+    assert here.run("export", "out", "--branch", cli.branch).returncode == 0
     rows = pq.read_table(cli.folder / "out" / "runs.parquet").to_pydict()
     assert (rows["approval"], rows["approver"]) == ([None, "reopened", "approved"], [None, approver, approver])
     assert here.run("verify", "--export", "out").returncode == 0

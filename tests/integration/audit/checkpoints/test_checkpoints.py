@@ -139,6 +139,7 @@ async def test_g08_resumed_verify_reports_skipped_checks(scenario_dsns: dict[str
         Level.CHECKPOINTS: Status.PASSED,
         Level.PLANS: Status.NOT_CHECKED,
         Level.OUTCOMES: Status.NOT_CHECKED,
+        Level.APPROVALS: Status.NOT_CHECKED,
         Level.PROJECTIONS: Status.NOT_CHECKED,
         Level.OWNERSHIP: Status.NOT_CHECKED,
     }
