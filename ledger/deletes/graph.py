@@ -27,6 +27,17 @@ class Link(NamedTuple):
     field: str
     peer: PeerPointer
 
+    def list_ends(self, schema: DestinationSchema) -> list[Link]:
+        """Return this end and, unless the link is one-way, the peer's."""
+        reverse = schema.find_reverse(schema.kinds[self.holder.kind].relationships[self.field], self.peer.kind)
+        return [self, Link(self.peer, reverse.name, self.holder)] if reverse else [self]
+
+
+def is_reference(schema: DestinationSchema, link: Link) -> bool:
+    """Return whether the holder of a link depends on its peer."""
+    end = schema.kinds[link.holder.kind].relationships[link.field]
+    return is_dependent(end, schema.find_reverse(end, link.peer.kind))
+
 
 def is_dependent(end: Relationship, reverse: Relationship | None) -> bool:
     """Return whether an end is a reference of its own, like a device's rack, and not only the reverse of one.
@@ -65,14 +76,14 @@ class DeleteGraph:
 
     def add_link(self, link: Link) -> None:
         """Add both ends of a link."""
-        for node_id, end in self._iter_entries(link):
-            self.links[node_id].add(end)
+        for node in (link.holder, link.peer):
+            self.links[node.id].update(link.list_ends(self.schema))
 
     def remove_links(self, links: Iterable[Link]) -> None:
         """Remove both ends of some links."""
         for link in list(links):
-            for node_id, end in self._iter_entries(link):
-                self.links[node_id].discard(end)
+            for node in (link.holder, link.peer):
+                self.links[node.id].difference_update(link.list_ends(self.schema))
 
     def get_relationship(self, link: Link) -> Relationship:
         """Return the definition of an end."""
@@ -93,19 +104,19 @@ class DeleteGraph:
                     yield peer
 
     def get_cascade(self, root: str) -> list[str]:
-        """Return an object's id, followed by the sorted ids of everything that is deleted with it."""
+        """Return an object's id, followed by the ids of everything that is deleted with it, in order of name."""
         found, pending = {root}, [root]
         while pending:
             peers = {peer.id for peer in self.iter_cascading_peers(pending.pop())} - found
             found |= peers
             pending += peers
-        return [root, *sorted(found - {root})]
+        return [root, *sorted(found - {root}, key=lambda node_id: (self.get_label(node_id), node_id))]
 
     def find_references(self, node_ids: Iterable[str]) -> list[Link]:
         """Return the references that other objects would lose if these were deleted."""
         members = set(node_ids)
         inbound = (link for node_id in members for link in self.links[node_id] if link.holder.id not in members)
-        return sorted(link for link in inbound if is_dependent(self.get_relationship(link), self._get_reverse(link)))
+        return sorted(link for link in inbound if is_reference(self.schema, link))
 
     def get_label(self, node_id: str) -> str:
         """Return an object's name in messages."""
@@ -115,18 +126,8 @@ class DeleteGraph:
         """Return a reference as a clause for a message."""
         return f"{self.get_label(link.holder.id)} refers to {self.get_label(link.peer.id)} in {link.field}"
 
-    def _get_reverse(self, link: Link) -> Relationship | None:
-        return self.schema.find_reverse(self.get_relationship(link), link.peer.kind)
 
-    def _iter_entries(self, link: Link) -> Iterator[tuple[str, Link]]:
-        reverse = self._get_reverse(link)
-        for node_id in (link.holder.id, link.peer.id):
-            yield node_id, link
-            if reverse is not None:
-                yield node_id, Link(link.peer, reverse.name, link.holder)
-
-
-async def read_objects(
+async def _read_objects(
     reader: NodeReader, schema: DestinationSchema, pointers: Iterable[PeerPointer]
 ) -> dict[str, RemovedObject]:
     """Return all values and links of some objects, by node id. Those that do not exist are omitted."""
@@ -164,7 +165,7 @@ async def read_objects(
 async def read_graph(reader: NodeReader, schema: DestinationSchema, roots: Iterable[PeerPointer]) -> DeleteGraph:
     """Read some objects, everything that their deletes cascade to, and the references to any of them."""
     graph, pending = DeleteGraph(schema), set(roots)
-    while objects := await read_objects(reader, schema, pending):
+    while objects := await _read_objects(reader, schema, pending):
         graph.objects |= objects
         for item in objects.values():
             graph.labels[item.id] = format_object(item.kind, item.identity)
@@ -181,6 +182,19 @@ async def read_graph(reader: NodeReader, schema: DestinationSchema, roots: Itera
     agnostic = [item.id for item in graph.objects.values() if schema.kinds[item.kind].is_branch_agnostic]
     if agnostic and not await reader.is_default_branch():
         graph.refused = dict.fromkeys(agnostic, "is branch-agnostic, and would disappear from every branch")
+    return graph
+
+
+async def read_graph_for_review(
+    reader: NodeReader, schema: DestinationSchema, roots: Iterable[PeerPointer]
+) -> DeleteGraph:
+    """Read a graph whose objects also have their ``peer_identities``, which the writer does not need."""
+    graph = await read_graph(reader, schema, roots)
+    peers = {link.peer for item in graph.objects.values() for link in iter_links(item)}
+    known = await NodeLookup(reader, schema).identify([peer for peer in peers if peer.id not in graph.objects])
+    known |= {item.id: item.identity for item in graph.objects.values()}
+    for item in graph.objects.values():
+        item.peer_identities.update((peer.id, known[peer.id]) for _, _, peer in iter_links(item) if peer.id in known)
     return graph
 
 

@@ -9,17 +9,15 @@ from typing import Any
 from rich.text import Text
 
 from ledger.core.text import escape_text
-from ledger.plan.artifact.saved_plan import Resource, SavedPlan
+from ledger.plan.artifact.saved_plan import Resource
 from ledger.plan.format.asserted import get_removed_fields
 from ledger.plan.format.describe import SecretFields, format_field, format_name, format_object
-from ledger.plan.format.model import RemovedObject
+from ledger.plan.format.model import NODE_ID, RemovedObject
 from ledger.review.changes import mask_identity
 from ledger.review.page import Page
 
 
-def print_executed_deletes(
-    page: Page, saved: SavedPlan, resources: Sequence[Resource], secrets: SecretFields, *, detail: bool
-) -> None:
+def print_executed_deletes(page: Page, resources: Sequence[Resource], secrets: SecretFields, *, detail: bool) -> None:
     """Print every object that disappears, in plan order. Unlike other lists, this one is never shortened."""
     removed = [item for resource in resources for item in resource.cascade]
     if not removed:
@@ -28,8 +26,6 @@ def print_executed_deletes(
     page.add_line(Text(title, style="bold red"))
     counts = sorted(Counter(item.kind for item in removed).items())
     page.add_line(Text(", ".join(f"{count:,} {format_name(kind)}" for kind, count in counts), style="bold"), 2)
-    identities = {line.destination_id: line.identity for line in saved.coverage or () if line.destination_id}
-    identities |= {item.id: item.identity for item in removed}
     for resource in resources:
         cause = (resource.line.reason or resource.line.origin) if resource.line else None
         for index, item in enumerate(resource.cascade):
@@ -39,7 +35,8 @@ def print_executed_deletes(
             if note := "by cascade" if index else cause:
                 text.append(f"  {format_name(note)}", style="italic")
             page.add_line(text, indent)
-            _print_fields(page, item, get_removed_fields(item, identities) if detail else {}, secrets, indent + 4)
+            is_keyless = NODE_ID in item.identity  # Only its fields tell a reviewer which object this is.
+            _print_fields(page, item, get_removed_fields(item) if detail or is_keyless else {}, secrets, indent + 4)
     page.add_blank()
 
 

@@ -76,7 +76,7 @@ def print_shared(page: Page, resources: Sequence[Resource]) -> None:
 
 def print_released(page: Page, saved: SavedPlan, kind: str | None) -> None:
     """Print how many objects of each kind the source has dropped, if no recorded deletes can show them."""
-    if saved.manifest.delete_operations_computed:
+    if saved.manifest.delete_operations_computed and saved.manifest.source_snapshot:  # Documents record none.
         return
     removed = collect_removed(saved.operations)
     released = (item for item in saved.claims or () if item.claim is None and item.node not in removed)

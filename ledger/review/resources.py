@@ -159,7 +159,7 @@ def _describe_origin(resource: Resource) -> str:
     if line is None:
         return ""
     providers = f"through {format_name(line.providers.source)} → {format_name(line.providers.destination)}"
-    if line.entry is None:
+    if line.entry is None or line.providers.source in ("document", "revert"):
         return providers
     filters = " and ".join(_format_filter(item) for item in line.filters[:MAX_PARTS])
     where = f" where {filters}" if filters else ""

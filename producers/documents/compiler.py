@@ -53,10 +53,15 @@ def select_fields(operations: Sequence[Operation], schema: DestinationSchema) ->
 
 
 class Compiler:
-    """Applies operations to a graph. Errors are added to ``findings`` instead of being raised."""
+    """Applies operations to a graph. Errors are added to ``findings`` instead of being raised.
+
+    Attributes:
+        unmatched: The destroys that select no object.
+    """
 
     def __init__(self, graph: Graph, findings: list[Finding]) -> None:
         self.graph = graph
+        self.unmatched: list[Operation] = []
         self._deletes: dict[str, tuple[Operation, Fields]] = {}
         self._findings = findings
         self._ids: dict[str, str] = {}
@@ -106,7 +111,8 @@ class Compiler:
         for name, references in selector.peers.items():
             kinds = {peer for kind in selector.kinds for peer in self._list_peer_kinds(kind, name)}
             if operation.action == "destroy" and not all(self._find(kinds, item) for item in references):
-                return  # An earlier run of this teardown may have removed the peer.
+                self.unmatched.append(operation)  # An earlier run of this teardown may have removed the peer.
+                return
             scope[name] = tuple({self._resolve(kinds, name, item) for item in references})
         seen: dict[str, Entry] = {}
         entries = operation.entries
@@ -121,6 +127,8 @@ class Compiler:
             if operation.target is not None:
                 selected = [node for node in self._find(selector.kinds, operation.target) if node in selected]
                 self._require_unique(selected, f"id {operation.target}", "use the node id")
+            if operation.action == "destroy" and not selected:
+                self.unmatched.append(operation)
             for node in selected:
                 self._deletes.setdefault(node, (operation, scope))  # S68
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from ledger.core.errors import Finding
 from ledger.destination import DestinationReader
 from producers.diff.planner import ComputedPlan
-from producers.documents.compiler import Compiler, select_fields
+from producers.documents.compiler import Compiler, locate, select_fields
 from producers.documents.graph import Graph
 from producers.documents.model import Document, DocumentRefusedError
 from producers.documents.tenants import check_tenants, find_tenant_links
@@ -73,6 +73,7 @@ async def _compute(
         return compiler
 
     compiler = await run.reporter.run_in_thread(partial(compile_operations, destroys=True))
+    run.warnings += (f"{locate(item)}: the destroy matches no {item.kind}." for item in compiler.unmatched)
     await planner.delete_first(compiler.locate_deletes(), compiler.check_cascade)
     compiler = await run.reporter.run_in_thread(partial(compile_operations, destroys=False))
     deletes = compiler.locate_deletes()
@@ -83,6 +84,8 @@ async def _compute(
         raise DocumentRefusedError([*findings, *_locate(exc.findings, planner.records)]) from None
     if findings:
         raise DocumentRefusedError(findings)
+    if computed.claims is not None and all(item.action == "destroy" for item in document.operations):
+        computed.claims = []  # A teardown says nothing about the other objects.
     return planner, computed
 
 

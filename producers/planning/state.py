@@ -9,7 +9,7 @@ from typing import Any
 from diffsync.enum import DiffSyncFlags
 
 from ledger.core.errors import Finding
-from ledger.deletes.graph import DeleteGraph, read_graph
+from ledger.deletes.graph import DeleteGraph, read_graph_for_review
 from ledger.destination import PeerPointer
 from ledger.plan.artifact.stored_operations import collect_removed
 from ledger.plan.format.canonical import canonical_operation_id
@@ -120,9 +120,8 @@ class StatePlanner:
         return await self._run.save(computed, self.mapping, source_snapshot=[], **manifest_fields)
 
     async def _read(self, roots: Mapping[str, str], keep: Keep) -> _Deletion:
-        schema = self.mapping.schema
         pointers = [PeerPointer(self.nodes[node_id].kind, node_id) for node_id in roots if node_id in self.nodes]
-        graph = await read_graph(self._run.reader, schema, pointers) if pointers else DeleteGraph(schema)
+        graph = await read_graph_for_review(self._run.reader, self.mapping.schema, pointers)
         members = ((root, item) for root in roots for item in graph.objects.keys() & graph.get_cascade(root))
         kept = {item: why for root, item in members if item not in roots and (why := keep(root, graph.objects[item]))}
         return _Deletion(roots, graph, kept)

@@ -17,7 +17,7 @@ from typing import NoReturn
 
 from diffsync.enum import DiffSyncFlags
 
-from ledger.deletes.graph import read_graph
+from ledger.deletes.graph import read_graph_for_review
 from ledger.destination import DestinationReader
 from ledger.plan.format.coverage import Providers
 from producers.config.loader import LoadedConfiguration
@@ -35,9 +35,7 @@ from producers.ownership.pruning import Pruning
 from producers.planning.lineage import mark_protected, resolve_lineage
 from producers.planning.run import PlannedRun, PlanOptions, Run, open_run
 from producers.runs.guards import require_no_rowcount_drop
-from producers.runs.run_directory import (
-    read_rowcounts,
-)
+from producers.runs.run_directory import read_rowcounts
 from producers.runs.source_view import compute_view, find_view_changes
 from producers.sources import Source, close_source, get_location, open_source
 from producers.sources.context import InfrahubConnector, SourceContext
@@ -167,7 +165,7 @@ async def _prepare_pruning(run: Run, config: SyncConfiguration, view: Mapping[st
             refuse("its earlier address, user, filters and mapped kinds are not known here", advice)
         if changes := find_view_changes(view, options.history):
             refuse(f"a change of its {' and '.join(changes)} has not been confirmed", advice)
-    read, loop = partial(read_graph, run.reader, await run.reader.schema()), asyncio.get_running_loop()
+    read, loop = partial(read_graph_for_review, run.reader, await run.reader.schema()), asyncio.get_running_loop()
     return Pruning(lambda roots: asyncio.run_coroutine_threadsafe(read(roots), loop).result(), options.prune_adopted)
 
 

@@ -83,8 +83,7 @@ class ChangeReader:
         done = [
             (item, node) for item in planned if item.operation_id in run.outcomes and (node := await self._locate(item))
         ]
-        references = [(item, reference) for item, _ in done for reference in item.relationships or ()]
-        await self._lookup.resolve(reference.value for _, reference in references)
+        await self._lookup.resolve(reference.value for item, _ in done for reference in item.relationships or ())
         for operation, node in done:
             changes.names[node] = operation.identity
             if operation.cascade:
@@ -111,12 +110,10 @@ class ChangeReader:
         kind, outcomes = operation.kind, self._run.outcomes
         node_id = outcomes[operation.operation_id] or operation.destination_id or outcomes.get(operation.target)
         if node_id is None:
-            is_keyless = is_placeholder(operation.identity)
-            found = (
-                [self._run.derive_id(operation.target)]
-                if is_keyless
-                else (await self._lookup.find([(kind, operation.identity)]))[0]
-            )
+            if is_placeholder(operation.identity):
+                found = [self._run.derive_id(operation.target)]
+            else:
+                (found,) = await self._lookup.find([(kind, operation.identity)])
             # A later run may have created the object instead.
             if len(found) != 1 or self._history.get(PeerPointer(kind, found[0])).created_by:
                 return None

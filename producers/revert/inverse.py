@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
+from functools import partial
 from typing import Any
 
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema
-from ledger.deletes.graph import Link, is_dependent, iter_links
+from ledger.deletes.graph import Link, is_reference, iter_links
 from ledger.destination import PeerPointer
 from ledger.nodes import is_readable
 from ledger.plan.format.canonical import same_bytes
@@ -37,6 +38,7 @@ class Inverse:
         self._changes = changes
         self._history = history
         self._schema = schema
+        self._is_reference = partial(is_reference, schema)
         self.added, self.dropped = self._list_ends(changes.added), self._list_ends(changes.dropped)
         self._moves: dict[PeerPointer, dict[str, set[Link]]] = defaultdict(lambda: defaultdict(set))
         for link in self.added | self.dropped:
@@ -57,7 +59,7 @@ class Inverse:
         node = PeerPointer(item.kind, item.id)
         written, links, moves = self._changes.written[node], set(iter_links(item)), self._moves[node]
         linked = self._schema.find_suppliable_fields(item.kind, moves.keys() & {TEMPLATE_FIELD, PROFILES_FIELD})
-        edits = {name: item.values[name] for name in self.list_uncopied(item)}
+        edits = {name: item.values[name] for name in self._list_uncopied(item)}
         edits |= {
             name: self.nodes[item.id].values[name] for name in written if not self._has(node, name, written[name])
         }
@@ -76,7 +78,17 @@ class Inverse:
             self._add_conflict(node, name, None, edits[name])
         return sorted(edits)
 
-    def list_uncopied(self, item: RemovedObject) -> list[str]:
+    def is_copy(self, node_id: str, created: Mapping[str, RemovedObject]) -> bool:
+        """Return whether the server made one of the ``created`` objects from a template, and it is unchanged."""
+        item = created[node_id]
+        templates = [template for template in self.templates if template.kind == f"Template{item.kind}"]
+        if not templates or node_id in self._history.now.objects or self._list_uncopied(item):
+            return False
+        copied = {end.id for template in templates for link in iter_links(template) for end in (link.holder, link.peer)}
+        references = filter(self._is_reference, set(iter_links(item)) - self.added)
+        return all(link.peer.id in created or link.peer.id in copied for link in references)
+
+    def _list_uncopied(self, item: RemovedObject) -> list[str]:
         """Return the attributes of a new object that have neither been written by the run nor come from a template."""
         names = item.values.keys() - self._changes.written[PeerPointer(item.kind, item.id)].keys()
         # Infrahub copies the defaults of a template as if they were values.
@@ -202,16 +214,11 @@ class Inverse:
 
     def _list_ends(self, links: Iterable[Link]) -> set[Link]:
         """Return both ends of the links that the schema still has."""
-        ends = set()
+        ends: set[Link] = set()
         for link in links:
             if (kind := self._schema.node(link.holder.kind)) and link.field in kind.relationships:
-                reverse = self._schema.find_reverse(kind.relationships[link.field], link.peer.kind)
-                ends |= {link, Link(link.peer, reverse.name, link.holder)} if reverse else {link}
+                ends.update(link.list_ends(self._schema))
         return ends
 
     def _is_single(self, link: Link) -> bool:
         return self._schema.kinds[link.holder.kind].relationships[link.field].cardinality == "one"
-
-    def _is_reference(self, link: Link) -> bool:
-        end = self._schema.kinds[link.holder.kind].relationships[link.field]
-        return is_dependent(end, self._schema.find_reverse(end, link.peer.kind))

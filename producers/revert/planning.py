@@ -90,28 +90,20 @@ class _Revert:
     @cached_property
     def _needs_keys(self) -> bool:
         """Whether the revert sets a part of any key or uniqueness constraint."""
+        kinds = self._graph.schema.kinds
         return any(
             path.field in item.values or path.field in item.peers
             for item in self._inverse.objects.values()
-            for key in (
-                self._graph.schema.kinds[item.kind].human_friendly_id,
-                *self._graph.schema.kinds[item.kind].uniqueness_constraints,
-            )
+            for key in (kinds[item.kind].human_friendly_id, *kinds[item.kind].uniqueness_constraints)
             for path in key
         )
 
     def _explain_kept(self, node_id: str) -> str | None:
-        if node_id not in self._created and not self._is_copy(node_id):
+        if node_id not in self._created and not self._inverse.is_copy(node_id, self._graph.objects):
             return "was not created by the run"
         if others := self._owners.list_other_sources(node_id):
             return f"is claimed by {' and '.join(others)}"
         return f"has changed since the run ({', '.join(edits)})" if (edits := self._edits.get(node_id)) else None
-
-    def _is_copy(self, node_id: str) -> bool:
-        """Return whether the server made an object from a template that the run used, and it is unchanged."""
-        item = self._graph.objects[node_id]
-        has_template = any(template.kind == f"Template{item.kind}" for template in self._inverse.templates)
-        return has_template and node_id not in self._history.now.objects and not self._inverse.list_uncopied(item)
 
     def _iter_claims(self) -> Iterator[ClaimChange]:
         """Yield the restored claims. An object that stays as the run left it keeps its claim."""
@@ -150,9 +142,8 @@ class _Revert:
             line.destination_id or line.operation_id or number: line for number, line in enumerate(computed.coverage)
         }
         deleted = {item.id for operation in computed.operations for item in operation.cascade or ()}
-        for node in sorted(
-            {*inverse.conflicts, *(node for node in notes if notes[node]), *map(self._created.__getitem__, blocked)}
-        ):
+        kept = (self._created[node_id] for node_id in blocked)
+        for node in sorted({*inverse.conflicts, *filter(notes.get, notes), *kept}):
             if node.id in deleted or (node in self._changes.created and node.id not in self._created):
                 continue
             reasons = [f"{item.field} has changed since the run" for item in inverse.conflicts[node] if item.is_lost]
@@ -176,13 +167,10 @@ class _Revert:
         for node in self._inverse.objects:
             record = self._planner.records[node.id]
             if record.is_skipped and node.id not in self._inverse.nodes:
-                reasons = [error.message.rstrip(".") for error in record.errors] or [
-                    "it needs an object that is left out"
-                ]
-                is_taken = any(isinstance(error, DestinationIdentityCollisionError) for error in record.errors)
-                self._changes.notes[node] += (
-                    ["it conflicts with an object that now has its key"] if is_taken else reasons
-                )
+                reasons = [error.message.rstrip(".") for error in record.errors]
+                if any(isinstance(error, DestinationIdentityCollisionError) for error in record.errors):
+                    reasons = ["it conflicts with an object that now has its key"]
+                self._changes.notes[node] += reasons or ["it needs an object that is left out"]
 
     def _cover(self, node: PeerPointer, number: int) -> CoverageLine:
         """Return the line of an object without a write. It has an entry of its own, as its key may be used twice."""

@@ -125,8 +125,7 @@ class Assertion:
         The coverage of an update lists every changed field, so any other field already had the value that was sent.
         """
         if self.removed is not None:
-            identities = {item.id: item.identity for item in parse_cascade(self.operation)}
-            last = {**get_removed_fields(self.removed, identities), **self.preceding}
+            last = {**get_removed_fields(self.removed), **self.preceding}
             return {name: {"value": None, "before": value} for name, value in last.items()}
         changes: dict[str, dict[str, Any]] = {}
         observed = {**observed_values(self.coverage), **self.preceding}

@@ -160,7 +160,7 @@ def _print_result(app: Application, result: SyncResult, output: OutputFormat) ->
     if table:
         labels = {"none": "unchanged", "skip": "skipped", "remove": "already recorded for deletion"}
         counts = [f"{plan.counts[action]:,} {label}" for action, label in labels.items() if plan.counts.get(action)]
-        print_line(f"Nothing to apply: {', '.join(counts) or 'the source has no matching rows'}.")
+        print_line(f"Nothing to apply: {', '.join(counts) or 'no objects match'}.")
         if count := plan.conflicts.get("open"):
             print_line(f"{count:,} conflict{' is' if count == 1 else 's are'} still open.")
         if count := plan.conflicts.get("overruled"):

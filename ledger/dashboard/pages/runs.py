@@ -195,7 +195,6 @@ async def show_operation(
         )
         messages = {event.position: _parse_attempt(event) for event in events}
     values = asserted_fields(try_parse_object(operation.line.encode()) or {})
-    identities = {item.id: item.identity for item in operation.cascade}
     return renderer.render(
         request,
         "operation.html",
@@ -207,7 +206,7 @@ async def show_operation(
         binding=await reader.get_head(binding_id),
         changes=run_view.list_changes(values, operation.observed),
         key=object_key(operation.kind, operation.identity).hex() if operation.kind and operation.identity else None,
-        removed=[(item, get_removed_fields(item, identities)) for item in operation.cascade],
+        removed=[(item, get_removed_fields(item)) for item in operation.cascade],
         messages=messages,
     )
 

@@ -39,8 +39,9 @@ def parse_cascade(record: Mapping[str, Any]) -> list[RemovedObject]:
         return []
 
 
-def get_removed_fields(item: RemovedObject, identities: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the last values and peers of an object. A peer is named by its node id unless ``identities`` has it."""
+def get_removed_fields(item: RemovedObject) -> dict[str, Any]:
+    """Return the last values and peers of an object. A peer without a key is named by its node id."""
+    identities = item.peer_identities
     links = {
         name: [{"identity": identities.get(node, {NODE_ID: node}), "peer_kind": kind} for node, kind in peers.items()]
         for name, peers in item.links.items()

@@ -177,6 +177,7 @@ class RemovedObject(BaseModel):
         values: Its own writable attributes. Nulls, defaults and the values of profiles are left out.
         links: For each writable relationship that has peers, the kind of each peer by node id.
         secrets: The names of the passwords that are set. Their values are never stored (G12).
+        peer_identities: The keys of its peers by node id, for display.
     """
 
     model_config = _STRICT
@@ -187,6 +188,7 @@ class RemovedObject(BaseModel):
     values: dict[str, Any]
     links: dict[str, dict[str, str]]
     secrets: Annotated[list[str], Field(fail_fast=True)]
+    peer_identities: dict[str, Identity] = Field(default_factory=dict, exclude_if=lambda value: not value)
 
 
 class PlannedOperation(BaseModel):
@@ -345,7 +347,7 @@ class PlannedOperation(BaseModel):
         if self.relationships is not None:
             values["relationships"] = [_omit_absent(reference) for reference in self.relationships]
         if self.cascade is not None:
-            values["cascade"] = [dict(item) for item in self.cascade]
+            values["cascade"] = [item.model_dump() for item in self.cascade]
         return values
 
     def line(self) -> bytes:

@@ -2,10 +2,21 @@
 
 from __future__ import annotations
 
-import pytest
+import io
 
+import pytest
+from rich.console import Console
+
+from ledger.plan import read_saved_plan
+from ledger.review.render import render_review
+from producers.planning.run import PlannedRun
 from tests.support.harness.documents import DocumentLab, create, destroy, reconcile, update, upsert
 from tests.support.harness.pipeline import operations
+
+
+def render(run: PlannedRun, *, detail: bool = False) -> str:
+    render_review(read_saved_plan(run.run_dir), Console(file=(output := io.StringIO()), width=200), detail=detail)
+    return output.getvalue()
 
 
 @pytest.mark.rules("S30", "S32", "S33")
@@ -106,3 +117,41 @@ async def test_cascade_stays_inside_the_scope(lab: DocumentLab) -> None:
     await lab.run(upsert("Tenant", "red", "blue"), upsert("Host", a={"tenant": "#red"}), ports)
     (message,) = await lab.refuse(reconcile("Host", scope={"tenant": "red"}))
     assert "is outside the scope, because it has another tenant" in message
+
+
+async def test_teardown_keeps_the_claims_on_other_objects(lab: DocumentLab) -> None:
+    await lab.run(upsert("Host", "a", "b"), source="other")
+    await lab.converge(destroy("Host", name="a"), source="other")
+    assert "claimed by other" in (await lab.refuse(reconcile("Host")))[0]
+
+
+async def test_review_counts_the_objects_that_a_document_releases(lab: DocumentLab) -> None:
+    await lab.run(upsert("Host", "a", "b", "c"))
+    text = render(await lab.compile(destroy("Host", name="a"), upsert("Host", "b")), detail=True)
+    assert "No longer mapped by this source (1)" in text
+    assert "mapping entry" not in text
+
+
+async def test_destroy_without_a_match_gives_a_warning(lab: DocumentLab) -> None:
+    lab.pipeline.add("LabHost", name="a")
+    run = await lab.compile(destroy("Host", name="typo"), destroy("Host", site="typo"), destroy("Host", name="a"))
+    assert list(run.warnings) == [f"lab.ndjson:{n}, operation {n}: the destroy matches no LabHost." for n in (1, 2)]
+
+
+async def test_review_names_the_ends_of_a_deleted_cable(lab: DocumentLab) -> None:
+    await lab.run(upsert("Host", "a"), create("Cable", c={"ends": ["#a"]}))
+    assert 'ends: was [LabHost(name="a")]' in render(await lab.compile(destroy("Cable")))
+
+
+async def test_cascade_is_in_order_of_name(lab: DocumentLab) -> None:
+    host = lab.pipeline.add("LabHost", name="a")
+    for name in "dbec":
+        lab.pipeline.add("LabPort", name=name, host=host)
+    (delete,) = operations(await lab.compile(destroy("Host")))
+    assert [item.identity["name"] for item in delete.cascade or ()] == list("abcde")
+
+
+async def test_entry_cannot_take_the_key_of_an_object_outside_its_scope(lab: DocumentLab) -> None:
+    lab.pipeline.add("LabHost", name="a", note="theirs")
+    (message,) = await lab.refuse(reconcile("Host", "a", scope={"note": "ours"}))
+    assert 'LabHost(name="a")' in message

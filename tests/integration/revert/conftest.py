@@ -25,20 +25,25 @@ HOST = kind(
         relationship("twin", "LabHost", "twin"),
         relationship("uplink", "LabPort", "uplink"),
         relationship("ports", "LabPort", "host", on_delete="cascade", **MANY),
+        relationship("fans", "LabFan", "fans", on_delete="cascade", **MANY),
     ],
     hfid=BY_NAME,
 )
 TAG = kind("Tag", [NAME], [relationship("hosts", "LabHost", "tags", **MANY)], hfid=BY_NAME, generics=["LabLabel"])
-TEMPLATE = kind("LabHost", [attribute("name"), attribute("note")]) | {
-    "kind": "TemplateLabHost",
-    "namespace": "Template",
-}
+FAN = kind("Fan", [attribute("name")], [relationship("host", "LabHost", "fans"), relationship("tag", "LabTag", "tag")])
+TEMPLATES = [
+    kind(name, [attribute("name"), attribute("note")], links) | {"kind": f"Template{name}", "namespace": "Template"}
+    for name, links in {
+        "LabHost": [relationship("fans", "TemplateLabFan", "template_fans", on_delete="cascade", **MANY)],
+        "LabFan": [relationship("host", "TemplateLabHost", "template_fans")],
+    }.items()
+]
 CABLE = kind("Cable", [attribute("name")], [relationship("ends", "LabPort", "ends", **MANY)])
 
 
 @pytest.fixture(scope="package")
 def lab_sandbox() -> Iterator[RunningSandbox]:
-    nodes = [HOST, TAG, TEMPLATE, CABLE, *(node for node in NODES if node["name"] not in ("Host", "Tag"))]
+    nodes = [HOST, TAG, FAN, CABLE, *TEMPLATES, *(node for node in NODES if node["name"] not in ("Host", "Tag"))]
     with RunningSandbox({"main": "revert", "nodes": nodes, "generics": [LABEL]}, token="revert-token") as running:
         yield running
 

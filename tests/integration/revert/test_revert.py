@@ -200,3 +200,14 @@ async def test_copied_values_are_no_conflict_and_template_is_not_copied_again(la
     lab.edit("h", note="copied", mtu=1500)  # As Infrahub copies a template, defaults included.
     (restored,) = operations(await lab.revert(await lab.revert(run)))
     assert (restored.field_values["note"], restored.relationships) == ("copied", None)
+
+
+async def test_component_of_a_template_stays_if_it_was_linked_by_hand(lab: RevertLab) -> None:
+    add = lab.pipeline.add
+    add("TemplateLabFan", name="fan", host=(template := add("TemplateLabHost", name="base")))
+    host = {"object_template": {"id": template}}
+    run = await lab.run(upsert("Host", a=host, b=host))
+    add("LabFan", name="fan", host=lab.find("a").id)
+    add("LabFan", name="fan", host=lab.find("b").id, tag=add("LabTag", name="t"))
+    await lab.revert(run)
+    assert lab.list_names("Host") == ["b"]

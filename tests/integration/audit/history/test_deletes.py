@@ -22,7 +22,7 @@ from consumers.simulation.restore_test import run_restore_test
 from ledger.audit.history.objects import ObjectHistory, require_histories
 from ledger.audit.history.state import iter_state_changes, iter_states
 from ledger.core.schema import parse_schema
-from ledger.deletes.graph import read_graph
+from ledger.deletes.graph import read_graph_for_review
 from ledger.destination import PeerPointer
 from ledger.events.catalog import NewEvent
 from ledger.events.commit import Policy
@@ -108,7 +108,7 @@ async def scene(
         fields = {"name": "manual", "note": "by hand", "key": "hunter2", "host": ids["sw1"]}
         ids["manual"] = sandbox.store.create("LabPort", fields, branch=name)
         async with open_reader(real.destination) as reader:
-            graph = await read_graph(reader, parse_schema(SCHEMA), [PeerPointer("LabHost", ids["sw1"])])
+            graph = await read_graph_for_review(reader, parse_schema(SCHEMA), [PeerPointer("LabHost", ids["sw1"])])
         yield Scene(real, ids, executed_delete(*(graph.objects[node] for node in graph.get_cascade(ids["sw1"]))))
     sandbox.faults.clear()
 
