@@ -162,7 +162,7 @@ def build_change(entry: Entry) -> Change:
 
 def _list_fields(resource: Resource) -> list[FieldDiff]:
     if resource.cascade:
-        values = get_removed_fields(resource.cascade[0], {item.id: item.identity for item in resource.cascade})
+        values = get_removed_fields(resource.cascade[0])
         passwords = sorted({name for item in resource.cascade for name in item.secrets})
         return [
             *(FieldDiff(field=name, old=_format(resource, name, value)) for name, value in values.items()),
