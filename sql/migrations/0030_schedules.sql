@@ -22,14 +22,14 @@ create table ledger.schedule (
 comment on table ledger.schedule is 'The [[sync]] entries of all workers, each with the lease of its current pass.';
 
 create table ledger.last_pass (
-    source text collate "C",
+    source text collate "C" check (source ~ '^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$'),
     url text collate "C",
     branch text collate "C",
     checked_at timestamptz not null,
     succeeded_at timestamptz,
     error text not null check (pg_catalog.length(error) <= 2000),
-    conflicts integer not null,
-    skipped integer not null,
+    conflicts integer not null check (conflicts >= 0),
+    skipped integer not null check (skipped >= 0),
     primary key (source, url, branch)
 ) with (fillfactor = 10);
 comment on table ledger.last_pass is 'The latest pass of each source. The result of a committed plan is in the log.';
@@ -50,9 +50,11 @@ language plpgsql security definer set search_path = pg_catalog, pg_temp
 as $$
 begin
     perform ledger.check_no_nulls(num_nulls(p_name, p_source, p_url, p_branch, p_cron, p_next_pass));
-    insert into ledger.schedule as s (name, source, url, branch, cron, next_pass)
-    values (p_name, p_source, p_url, p_branch, p_cron, p_next_pass)
-    on conflict (name) do update set cron = p_cron, next_pass = p_next_pass where s.cron <> p_cron;
+    perform pg_advisory_xact_lock(hashtextextended('schedule ' || p_name, 0));
+    insert into ledger.schedule (name, source, url, branch, cron, next_pass)
+    select p_name, p_source, p_url, p_branch, p_cron, p_next_pass
+    where not exists (select from ledger.schedule where name = p_name);
+    update ledger.schedule set cron = p_cron, next_pass = p_next_pass where name = p_name and cron <> p_cron;
     update ledger.schedule set source = p_source, url = p_url, branch = p_branch where name = p_name and p_url <> '';
 end
 $$;
@@ -142,12 +144,16 @@ language plpgsql security definer set search_path = pg_catalog, pg_temp
 as $$
 begin
     perform ledger.check_no_nulls(num_nulls(p_source, p_url, p_branch, p_succeeded, p_error, p_conflicts, p_skipped));
-    insert into ledger.last_pass as p
-    values (p_source, p_url, p_branch, clock_timestamp(), case when p_succeeded then clock_timestamp() end,
-            left(p_error, 2000), p_conflicts, p_skipped)
-    on conflict (source, url, branch) do update
-    set checked_at = excluded.checked_at, succeeded_at = coalesce(excluded.succeeded_at, p.succeeded_at),
-        error = excluded.error, conflicts = p_conflicts, skipped = p_skipped;
+    perform pg_advisory_xact_lock(hashtextextended('last_pass ' || p_source, 0));
+    update ledger.last_pass
+    set checked_at = clock_timestamp(), error = left(p_error, 2000), conflicts = p_conflicts, skipped = p_skipped,
+        succeeded_at = case when p_succeeded then clock_timestamp() else succeeded_at end
+    where (source, url, branch) = (p_source, p_url, p_branch);
+    if not found then
+        insert into ledger.last_pass
+        values (p_source, p_url, p_branch, clock_timestamp(), case when p_succeeded then clock_timestamp() end,
+                left(p_error, 2000), p_conflicts, p_skipped);
+    end if;
 end
 $$;
 

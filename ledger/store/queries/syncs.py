@@ -7,6 +7,7 @@ from typing import Any, Literal, NamedTuple, Self
 
 from pydantic import BaseModel, ConfigDict, Field
 
+from ledger.core.errors import SafeText
 from ledger.store.queries.approvals import ApprovalQueries
 
 SyncState = Literal["paused", "failing", "syncing", "waiting", "conflicts", "pending", "in_sync"]
@@ -47,14 +48,14 @@ class SyncStatus(BaseModel):
     applying: bool = Field(default=False, description="Whether a run is queued or in progress.")
     paused: bool = False
     paused_by: str | None = None
-    pause_reason: str | None = None
+    pause_reason: SafeText | None = None
     last_check: datetime | None = None
     last_success: datetime | None = Field(default=None, description="A plan that waits for approval counts.")
     last_change: datetime | None = None
     last_change_run: str | None = None
     last_run: str | None = None
     waiting_run: str | None = None
-    error: str | None = None
+    error: SafeText | None = None
     conflicts: int = Field(default=0, description="The open conflicts in the last pass.")
     skipped: int = Field(default=0, description="The objects that the last pass left out.")
 

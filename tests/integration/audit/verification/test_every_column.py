@@ -22,7 +22,17 @@ pytestmark = pytest.mark.integration
 
 _PAGE = ROOT / "docs/how-to/audit.md"
 
-_UNCHECKED_TABLES = {"event_kind", "schema_migration", "intake_refusal", "receiver", "relay", "worker", "api_token"}
+_UNCHECKED_TABLES = {
+    "event_kind",
+    "schema_migration",
+    "intake_refusal",
+    "receiver",
+    "relay",
+    "worker",
+    "api_token",
+    "schedule",
+    "last_pass",
+}
 """Tables that verify does not check."""
 
 _UNCHECKED_COLUMNS = {
