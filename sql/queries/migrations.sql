@@ -61,7 +61,8 @@ begin
         where p.pronamespace = 'ledger'::regnamespace and p.prosecdef and p.proowner = 'ledger_owner'::regrole
     loop
         execute format('grant execute on function %s to ledger_writer', v_function);
-        if (select proname from pg_proc where oid = v_function) in ('submit_checked_v1', 'decide_plan_v1') then
+        if (select proname from pg_proc where oid = v_function)
+            in ('submit_checked_v1', 'decide_plan_v1', 'pause_source_v1', 'record_pass_v1') then
             execute format('grant execute on function %s to ledger_committer', v_function);
         end if;
     end loop;
