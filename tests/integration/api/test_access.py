@@ -65,7 +65,7 @@ TABLE: dict[Endpoint, str] = {
     ("POST", "/api/v1/bindings/{binding_id}/verify"): "auditor operator approver",
     ("GET", "/api/v1/bindings/{binding_id}/state"): "auditor operator approver",
     ("GET", "/api/v1/bindings/{binding_id}/ownership"): "auditor operator approver",
-    ("GET", "/api/v1/bindings/{binding_id}/rejections"): "auditor operator",
+    ("GET", "/api/v1/bindings/{binding_id}/rejections"): "auditor operator approver",
     ("GET", "/api/v1/bindings/{binding_id}/state/diff"): "auditor operator approver",
     ("GET", "/api/v1/bindings/{binding_id}/export"): "auditor operator approver",
     ("GET", "/api/v1/bindings/{binding_id}/runs/{run_id}/proofs/{operation_id}"): "auditor operator approver",
