@@ -252,8 +252,8 @@ MUTANTS = (
     Mutant(
         "G1 a forced field has the reviewed owner",
         "consumers/writer/admission/ownership.py",
-        " and contested[name] == change.contested.get(name)",
-        "",
+        "state.get_owned_value(name) == change.contested.get(name)",
+        "name in contested",
         "tests/integration/writer/test_two_sources.py::test_conflict_must_be_the_reviewed_one",
     ),
     Mutant(
