@@ -167,7 +167,7 @@ async def test_equal_plan_makes_no_second_request_unless_observed_values_differ(
     first, second = [await submit(lab, hosts(a="2")) for _ in range(2)]
     assert get_states(lab, first, second) == ["waiting", "superseded"]
     assert len(lab.pipeline.events("approval.requested")) == 1
-    lab.find("a").values["note"] = "by hand"
+    lab.pipeline.sandbox.store.update(lab.find("a").id, {"note": "by hand"}, branch=lab.pipeline.branch)
     assert get_states(lab, first, await submit(lab, hosts(a="2"))) == ["superseded", "waiting"]
 
 
