@@ -156,6 +156,31 @@ class ObjectCheck:
             findings += await self._compare(lookup, await self.read_targets(lookup, writes))
         return list(dict.fromkeys(findings))  # An operation and its step report the same field.
 
+    async def find_misnamed(self) -> list[str]:
+        """Return the objects to update or delete whose node does not have the identity that a review shows."""
+        lookup, secrets, misnamed = self.create_lookup(), SecretFields(self.schema), []
+        for operations in self.iter_chunks(0):
+            named = [(item.kind, item.destination_id, item.identity) for item in operations if item.destination_id]
+            named += [(node.kind, node.id, node.identity) for item in operations for node in item.cascade or ()]
+            nodes = await lookup.read(named)
+            fields = [
+                (nodes[node_id], identity, name)
+                for kind, node_id, identity in named
+                for name in identity.keys() - self._observed.get(node_id, {}).keys()
+                if node_id in nodes and is_readable(self.schema.kinds[kind], name)
+            ]
+            await lookup.resolve(identity[name] for _, identity, name in fields)
+            # The first lookup knows the plan's renames, and the second finds the peers that the plan deletes.
+            fields = [(node, key, name) for node, key, name in fields if not lookup.matches(node, name, key[name])]
+            current = NodeLookup(self._reader, self.schema)
+            await current.resolve(identity[name] for _, identity, name in fields)
+            misnamed += [
+                f"{format_object(node.kind, identity, secrets=secrets)} (node {node.id})"
+                for node, identity, name in fields
+                if not current.matches(node, name, identity[name])
+            ]
+        return list(dict.fromkeys(misnamed))
+
     def create_lookup(self) -> NodeLookup:
         """Return a lookup that knows the plan's objects by the identities that the plan gives them."""
         return NodeLookup(self._reader, self.schema, self._get_known_id, changing=self._observed, removed=self._removed)

@@ -368,7 +368,7 @@ class _Execution:
         )
         admitted = await admission.admit(raw, opened)
         gate = ApprovalGate(ledger, binding_id, self._commit, policy, self._history, recorded.require_approval)
-        verdict = Verdict() if approval else await gate.decide(admitted.artifact, opened.schema)
+        verdict = Verdict() if approval else await gate.decide(admitted.artifact, opened.schema, opened.reader)
         if verdict.hold and (stop := await self._control.get_stop_request()):  # An approval must not undo a stop.
             raise StopRequested(stop)
         return admitted, verdict

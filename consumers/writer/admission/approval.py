@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from consumers.freshness.monitor import lacks_observed_values
+from consumers.freshness.objects import ObjectCheck
 from consumers.writer.state.errors import OperationRejectedError
 from consumers.writer.state.history import RunHistory
 from consumers.writer.state.ports import LedgerPort
@@ -16,6 +17,8 @@ from ledger.approvals.model import Approval
 from ledger.approvals.rules import has_changes, list_approval_reasons
 from ledger.core.errors import Finding
 from ledger.core.schema import DestinationSchema
+from ledger.core.text import shorten_text
+from ledger.destination import NodeReader
 from ledger.events.approval_policy import ApprovalPolicy
 from ledger.events.catalog import ApprovalRequested, PlanSuperseded
 from ledger.events.commit import PlanCommit, Policy
@@ -42,9 +45,14 @@ class ApprovalGate:
     history: RunHistory
     required: ApprovalPolicy
 
-    async def decide(self, artifact: PlanArtifact, schema: DestinationSchema) -> Verdict:
+    async def decide(self, artifact: PlanArtifact, schema: DestinationSchema, reader: NodeReader | None) -> Verdict:
         """Evaluate the policy on the whole plan, and compare the plan with its source's pending requests."""
         request = await asyncio.to_thread(self._build_request, artifact, schema)
+        if request and reader:  # Writes address nodes by ID, so a hand-made plan could mislead its approver.
+            check = await asyncio.to_thread(ObjectCheck, artifact, schema, reader, node_ids=self.history.node_ids)
+            if names := await check.find_misnamed():
+                example = shorten_text(names[0], 300)
+                request.reasons.append(f"Infrahub has another name for {len(names):,} of its objects: check {example}")
         if self.history.started:  # A resumption says nothing new about the source.
             return Verdict(request)
         pending = await self.ledger.list_pending_approvals(self.binding_id, self.commit.source)

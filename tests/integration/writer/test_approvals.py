@@ -252,3 +252,13 @@ async def test_run_refused_midway_owns_its_writes_and_keeps_its_approval(lab: La
         assert await approve(lab, run) is ExitCode.STALE
     assert [item.created_by for item in (await lab.read_ownership()).objects.values()] == ["netbox"] * 3
     assert (await resume(lab, run), len((await lab.read_ownership()).objects)) == (ExitCode.DONE, 4)
+
+
+async def test_request_warns_about_a_misnamed_node(lab: Lab) -> None:
+    node = lab.find("b").id
+    changes = [update("LabHost", {"name": "a"}, {"name": "a", "note": "2"}, destination_id=node)]
+    coverage = cover(changes, {node: {"note": ("1", "2")}})
+    await lab.pipeline.apply(
+        save(lab.pipeline.root, "x", changes, source="netbox", binding=None, coverage=coverage, partial_updates=True)
+    )
+    assert node in lab.pipeline.ledger.body("approval.requested")["reasons"][-1]
