@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from ledger.approvals.model import Approval, fold_approval
 from ledger.approvals.rules import PlanContent, list_approval_reasons
 from ledger.audit.checkpoints.verifier import CheckpointVerifier
-from ledger.audit.model.report import Level, LevelReport
+from ledger.audit.model.report import LevelReport
 from ledger.audit.model.source import AuditSource
 from ledger.audit.verification.plans import RunAudit
 from ledger.audit.verification.run_traces import CommitSummary, RunTrace
@@ -16,8 +16,6 @@ from ledger.plan.format.claims import ClaimChange
 from ledger.plan.format.model import PlannedOperation
 from ledger.projections.ownership.progress import iter_records
 from ledger.store.queries.records import BindingRow
-
-RUN_LEVELS = (Level.PLANS, Level.OUTCOMES, Level.APPROVALS)
 
 
 @dataclass(slots=True)
