@@ -417,6 +417,22 @@ $$;
 
 ALTER FUNCTION ledger.check_batch(p_event_ids uuid[], p_kinds text[], p_bodies text[], p_lengths integer[]) OWNER TO ledger_owner;
 
+-- Name: check_fields(jsonb, text[]); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+
+CREATE FUNCTION ledger.check_fields(p_value jsonb, p_patterns text[]) RETURNS void
+    LANGUAGE plpgsql
+    SET search_path TO 'pg_catalog', 'pg_temp'
+    AS $_$
+begin
+    if exists (select from jsonb_each(p_value) f full join jsonb_each_text(jsonb_object(p_patterns)) p using (key)
+               where (coalesce(f.value::text, '') ~ ('^(?:' || p.value || ')$')) is not true) then
+        raise exception using errcode = 'LG021', message = 'the command has a missing, unknown or invalid field';
+    end if;
+end
+$_$;
+
+ALTER FUNCTION ledger.check_fields(p_value jsonb, p_patterns text[]) OWNER TO ledger_owner;
+
 -- Name: check_head(bigint, bytea, bytea); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
 CREATE FUNCTION ledger.check_head(p_position bigint, p_head bytea, p_expected bytea) RETURNS void
@@ -481,6 +497,21 @@ end
 $$;
 
 ALTER FUNCTION ledger.check_marker_advances(p_binding_id bigint, p_run text, p_ordinal bigint, p_attempt integer) OWNER TO ledger_owner;
+
+-- Name: check_no_nulls(integer); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+
+CREATE FUNCTION ledger.check_no_nulls(p_nulls integer) RETURNS void
+    LANGUAGE plpgsql
+    SET search_path TO 'pg_catalog', 'pg_temp'
+    AS $$
+begin
+    if p_nulls <> 0 then
+        raise exception using errcode = 'LG021', message = 'an argument is null', detail = '{}';
+    end if;
+end
+$$;
+
+ALTER FUNCTION ledger.check_no_nulls(p_nulls integer) OWNER TO ledger_owner;
 
 -- Name: check_relay_call(text, double precision); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
@@ -690,6 +721,33 @@ $$;
 
 ALTER FUNCTION ledger.check_writer_opened(p_body text, p_epoch bigint) OWNER TO ledger_owner;
 
+-- Name: claim_pass_v1(text, text, double precision, timestamp with time zone); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+
+CREATE FUNCTION ledger.claim_pass_v1(p_name text, p_holder text, p_ttl double precision, p_next_pass timestamp with time zone) RETURNS boolean
+    LANGUAGE plpgsql SECURITY DEFINER
+    SET search_path TO 'pg_catalog', 'pg_temp'
+    AS $$
+begin
+    perform ledger.check_no_nulls(num_nulls(p_name, p_holder, p_ttl, p_next_pass));
+    update ledger.schedule set polled_at = clock_timestamp()
+    where name = p_name and (polled_at > clock_timestamp() - interval '20 seconds') is not true;
+    update ledger.schedule s
+    set holder = p_holder, lease_expires_at = clock_timestamp() + make_interval(secs => p_ttl),
+        triggered = false, next_pass = p_next_pass
+    where s.name = p_name and s.paused_by is null and p_next_pass > clock_timestamp()
+      and case when s.holder is null then s.triggered or s.next_pass <= clock_timestamp()
+               else s.lease_expires_at < clock_timestamp() end
+      and not exists (
+          select from ledger.binding b
+          join ledger.inbox o on o.binding_id = b.id and o.state = 'open' and o.kind <> 'stop'
+          join ledger.inbox c on c.binding_id = b.id and c.run_id = o.run_id and c.kind = 'commit'
+          where (b.url, b.branch, c.source) = (s.url, s.branch, s.source));
+    return found;
+end
+$$;
+
+ALTER FUNCTION ledger.claim_pass_v1(p_name text, p_holder text, p_ttl double precision, p_next_pass timestamp with time zone) OWNER TO ledger_owner;
+
 -- Name: claim_relay_v1(bigint, text, text, double precision); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
 CREATE FUNCTION ledger.claim_relay_v1(p_binding_id bigint, p_topic text, p_owner text, p_ttl double precision, OUT epoch bigint, OUT "position" bigint, OUT hash bytea) RETURNS record
@@ -804,6 +862,37 @@ $$;
 
 ALTER FUNCTION ledger.close_command_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_inbox_id bigint, p_state text) OWNER TO ledger_owner;
 
+-- Name: control_schedule_v1(text, text, text, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+
+CREATE FUNCTION ledger.control_schedule_v1(p_name text, p_action text, p_by text, p_reason text) RETURNS void
+    LANGUAGE plpgsql SECURITY DEFINER
+    SET search_path TO 'pg_catalog', 'pg_temp'
+    AS $$
+begin
+    perform ledger.check_no_nulls(num_nulls(p_name, p_action, p_by, p_reason));
+    case p_action
+    when 'trigger' then
+        update ledger.schedule set triggered = true where name = p_name;
+    when 'retry' then
+        update ledger.schedule set triggered = true, retry_requested_at = clock_timestamp() where name = p_name;
+    when 'pause' then
+        update ledger.schedule set paused_by = p_by, pause_reason = p_reason where name = p_name;
+    when 'unpause' then
+        update ledger.schedule set paused_by = null, pause_reason = null, retry_requested_at = clock_timestamp()
+        where name = p_name;
+    when 'forget' then
+        delete from ledger.last_pass p using ledger.schedule s
+        where s.name = p_name and (p.source, p.url, p.branch) = (s.source, s.url, s.branch);
+        delete from ledger.schedule where name = p_name;
+        delete from ledger.last_pass where source = p_name and not found;
+    else
+        raise exception using errcode = 'LG021', message = 'no such action', detail = '{}';
+    end case;
+end
+$$;
+
+ALTER FUNCTION ledger.control_schedule_v1(p_name text, p_action text, p_by text, p_reason text) OWNER TO ledger_owner;
+
 -- Name: create_api_token_v1(text, text, text, bytea, double precision); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
 CREATE FUNCTION ledger.create_api_token_v1(p_token_id text, p_name text, p_role text, p_digest bytea, p_seconds double precision) RETURNS timestamp with time zone
@@ -811,17 +900,22 @@ CREATE FUNCTION ledger.create_api_token_v1(p_token_id text, p_name text, p_role 
     SET search_path TO 'pg_catalog', 'pg_temp'
     AS $$
 declare
+    v_caller name := coalesce(nullif(current_setting('role'), 'none'), session_user);
     v_expires timestamptz;
 begin
+    if p_role = 'approver' and not pg_has_role(v_caller, 'ledger_owner', 'member') then
+        raise exception using errcode = 'LG031', message = 'only the database administrator can create an approver';
+    end if;
     if p_seconds is not null and (p_seconds > 0 and p_seconds <= 316224000) is not true then
         raise exception using errcode = 'LG021', message = 'token lifetime must be positive and at most ten years',
             detail = json_build_object('seconds', p_seconds)::text;
     end if;
     v_expires := clock_timestamp() + make_interval(secs => p_seconds);
-    -- The name of an expired token can be reused.
+    -- Release the name of an expired token.
     update ledger.api_token t set revoked_at = t.expires_at
     where t.name = p_name and t.revoked_at is null and t.expires_at < clock_timestamp();
-    if exists (select from ledger.api_token t where t.name = p_name and t.revoked_at is null) then
+    if exists (select from ledger.api_token t
+               where t.name = p_name and (t.role = 'approver') = (p_role = 'approver') and t.revoked_at is null) then
         raise exception using errcode = 'LG030', message = 'an active token has this name',
             detail = json_build_object('name', p_name)::text;
     end if;
@@ -832,6 +926,100 @@ end
 $$;
 
 ALTER FUNCTION ledger.create_api_token_v1(p_token_id text, p_name text, p_role text, p_digest bytea, p_seconds double precision) OWNER TO ledger_owner;
+
+-- Name: decide_plan_v1(bigint, text, text, text, text, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+
+CREATE FUNCTION ledger.decide_plan_v1(p_binding_id bigint, p_run_id text, p_kind text, p_checksum text, p_reason text, p_token text) RETURNS void
+    LANGUAGE plpgsql SECURITY DEFINER
+    SET search_path TO 'pg_catalog', 'pg_temp'
+    AS $$
+declare
+    v_binding ledger.binding := ledger.lock_binding(p_binding_id);
+    v_required text := case p_kind when 'plan.reopened' then 'plan.rejected' else 'approval.requested' end;
+    v_token ledger.api_token;
+    v_last ledger.event;
+    v_body jsonb;
+begin
+    if (p_kind in ('plan.approved', 'plan.rejected', 'plan.reopened')
+        and p_reason ~ '[^[:space:]]' and octet_length(p_reason) <= 16384) is not true then
+        raise exception using errcode = 'LG021', message = 'a decision needs a kind and a reason of at most 16 KiB';
+    end if;
+    -- Unlike a read, an update cannot miss a revocation by using an old snapshot.
+    update ledger.api_token t set last_used_at = clock_timestamp()
+    where t.digest = sha256(convert_to(p_token, 'UTF8')) and t.role = 'approver' and t.revoked_at is null
+      and coalesce(t.expires_at, 'infinity') > clock_timestamp()
+    returning t.* into v_token;
+    if not found then
+        raise exception using errcode = 'LG032', message = 'the token is not an active approver''s token';
+    end if;
+    v_body := jsonb_build_object(
+        'plan_checksum', p_checksum, 'by', v_token.name, 'token_id', v_token.token_id, 'reason', p_reason);
+    -- A rejection wins a race with plan.superseded.
+    select e.* into v_last from ledger.event e
+    where e.binding_id = p_binding_id and e.run_id = p_run_id
+      and e.kind in ('approval.requested', 'plan.approved', 'plan.rejected', 'plan.reopened', 'plan.superseded')
+    order by e.kind in ('plan.rejected', 'plan.reopened') desc, e.position desc limit 1;
+    if v_last.kind = p_kind and v_last.body::jsonb = v_body then
+        return;
+    elsif v_last.kind is distinct from v_required then
+        raise exception using errcode = 'LG034', message = case v_last.kind
+            when 'approval.requested' then 'its plan has not been rejected'
+            else coalesce('its plan is already ' || split_part(v_last.kind, '.', 2), 'it is not waiting for approval') end;
+    elsif v_last.body::jsonb ->> 'plan_checksum' is distinct from p_checksum then
+        raise exception using errcode = 'LG034', message = 'its plan has a different checksum';
+    end if;
+    -- Resuming a refused run submits it too.
+    if p_kind = 'plan.approved' and ledger.parse_person(v_token.name) in (
+            select ledger.parse_person(i.body::jsonb ->> case i.kind when 'commit' then 'actor' else 'by' end)
+            from ledger.inbox i where i.binding_id = p_binding_id and i.run_id = p_run_id and i.kind <> 'stop') then
+        raise exception using errcode = 'LG033', message = 'nobody can approve their own commit';
+    end if;
+    perform ledger.append_locked(v_binding, null, array[gen_random_uuid()], array[p_kind], array[1], array[p_run_id],
+        array[null::text], array[null::bigint], array[null::integer], array[ledger.encode_json(v_body)], null);
+    if p_kind = 'plan.approved' then
+        perform ledger.submit_command_v1(p_binding_id, gen_random_uuid(), 'resume', p_run_id, ledger.encode_json(
+            jsonb_build_object('by', v_token.name, 'reason', p_reason, 'policy', v_last.body::jsonb -> 'policy')));
+    end if;
+end
+$$;
+
+ALTER FUNCTION ledger.decide_plan_v1(p_binding_id bigint, p_run_id text, p_kind text, p_checksum text, p_reason text, p_token text) OWNER TO ledger_owner;
+
+-- Name: declare_schedule_v1(text, text, text, text, text, timestamp with time zone); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+
+CREATE FUNCTION ledger.declare_schedule_v1(p_name text, p_source text, p_url text, p_branch text, p_cron text, p_next_pass timestamp with time zone) RETURNS void
+    LANGUAGE plpgsql SECURITY DEFINER
+    SET search_path TO 'pg_catalog', 'pg_temp'
+    AS $$
+begin
+    perform ledger.check_no_nulls(num_nulls(p_name, p_source, p_url, p_branch, p_cron, p_next_pass));
+    perform pg_advisory_xact_lock(hashtextextended('schedule ' || p_name, 0));
+    insert into ledger.schedule (name, source, url, branch, cron, next_pass)
+    select p_name, p_source, p_url, p_branch, p_cron, p_next_pass
+    where not exists (select from ledger.schedule where name = p_name);
+    update ledger.schedule set cron = p_cron, next_pass = p_next_pass where name = p_name and cron <> p_cron;
+    update ledger.schedule set source = p_source, url = p_url, branch = p_branch where name = p_name and p_url <> '';
+end
+$$;
+
+ALTER FUNCTION ledger.declare_schedule_v1(p_name text, p_source text, p_url text, p_branch text, p_cron text, p_next_pass timestamp with time zone) OWNER TO ledger_owner;
+
+-- Name: encode_json(jsonb); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+
+CREATE FUNCTION ledger.encode_json(p_value jsonb) RETURNS text
+    LANGUAGE plpgsql
+    SET search_path TO 'pg_catalog', 'pg_temp'
+    AS $$
+begin
+    if jsonb_typeof(p_value) <> 'object' then
+        return p_value::text;
+    end if;
+    return concat('{', (select string_agg(to_json(key)::text || ':' || ledger.encode_json(value), ','
+                                          order by key collate "C") from jsonb_each(p_value)), '}');
+end
+$$;
+
+ALTER FUNCTION ledger.encode_json(p_value jsonb) OWNER TO ledger_owner;
 
 -- Name: event_hash_v1(bytea, text, text, bigint, uuid, text, integer, bigint, text, text, bigint, integer, timestamp with time zone, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
@@ -1118,6 +1306,36 @@ $$;
 
 ALTER FUNCTION ledger.open_plan_v1(p_checksum bytea, p_body text, p_operations_count bigint, p_coverage_count bigint, p_coverage_digest bytea) OWNER TO ledger_owner;
 
+-- Name: parse_person(text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+
+CREATE FUNCTION ledger.parse_person(p_actor text) RETURNS text
+    LANGUAGE plpgsql
+    SET search_path TO 'pg_catalog', 'pg_temp'
+    AS $_$
+begin
+    return lower(btrim(regexp_replace(normalize(p_actor, nfkc), '( [(]token [0-9a-f]{16}[)])+$', '')) collate "C");
+end
+$_$;
+
+ALTER FUNCTION ledger.parse_person(p_actor text) OWNER TO ledger_owner;
+
+-- Name: pause_source_v1(bigint, text, text, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+
+CREATE FUNCTION ledger.pause_source_v1(p_binding_id bigint, p_run_id text, p_by text, p_reason text) RETURNS void
+    LANGUAGE plpgsql SECURITY DEFINER
+    SET search_path TO 'pg_catalog', 'pg_temp'
+    AS $$
+begin
+    perform ledger.check_no_nulls(num_nulls(p_binding_id, p_run_id, p_by, p_reason));
+    update ledger.schedule s set paused_by = p_by, pause_reason = p_reason
+    from ledger.binding b join ledger.inbox c on c.binding_id = b.id and c.run_id = p_run_id and c.kind = 'commit'
+    where b.id = p_binding_id and (b.url, b.branch, c.source) = (s.url, s.branch, s.source)
+      and ledger.run_is_open(p_binding_id, p_run_id);
+end
+$$;
+
+ALTER FUNCTION ledger.pause_source_v1(p_binding_id bigint, p_run_id text, p_by text, p_reason text) OWNER TO ledger_owner;
+
 -- Name: pool_coverage_v1(text[], text[]); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
 CREATE FUNCTION ledger.pool_coverage_v1(p_prefixes text[], p_sort_keys text[]) RETURNS bigint[]
@@ -1148,6 +1366,29 @@ end
 $$;
 
 ALTER FUNCTION ledger.pool_coverage_v1(p_prefixes text[], p_sort_keys text[]) OWNER TO ledger_owner;
+
+-- Name: record_pass_v1(text, text, text, boolean, text, integer, integer); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+
+CREATE FUNCTION ledger.record_pass_v1(p_source text, p_url text, p_branch text, p_succeeded boolean, p_error text, p_conflicts integer, p_skipped integer) RETURNS void
+    LANGUAGE plpgsql SECURITY DEFINER
+    SET search_path TO 'pg_catalog', 'pg_temp'
+    AS $$
+begin
+    perform ledger.check_no_nulls(num_nulls(p_source, p_url, p_branch, p_succeeded, p_error, p_conflicts, p_skipped));
+    perform pg_advisory_xact_lock(hashtextextended('last_pass ' || p_source, 0));
+    update ledger.last_pass
+    set checked_at = clock_timestamp(), error = left(p_error, 2000), conflicts = p_conflicts, skipped = p_skipped,
+        succeeded_at = case when p_succeeded then clock_timestamp() else succeeded_at end
+    where (source, url, branch) = (p_source, p_url, p_branch);
+    if not found then
+        insert into ledger.last_pass
+        values (p_source, p_url, p_branch, clock_timestamp(), case when p_succeeded then clock_timestamp() end,
+                left(p_error, 2000), p_conflicts, p_skipped);
+    end if;
+end
+$$;
+
+ALTER FUNCTION ledger.record_pass_v1(p_source text, p_url text, p_branch text, p_succeeded boolean, p_error text, p_conflicts integer, p_skipped integer) OWNER TO ledger_owner;
 
 -- Name: refuse_binding_change(); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
@@ -1384,6 +1625,24 @@ $$;
 
 ALTER FUNCTION ledger.release_v1(p_binding_id bigint, p_owner text, p_epoch bigint) OWNER TO ledger_owner;
 
+-- Name: renew_pass_v1(text, text, double precision, boolean); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+
+CREATE FUNCTION ledger.renew_pass_v1(p_name text, p_holder text, p_ttl double precision, p_keep boolean) RETURNS boolean
+    LANGUAGE plpgsql SECURITY DEFINER
+    SET search_path TO 'pg_catalog', 'pg_temp'
+    AS $$
+begin
+    perform ledger.check_no_nulls(num_nulls(p_name, p_holder, p_ttl, p_keep));
+    update ledger.schedule
+    set holder = case when p_keep then p_holder end, polled_at = clock_timestamp(),
+        lease_expires_at = clock_timestamp() + make_interval(secs => p_ttl)
+    where name = p_name and holder = p_holder;
+    return found;
+end
+$$;
+
+ALTER FUNCTION ledger.renew_pass_v1(p_name text, p_holder text, p_ttl double precision, p_keep boolean) OWNER TO ledger_owner;
+
 -- Name: renew_v1(bigint, text, bigint, double precision); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
 CREATE FUNCTION ledger.renew_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_ttl double precision) RETURNS void
@@ -1462,6 +1721,32 @@ CREATE FUNCTION ledger.run_is_open(p_binding_id bigint, p_run_id text) RETURNS b
 END;
 
 ALTER FUNCTION ledger.run_is_open(p_binding_id bigint, p_run_id text) OWNER TO ledger_owner;
+
+-- Name: save_outbox_v1(text, bigint, jsonb, integer); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+
+CREATE FUNCTION ledger.save_outbox_v1(p_name text, p_version bigint, p_outbox jsonb, p_lock_seconds integer) RETURNS boolean
+    LANGUAGE plpgsql SECURITY DEFINER
+    SET search_path TO 'pg_catalog', 'pg_temp'
+    AS $$
+declare
+    v_until timestamptz := clock_timestamp() + make_interval(secs => p_lock_seconds);
+begin
+    if num_nulls(p_name, p_version, p_outbox, p_lock_seconds) > 0 then
+        raise exception using errcode = 'LG021', message = 'no argument may be null', detail = '{}';
+    end if;
+    if p_version = 1 then
+        insert into ledger.receiver (name, version, outbox, locked_until) values (p_name, 1, p_outbox, v_until);
+    else
+        update ledger.receiver r set version = p_version, outbox = p_outbox, locked_until = v_until
+        where r.name = p_name and r.version = p_version - 1;
+    end if;
+    return found;
+exception when unique_violation then
+    return false;
+end
+$$;
+
+ALTER FUNCTION ledger.save_outbox_v1(p_name text, p_version bigint, p_outbox jsonb, p_lock_seconds integer) OWNER TO ledger_owner;
 
 -- Name: seal_plan_v1(bytea); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
@@ -1579,6 +1864,57 @@ end
 $$;
 
 ALTER FUNCTION ledger.store_detail_v1(p_data bytea) OWNER TO ledger_owner;
+
+-- Name: submit_checked_v1(bigint, uuid, text, text, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+
+CREATE FUNCTION ledger.submit_checked_v1(p_binding_id bigint, p_command_id uuid, p_kind text, p_run_id text, p_body text, OUT command_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint) RETURNS record
+    LANGUAGE plpgsql SECURITY DEFINER
+    SET search_path TO 'pg_catalog', 'pg_temp'
+    AS $_$
+declare
+    v_binding ledger.binding := ledger.lock_binding(p_binding_id);
+    v_body jsonb := p_body::jsonb - 'authenticated';
+    c_text constant text := '".*"';
+    c_object constant text := '[{].*';
+    c_name constant text := '"[A-Za-z0-9][A-Za-z0-9._-]{0,127}"';
+    c_digest constant text := '"[0-9a-f]{64}"';
+    c_count constant text := '[0-9]{1,15}';
+begin
+    if octet_length(concat(v_body ->> 'actor', v_body ->> 'by')) > 1024 or octet_length(v_body ->> 'reason') > 65536
+       or octet_length(p_body) > 196608 then
+        raise exception using errcode = 'LG007', message = 'the command, its actor or its reason is too large';
+    end if;
+    if p_kind <> 'stop' then
+        perform ledger.check_fields(v_body -> 'policy', array[
+            'on_unknown', '"(stop|converge)"', 'on_crash', '"(resume|stop)"', 'on_overlap', '|"(warn|refuse)"',
+            'allow_destination_change', 'true|false', 'allow_stale', 'true|false', 'allow_deletes', '|true',
+            'freshness', '|"(objects|replan|none)"', 'require_approval', '|"(always|deletes)"']);
+    end if;
+    if p_kind is distinct from 'commit' then
+        perform ledger.check_fields(v_body, array[
+            'by', c_text, 'reason', c_text, 'policy', case p_kind when 'resume' then c_object else '' end]);
+        select * into command_id, inbox_id, first, "position"
+        from ledger.submit_command_v1(p_binding_id, p_command_id, p_kind, p_run_id, ledger.encode_json(v_body));
+        return;
+    end if;
+    perform ledger.check_fields(v_body, array[
+        'commit_id', '"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"', 'run_id', c_name, 'source', c_name,
+        'binding', c_object, 'policy', c_object, 'plan_checksum', c_digest, 'artifact_digest', c_digest,
+        'format_version', c_count, 'operations_count', c_count, 'ledger_position', 'null|' || c_count,
+        'config_version', c_text, 'artifact', c_text, 'actor', c_text, 'reason', c_text, 'committed_at', c_text,
+        'traceparent', 'null|' || c_text]);
+    if v_body -> 'binding' <> jsonb_build_object('url', v_binding.url, 'branch', v_binding.branch)
+       or v_body ->> 'run_id' is distinct from p_run_id or v_body ->> 'config_version' !~ '^[ -~]+$'
+       or (v_body ->> 'ledger_position')::bigint > v_binding.head_position then
+        raise exception using errcode = 'LG021', message = 'the commit is not valid for this binding and run';
+    end if;
+    select * into command_id, inbox_id, first, "position"
+    from ledger.submit_commit_v1(p_binding_id, p_command_id, ledger.encode_json(v_body), gen_random_uuid(), 1,
+                                 ledger.encode_json(jsonb_build_object('commit', v_body)));
+end
+$_$;
+
+ALTER FUNCTION ledger.submit_checked_v1(p_binding_id bigint, p_command_id uuid, p_kind text, p_run_id text, p_body text, OUT command_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint) OWNER TO ledger_owner;
 
 -- Name: submit_command_v1(bigint, uuid, text, text, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
@@ -1745,7 +2081,7 @@ CREATE TABLE ledger.api_token (
     last_used_at timestamp with time zone,
     CONSTRAINT api_token_digest_check CHECK ((length(digest) = 32)),
     CONSTRAINT api_token_name_check CHECK (((octet_length(name) >= 1) AND (octet_length(name) <= 128))),
-    CONSTRAINT api_token_role_check CHECK ((role = ANY (ARRAY['reader'::text, 'auditor'::text, 'operator'::text]))),
+    CONSTRAINT api_token_role_check CHECK ((role = ANY (ARRAY['reader'::text, 'auditor'::text, 'operator'::text, 'approver'::text, 'trigger'::text]))),
     CONSTRAINT api_token_token_id_check CHECK ((token_id ~ '^[0-9a-f]{16}$'::text))
 )
 WITH (fillfactor='50');
@@ -1853,6 +2189,30 @@ CREATE TABLE ledger.intake_refusal (
 );
 
 ALTER TABLE ledger.intake_refusal OWNER TO ledger_owner;
+
+-- Name: last_pass; Type: TABLE; Schema: ledger; Owner: ledger_owner
+
+CREATE TABLE ledger.last_pass (
+    source text NOT NULL COLLATE pg_catalog."C",
+    url text NOT NULL COLLATE pg_catalog."C",
+    branch text NOT NULL COLLATE pg_catalog."C",
+    checked_at timestamp with time zone NOT NULL,
+    succeeded_at timestamp with time zone,
+    error text NOT NULL,
+    conflicts integer NOT NULL,
+    skipped integer NOT NULL,
+    CONSTRAINT last_pass_conflicts_check CHECK ((conflicts >= 0)),
+    CONSTRAINT last_pass_error_check CHECK ((length(error) <= 2000)),
+    CONSTRAINT last_pass_skipped_check CHECK ((skipped >= 0)),
+    CONSTRAINT last_pass_source_check CHECK ((source ~ '^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$'::text))
+)
+WITH (fillfactor='10');
+
+ALTER TABLE ledger.last_pass OWNER TO ledger_owner;
+
+-- Name: TABLE last_pass; Type: COMMENT; Schema: ledger; Owner: ledger_owner
+
+COMMENT ON TABLE ledger.last_pass IS 'The latest pass of each source. The result of a committed plan is in the log.';
 
 -- Name: plan; Type: TABLE; Schema: ledger; Owner: ledger_owner
 
@@ -1992,6 +2352,47 @@ ALTER TABLE ledger.projection_document OWNER TO ledger_owner;
 
 COMMENT ON TABLE ledger.projection_document IS 'Computed from events; may be deleted and computed again.';
 
+-- Name: receiver; Type: TABLE; Schema: ledger; Owner: ledger_owner
+
+CREATE TABLE ledger.receiver (
+    name text NOT NULL COLLATE pg_catalog."C",
+    version bigint NOT NULL,
+    outbox jsonb NOT NULL,
+    locked_until timestamp with time zone NOT NULL,
+    CONSTRAINT receiver_name_check CHECK (((octet_length(name) >= 1) AND (octet_length(name) <= 128)))
+);
+
+ALTER TABLE ledger.receiver OWNER TO ledger_owner;
+
+-- Name: TABLE receiver; Type: COMMENT; Schema: ledger; Owner: ledger_owner
+
+COMMENT ON TABLE ledger.receiver IS 'What each receiver of notifications has been told, and what is still to be sent.';
+
+-- Name: schedule; Type: TABLE; Schema: ledger; Owner: ledger_owner
+
+CREATE TABLE ledger.schedule (
+    name text NOT NULL COLLATE pg_catalog."C",
+    source text NOT NULL COLLATE pg_catalog."C",
+    url text NOT NULL COLLATE pg_catalog."C",
+    branch text NOT NULL COLLATE pg_catalog."C",
+    cron text NOT NULL,
+    next_pass timestamp with time zone NOT NULL,
+    triggered boolean DEFAULT false NOT NULL,
+    retry_requested_at timestamp with time zone,
+    paused_by text,
+    pause_reason text,
+    holder text,
+    lease_expires_at timestamp with time zone,
+    polled_at timestamp with time zone
+)
+WITH (fillfactor='10');
+
+ALTER TABLE ledger.schedule OWNER TO ledger_owner;
+
+-- Name: TABLE schedule; Type: COMMENT; Schema: ledger; Owner: ledger_owner
+
+COMMENT ON TABLE ledger.schedule IS 'The [[sync]] entries of all workers, each with the lease of its current pass.';
+
 -- Name: schema_migration; Type: TABLE; Schema: ledger; Owner: ledger_owner
 
 CREATE TABLE ledger.schema_migration (
@@ -2101,6 +2502,11 @@ ALTER TABLE ONLY ledger.inbox
 ALTER TABLE ONLY ledger.intake_refusal
     ADD CONSTRAINT intake_refusal_pkey PRIMARY KEY (topic, partition, "offset", digest);
 
+-- Name: last_pass last_pass_pkey; Type: CONSTRAINT; Schema: ledger; Owner: ledger_owner
+
+ALTER TABLE ONLY ledger.last_pass
+    ADD CONSTRAINT last_pass_pkey PRIMARY KEY (source, url, branch);
+
 -- Name: plan_claims plan_claims_pkey; Type: CONSTRAINT; Schema: ledger; Owner: ledger_owner
 
 ALTER TABLE ONLY ledger.plan_claims
@@ -2141,10 +2547,20 @@ ALTER TABLE ONLY ledger.projection_cursor
 ALTER TABLE ONLY ledger.projection_document
     ADD CONSTRAINT projection_document_pkey PRIMARY KEY (projection, version, slot, binding_id, subject, item);
 
+-- Name: receiver receiver_pkey; Type: CONSTRAINT; Schema: ledger; Owner: ledger_owner
+
+ALTER TABLE ONLY ledger.receiver
+    ADD CONSTRAINT receiver_pkey PRIMARY KEY (name);
+
 -- Name: relay relay_pkey; Type: CONSTRAINT; Schema: ledger; Owner: ledger_owner
 
 ALTER TABLE ONLY ledger.relay
     ADD CONSTRAINT relay_pkey PRIMARY KEY (binding_id, topic);
+
+-- Name: schedule schedule_pkey; Type: CONSTRAINT; Schema: ledger; Owner: ledger_owner
+
+ALTER TABLE ONLY ledger.schedule
+    ADD CONSTRAINT schedule_pkey PRIMARY KEY (name);
 
 -- Name: schema_migration schema_migration_pkey; Type: CONSTRAINT; Schema: ledger; Owner: ledger_owner
 
@@ -2156,9 +2572,9 @@ ALTER TABLE ONLY ledger.schema_migration
 ALTER TABLE ONLY ledger.worker
     ADD CONSTRAINT worker_pkey PRIMARY KEY (worker_id);
 
--- Name: api_token_one_of_a_name; Type: INDEX; Schema: ledger; Owner: ledger_owner
+-- Name: api_token_active_name; Type: INDEX; Schema: ledger; Owner: ledger_owner
 
-CREATE UNIQUE INDEX api_token_one_of_a_name ON ledger.api_token USING btree (name) WHERE (revoked_at IS NULL);
+CREATE UNIQUE INDEX api_token_active_name ON ledger.api_token USING btree (name, ((role = 'approver'::text))) WHERE (revoked_at IS NULL);
 
 -- Name: coverage_pool_by_prefix; Type: INDEX; Schema: ledger; Owner: ledger_owner
 
@@ -2468,6 +2884,7 @@ ALTER TABLE ONLY ledger.relay
 GRANT USAGE ON SCHEMA ledger TO ledger_writer;
 GRANT USAGE ON SCHEMA ledger TO ledger_projector;
 GRANT USAGE ON SCHEMA ledger TO ledger_reader;
+GRANT USAGE ON SCHEMA ledger TO ledger_committer;
 
 -- Name: FUNCTION add_plan_claims_v1(p_checksum bytea, p_first_ordinal bigint, p_lines text); Type: ACL; Schema: ledger; Owner: ledger_owner
 
@@ -2508,6 +2925,7 @@ REVOKE ALL ON FUNCTION ledger.append_events(p_binding_id bigint, p_url text, p_b
 GRANT SELECT ON TABLE ledger.binding TO ledger_writer;
 GRANT SELECT ON TABLE ledger.binding TO ledger_projector;
 GRANT SELECT ON TABLE ledger.binding TO ledger_reader;
+GRANT SELECT ON TABLE ledger.binding TO ledger_committer;
 
 -- Name: FUNCTION append_locked(p_binding ledger.binding, p_epoch bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_operation_ids text[], p_ordinals bigint[], p_attempts integer[], p_bodies text[], p_expected_head bytea, OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea, OUT repeated boolean); Type: ACL; Schema: ledger; Owner: ledger_owner
 
@@ -2527,6 +2945,10 @@ GRANT ALL ON FUNCTION ledger.applied_and_next_v1(p_binding_id bigint, p_owner te
 
 REVOKE ALL ON FUNCTION ledger.check_batch(p_event_ids uuid[], p_kinds text[], p_bodies text[], p_lengths integer[]) FROM PUBLIC;
 
+-- Name: FUNCTION check_fields(p_value jsonb, p_patterns text[]); Type: ACL; Schema: ledger; Owner: ledger_owner
+
+REVOKE ALL ON FUNCTION ledger.check_fields(p_value jsonb, p_patterns text[]) FROM PUBLIC;
+
 -- Name: FUNCTION check_head(p_position bigint, p_head bytea, p_expected bytea); Type: ACL; Schema: ledger; Owner: ledger_owner
 
 REVOKE ALL ON FUNCTION ledger.check_head(p_position bigint, p_head bytea, p_expected bytea) FROM PUBLIC;
@@ -2539,6 +2961,10 @@ REVOKE ALL ON FUNCTION ledger.check_kinds(p_kinds text[], p_control boolean) FRO
 
 REVOKE ALL ON FUNCTION ledger.check_marker_advances(p_binding_id bigint, p_run text, p_ordinal bigint, p_attempt integer) FROM PUBLIC;
 
+-- Name: FUNCTION check_no_nulls(p_nulls integer); Type: ACL; Schema: ledger; Owner: ledger_owner
+
+REVOKE ALL ON FUNCTION ledger.check_no_nulls(p_nulls integer) FROM PUBLIC;
+
 -- Name: FUNCTION check_relay_call(p_owner text, p_ttl double precision); Type: ACL; Schema: ledger; Owner: ledger_owner
 
 REVOKE ALL ON FUNCTION ledger.check_relay_call(p_owner text, p_ttl double precision) FROM PUBLIC;
@@ -2548,6 +2974,7 @@ REVOKE ALL ON FUNCTION ledger.check_relay_call(p_owner text, p_ttl double precis
 GRANT SELECT ON TABLE ledger.inbox TO ledger_writer;
 GRANT SELECT ON TABLE ledger.inbox TO ledger_projector;
 GRANT SELECT ON TABLE ledger.inbox TO ledger_reader;
+GRANT SELECT ON TABLE ledger.inbox TO ledger_committer;
 
 -- Name: FUNCTION check_repeated_commit(p_first ledger.inbox, p_commit jsonb, p_artifact_digest bytea); Type: ACL; Schema: ledger; Owner: ledger_owner
 
@@ -2577,6 +3004,11 @@ REVOKE ALL ON FUNCTION ledger.check_token_id(p_token_id text) FROM PUBLIC;
 
 REVOKE ALL ON FUNCTION ledger.check_writer_opened(p_body text, p_epoch bigint) FROM PUBLIC;
 
+-- Name: FUNCTION claim_pass_v1(p_name text, p_holder text, p_ttl double precision, p_next_pass timestamp with time zone); Type: ACL; Schema: ledger; Owner: ledger_owner
+
+REVOKE ALL ON FUNCTION ledger.claim_pass_v1(p_name text, p_holder text, p_ttl double precision, p_next_pass timestamp with time zone) FROM PUBLIC;
+GRANT ALL ON FUNCTION ledger.claim_pass_v1(p_name text, p_holder text, p_ttl double precision, p_next_pass timestamp with time zone) TO ledger_writer;
+
 -- Name: FUNCTION claim_relay_v1(p_binding_id bigint, p_topic text, p_owner text, p_ttl double precision, OUT epoch bigint, OUT "position" bigint, OUT hash bytea); Type: ACL; Schema: ledger; Owner: ledger_owner
 
 REVOKE ALL ON FUNCTION ledger.claim_relay_v1(p_binding_id bigint, p_topic text, p_owner text, p_ttl double precision, OUT epoch bigint, OUT "position" bigint, OUT hash bytea) FROM PUBLIC;
@@ -2596,10 +3028,30 @@ REVOKE ALL ON FUNCTION ledger.close_command_locked(p_binding_id bigint, p_inbox_
 REVOKE ALL ON FUNCTION ledger.close_command_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_inbox_id bigint, p_state text) FROM PUBLIC;
 GRANT ALL ON FUNCTION ledger.close_command_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_inbox_id bigint, p_state text) TO ledger_writer;
 
+-- Name: FUNCTION control_schedule_v1(p_name text, p_action text, p_by text, p_reason text); Type: ACL; Schema: ledger; Owner: ledger_owner
+
+REVOKE ALL ON FUNCTION ledger.control_schedule_v1(p_name text, p_action text, p_by text, p_reason text) FROM PUBLIC;
+GRANT ALL ON FUNCTION ledger.control_schedule_v1(p_name text, p_action text, p_by text, p_reason text) TO ledger_writer;
+
 -- Name: FUNCTION create_api_token_v1(p_token_id text, p_name text, p_role text, p_digest bytea, p_seconds double precision); Type: ACL; Schema: ledger; Owner: ledger_owner
 
 REVOKE ALL ON FUNCTION ledger.create_api_token_v1(p_token_id text, p_name text, p_role text, p_digest bytea, p_seconds double precision) FROM PUBLIC;
 GRANT ALL ON FUNCTION ledger.create_api_token_v1(p_token_id text, p_name text, p_role text, p_digest bytea, p_seconds double precision) TO ledger_writer;
+
+-- Name: FUNCTION decide_plan_v1(p_binding_id bigint, p_run_id text, p_kind text, p_checksum text, p_reason text, p_token text); Type: ACL; Schema: ledger; Owner: ledger_owner
+
+REVOKE ALL ON FUNCTION ledger.decide_plan_v1(p_binding_id bigint, p_run_id text, p_kind text, p_checksum text, p_reason text, p_token text) FROM PUBLIC;
+GRANT ALL ON FUNCTION ledger.decide_plan_v1(p_binding_id bigint, p_run_id text, p_kind text, p_checksum text, p_reason text, p_token text) TO ledger_writer;
+GRANT ALL ON FUNCTION ledger.decide_plan_v1(p_binding_id bigint, p_run_id text, p_kind text, p_checksum text, p_reason text, p_token text) TO ledger_committer;
+
+-- Name: FUNCTION declare_schedule_v1(p_name text, p_source text, p_url text, p_branch text, p_cron text, p_next_pass timestamp with time zone); Type: ACL; Schema: ledger; Owner: ledger_owner
+
+REVOKE ALL ON FUNCTION ledger.declare_schedule_v1(p_name text, p_source text, p_url text, p_branch text, p_cron text, p_next_pass timestamp with time zone) FROM PUBLIC;
+GRANT ALL ON FUNCTION ledger.declare_schedule_v1(p_name text, p_source text, p_url text, p_branch text, p_cron text, p_next_pass timestamp with time zone) TO ledger_writer;
+
+-- Name: FUNCTION encode_json(p_value jsonb); Type: ACL; Schema: ledger; Owner: ledger_owner
+
+REVOKE ALL ON FUNCTION ledger.encode_json(p_value jsonb) FROM PUBLIC;
 
 -- Name: FUNCTION event_hash_v1(p_prev_hash bytea, p_url text, p_branch text, p_position bigint, p_event_id uuid, p_kind text, p_schema_version integer, p_writer_epoch bigint, p_run_id text, p_operation_id text, p_ordinal bigint, p_attempt integer, p_recorded_at timestamp with time zone, p_body text); Type: ACL; Schema: ledger; Owner: ledger_owner
 
@@ -2618,6 +3070,7 @@ REVOKE ALL ON FUNCTION ledger.insert_command(p_binding ledger.binding, p_command
 GRANT SELECT ON TABLE ledger.event TO ledger_writer;
 GRANT SELECT ON TABLE ledger.event TO ledger_projector;
 GRANT SELECT ON TABLE ledger.event TO ledger_reader;
+GRANT SELECT ON TABLE ledger.event TO ledger_committer;
 
 -- Name: FUNCTION last_lifecycle_event(p_binding_id bigint, p_run_id text); Type: ACL; Schema: ledger; Owner: ledger_owner
 
@@ -2636,6 +3089,7 @@ REVOKE ALL ON FUNCTION ledger.lock_binding(p_binding_id bigint) FROM PUBLIC;
 GRANT SELECT ON TABLE ledger.relay TO ledger_writer;
 GRANT SELECT ON TABLE ledger.relay TO ledger_projector;
 GRANT SELECT ON TABLE ledger.relay TO ledger_reader;
+GRANT SELECT ON TABLE ledger.relay TO ledger_committer;
 
 -- Name: FUNCTION lock_relay(p_binding_id bigint, p_topic text); Type: ACL; Schema: ledger; Owner: ledger_owner
 
@@ -2654,10 +3108,26 @@ REVOKE ALL ON FUNCTION ledger.make_append_only(p_table regclass) FROM PUBLIC;
 REVOKE ALL ON FUNCTION ledger.open_plan_v1(p_checksum bytea, p_body text, p_operations_count bigint, p_coverage_count bigint, p_coverage_digest bytea) FROM PUBLIC;
 GRANT ALL ON FUNCTION ledger.open_plan_v1(p_checksum bytea, p_body text, p_operations_count bigint, p_coverage_count bigint, p_coverage_digest bytea) TO ledger_writer;
 
+-- Name: FUNCTION parse_person(p_actor text); Type: ACL; Schema: ledger; Owner: ledger_owner
+
+REVOKE ALL ON FUNCTION ledger.parse_person(p_actor text) FROM PUBLIC;
+
+-- Name: FUNCTION pause_source_v1(p_binding_id bigint, p_run_id text, p_by text, p_reason text); Type: ACL; Schema: ledger; Owner: ledger_owner
+
+REVOKE ALL ON FUNCTION ledger.pause_source_v1(p_binding_id bigint, p_run_id text, p_by text, p_reason text) FROM PUBLIC;
+GRANT ALL ON FUNCTION ledger.pause_source_v1(p_binding_id bigint, p_run_id text, p_by text, p_reason text) TO ledger_writer;
+GRANT ALL ON FUNCTION ledger.pause_source_v1(p_binding_id bigint, p_run_id text, p_by text, p_reason text) TO ledger_committer;
+
 -- Name: FUNCTION pool_coverage_v1(p_prefixes text[], p_sort_keys text[]); Type: ACL; Schema: ledger; Owner: ledger_owner
 
 REVOKE ALL ON FUNCTION ledger.pool_coverage_v1(p_prefixes text[], p_sort_keys text[]) FROM PUBLIC;
 GRANT ALL ON FUNCTION ledger.pool_coverage_v1(p_prefixes text[], p_sort_keys text[]) TO ledger_writer;
+
+-- Name: FUNCTION record_pass_v1(p_source text, p_url text, p_branch text, p_succeeded boolean, p_error text, p_conflicts integer, p_skipped integer); Type: ACL; Schema: ledger; Owner: ledger_owner
+
+REVOKE ALL ON FUNCTION ledger.record_pass_v1(p_source text, p_url text, p_branch text, p_succeeded boolean, p_error text, p_conflicts integer, p_skipped integer) FROM PUBLIC;
+GRANT ALL ON FUNCTION ledger.record_pass_v1(p_source text, p_url text, p_branch text, p_succeeded boolean, p_error text, p_conflicts integer, p_skipped integer) TO ledger_writer;
+GRANT ALL ON FUNCTION ledger.record_pass_v1(p_source text, p_url text, p_branch text, p_succeeded boolean, p_error text, p_conflicts integer, p_skipped integer) TO ledger_committer;
 
 -- Name: FUNCTION refuse_binding_change(); Type: ACL; Schema: ledger; Owner: ledger_owner
 
@@ -2707,6 +3177,11 @@ GRANT ALL ON FUNCTION ledger.release_relay_v1(p_binding_id bigint, p_topic text,
 REVOKE ALL ON FUNCTION ledger.release_v1(p_binding_id bigint, p_owner text, p_epoch bigint) FROM PUBLIC;
 GRANT ALL ON FUNCTION ledger.release_v1(p_binding_id bigint, p_owner text, p_epoch bigint) TO ledger_writer;
 
+-- Name: FUNCTION renew_pass_v1(p_name text, p_holder text, p_ttl double precision, p_keep boolean); Type: ACL; Schema: ledger; Owner: ledger_owner
+
+REVOKE ALL ON FUNCTION ledger.renew_pass_v1(p_name text, p_holder text, p_ttl double precision, p_keep boolean) FROM PUBLIC;
+GRANT ALL ON FUNCTION ledger.renew_pass_v1(p_name text, p_holder text, p_ttl double precision, p_keep boolean) TO ledger_writer;
+
 -- Name: FUNCTION renew_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_ttl double precision); Type: ACL; Schema: ledger; Owner: ledger_owner
 
 REVOKE ALL ON FUNCTION ledger.renew_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_ttl double precision) FROM PUBLIC;
@@ -2729,6 +3204,11 @@ GRANT ALL ON FUNCTION ledger.revoke_api_token_v1(p_token_id text) TO ledger_writ
 
 REVOKE ALL ON FUNCTION ledger.run_is_open(p_binding_id bigint, p_run_id text) FROM PUBLIC;
 
+-- Name: FUNCTION save_outbox_v1(p_name text, p_version bigint, p_outbox jsonb, p_lock_seconds integer); Type: ACL; Schema: ledger; Owner: ledger_owner
+
+REVOKE ALL ON FUNCTION ledger.save_outbox_v1(p_name text, p_version bigint, p_outbox jsonb, p_lock_seconds integer) FROM PUBLIC;
+GRANT ALL ON FUNCTION ledger.save_outbox_v1(p_name text, p_version bigint, p_outbox jsonb, p_lock_seconds integer) TO ledger_writer;
+
 -- Name: FUNCTION seal_plan_v1(p_checksum bytea); Type: ACL; Schema: ledger; Owner: ledger_owner
 
 REVOKE ALL ON FUNCTION ledger.seal_plan_v1(p_checksum bytea) FROM PUBLIC;
@@ -2748,6 +3228,12 @@ GRANT ALL ON FUNCTION ledger.store_artifact_v1(p_binding_id bigint, p_run_id tex
 
 REVOKE ALL ON FUNCTION ledger.store_detail_v1(p_data bytea) FROM PUBLIC;
 GRANT ALL ON FUNCTION ledger.store_detail_v1(p_data bytea) TO ledger_writer;
+
+-- Name: FUNCTION submit_checked_v1(p_binding_id bigint, p_command_id uuid, p_kind text, p_run_id text, p_body text, OUT command_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint); Type: ACL; Schema: ledger; Owner: ledger_owner
+
+REVOKE ALL ON FUNCTION ledger.submit_checked_v1(p_binding_id bigint, p_command_id uuid, p_kind text, p_run_id text, p_body text, OUT command_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint) FROM PUBLIC;
+GRANT ALL ON FUNCTION ledger.submit_checked_v1(p_binding_id bigint, p_command_id uuid, p_kind text, p_run_id text, p_body text, OUT command_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint) TO ledger_writer;
+GRANT ALL ON FUNCTION ledger.submit_checked_v1(p_binding_id bigint, p_command_id uuid, p_kind text, p_run_id text, p_body text, OUT command_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint) TO ledger_committer;
 
 -- Name: FUNCTION submit_command_v1(p_binding_id bigint, p_command_id uuid, p_kind text, p_run_id text, p_body text, OUT command_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint); Type: ACL; Schema: ledger; Owner: ledger_owner
 
@@ -2779,99 +3265,137 @@ GRANT ALL ON FUNCTION ledger.worker_gone_v1(p_worker_id text) TO ledger_writer;
 GRANT SELECT ON TABLE ledger.api_token TO ledger_writer;
 GRANT SELECT ON TABLE ledger.api_token TO ledger_projector;
 GRANT SELECT ON TABLE ledger.api_token TO ledger_reader;
+GRANT SELECT ON TABLE ledger.api_token TO ledger_committer;
 
 -- Name: TABLE artifact; Type: ACL; Schema: ledger; Owner: ledger_owner
 
 GRANT SELECT ON TABLE ledger.artifact TO ledger_writer;
 GRANT SELECT ON TABLE ledger.artifact TO ledger_projector;
 GRANT SELECT ON TABLE ledger.artifact TO ledger_reader;
+GRANT SELECT ON TABLE ledger.artifact TO ledger_committer;
 
 -- Name: TABLE coverage_pool; Type: ACL; Schema: ledger; Owner: ledger_owner
 
 GRANT SELECT ON TABLE ledger.coverage_pool TO ledger_writer;
 GRANT SELECT ON TABLE ledger.coverage_pool TO ledger_projector;
 GRANT SELECT ON TABLE ledger.coverage_pool TO ledger_reader;
+GRANT SELECT ON TABLE ledger.coverage_pool TO ledger_committer;
 
 -- Name: TABLE detail; Type: ACL; Schema: ledger; Owner: ledger_owner
 
 GRANT SELECT ON TABLE ledger.detail TO ledger_writer;
 GRANT SELECT ON TABLE ledger.detail TO ledger_projector;
 GRANT SELECT ON TABLE ledger.detail TO ledger_reader;
+GRANT SELECT ON TABLE ledger.detail TO ledger_committer;
 
 -- Name: TABLE event_kind; Type: ACL; Schema: ledger; Owner: ledger_owner
 
 GRANT SELECT ON TABLE ledger.event_kind TO ledger_writer;
 GRANT SELECT ON TABLE ledger.event_kind TO ledger_projector;
 GRANT SELECT ON TABLE ledger.event_kind TO ledger_reader;
+GRANT SELECT ON TABLE ledger.event_kind TO ledger_committer;
 
 -- Name: TABLE intake_refusal; Type: ACL; Schema: ledger; Owner: ledger_owner
 
 GRANT SELECT ON TABLE ledger.intake_refusal TO ledger_writer;
 GRANT SELECT ON TABLE ledger.intake_refusal TO ledger_projector;
 GRANT SELECT ON TABLE ledger.intake_refusal TO ledger_reader;
+GRANT SELECT ON TABLE ledger.intake_refusal TO ledger_committer;
+
+-- Name: TABLE last_pass; Type: ACL; Schema: ledger; Owner: ledger_owner
+
+GRANT SELECT ON TABLE ledger.last_pass TO ledger_writer;
+GRANT SELECT ON TABLE ledger.last_pass TO ledger_projector;
+GRANT SELECT ON TABLE ledger.last_pass TO ledger_reader;
+GRANT SELECT ON TABLE ledger.last_pass TO ledger_committer;
 
 -- Name: TABLE plan; Type: ACL; Schema: ledger; Owner: ledger_owner
 
 GRANT SELECT ON TABLE ledger.plan TO ledger_writer;
 GRANT SELECT ON TABLE ledger.plan TO ledger_projector;
 GRANT SELECT ON TABLE ledger.plan TO ledger_reader;
+GRANT SELECT ON TABLE ledger.plan TO ledger_committer;
 
 -- Name: TABLE plan_claims; Type: ACL; Schema: ledger; Owner: ledger_owner
 
 GRANT SELECT ON TABLE ledger.plan_claims TO ledger_writer;
 GRANT SELECT ON TABLE ledger.plan_claims TO ledger_projector;
 GRANT SELECT ON TABLE ledger.plan_claims TO ledger_reader;
+GRANT SELECT ON TABLE ledger.plan_claims TO ledger_committer;
 
 -- Name: TABLE plan_coverage; Type: ACL; Schema: ledger; Owner: ledger_owner
 
 GRANT SELECT ON TABLE ledger.plan_coverage TO ledger_writer;
 GRANT SELECT ON TABLE ledger.plan_coverage TO ledger_projector;
 GRANT SELECT ON TABLE ledger.plan_coverage TO ledger_reader;
+GRANT SELECT ON TABLE ledger.plan_coverage TO ledger_committer;
 
 -- Name: TABLE plan_coverage_range; Type: ACL; Schema: ledger; Owner: ledger_owner
 
 GRANT SELECT ON TABLE ledger.plan_coverage_range TO ledger_writer;
 GRANT SELECT ON TABLE ledger.plan_coverage_range TO ledger_projector;
 GRANT SELECT ON TABLE ledger.plan_coverage_range TO ledger_reader;
+GRANT SELECT ON TABLE ledger.plan_coverage_range TO ledger_committer;
 
 -- Name: TABLE plan_operation; Type: ACL; Schema: ledger; Owner: ledger_owner
 
 GRANT SELECT ON TABLE ledger.plan_operation TO ledger_writer;
 GRANT SELECT ON TABLE ledger.plan_operation TO ledger_projector;
 GRANT SELECT ON TABLE ledger.plan_operation TO ledger_reader;
+GRANT SELECT ON TABLE ledger.plan_operation TO ledger_committer;
 
 -- Name: TABLE plan_seal; Type: ACL; Schema: ledger; Owner: ledger_owner
 
 GRANT SELECT ON TABLE ledger.plan_seal TO ledger_writer;
 GRANT SELECT ON TABLE ledger.plan_seal TO ledger_projector;
 GRANT SELECT ON TABLE ledger.plan_seal TO ledger_reader;
+GRANT SELECT ON TABLE ledger.plan_seal TO ledger_committer;
 
 -- Name: TABLE projection_cursor; Type: ACL; Schema: ledger; Owner: ledger_owner
 
 GRANT SELECT ON TABLE ledger.projection_cursor TO ledger_writer;
 GRANT SELECT,INSERT,DELETE,UPDATE ON TABLE ledger.projection_cursor TO ledger_projector;
 GRANT SELECT ON TABLE ledger.projection_cursor TO ledger_reader;
+GRANT SELECT ON TABLE ledger.projection_cursor TO ledger_committer;
 
 -- Name: TABLE projection_document; Type: ACL; Schema: ledger; Owner: ledger_owner
 
 GRANT SELECT ON TABLE ledger.projection_document TO ledger_writer;
 GRANT SELECT,INSERT,DELETE,UPDATE ON TABLE ledger.projection_document TO ledger_projector;
 GRANT SELECT ON TABLE ledger.projection_document TO ledger_reader;
+GRANT SELECT ON TABLE ledger.projection_document TO ledger_committer;
+
+-- Name: TABLE receiver; Type: ACL; Schema: ledger; Owner: ledger_owner
+
+GRANT SELECT ON TABLE ledger.receiver TO ledger_writer;
+GRANT SELECT ON TABLE ledger.receiver TO ledger_projector;
+GRANT SELECT ON TABLE ledger.receiver TO ledger_reader;
+GRANT SELECT ON TABLE ledger.receiver TO ledger_committer;
+
+-- Name: TABLE schedule; Type: ACL; Schema: ledger; Owner: ledger_owner
+
+GRANT SELECT ON TABLE ledger.schedule TO ledger_writer;
+GRANT SELECT ON TABLE ledger.schedule TO ledger_projector;
+GRANT SELECT ON TABLE ledger.schedule TO ledger_reader;
+GRANT SELECT ON TABLE ledger.schedule TO ledger_committer;
 
 -- Name: TABLE schema_migration; Type: ACL; Schema: ledger; Owner: ledger_owner
 
 GRANT SELECT ON TABLE ledger.schema_migration TO ledger_writer;
 GRANT SELECT ON TABLE ledger.schema_migration TO ledger_projector;
 GRANT SELECT ON TABLE ledger.schema_migration TO ledger_reader;
+GRANT SELECT ON TABLE ledger.schema_migration TO ledger_committer;
 
 -- Name: TABLE worker; Type: ACL; Schema: ledger; Owner: ledger_owner
 
 GRANT SELECT ON TABLE ledger.worker TO ledger_writer;
 GRANT SELECT ON TABLE ledger.worker TO ledger_projector;
 GRANT SELECT ON TABLE ledger.worker TO ledger_reader;
+GRANT SELECT ON TABLE ledger.worker TO ledger_committer;
 
 -- Name: DEFAULT PRIVILEGES FOR TABLES; Type: DEFAULT ACL; Schema: ledger; Owner: ledger_owner
 
 ALTER DEFAULT PRIVILEGES FOR ROLE ledger_owner IN SCHEMA ledger GRANT SELECT ON TABLES TO ledger_writer;
 ALTER DEFAULT PRIVILEGES FOR ROLE ledger_owner IN SCHEMA ledger GRANT SELECT ON TABLES TO ledger_projector;
 ALTER DEFAULT PRIVILEGES FOR ROLE ledger_owner IN SCHEMA ledger GRANT SELECT ON TABLES TO ledger_reader;
+ALTER DEFAULT PRIVILEGES FOR ROLE ledger_owner IN SCHEMA ledger GRANT SELECT ON TABLES TO ledger_committer;
