@@ -7,7 +7,9 @@ never apply an event twice.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Self
 
 from tenacity import AsyncRetrying, retry_if_exception_type, stop_after_attempt, wait_random_exponential
@@ -172,20 +174,21 @@ class ProjectionStore:
         return cursor, count
 
     async def _process_page(self, target: ProjectionSlot, until: int | None, page_size: int) -> tuple[Cursor, int]:
-        cursor = await self.get_cursor(target)
-        if cursor is None:
-            raise _collision_error(target)
-        rows = await self.session.fetch_all("events", target.binding_id, cursor.position, until, page_size)
-        events = [parse_event(row) for row in rows]
-        if not events:
-            return cursor, 0
-        _require_linked(target, cursor, events)
-        reached = Cursor(events[-1].position, events[-1].hash)
-        await self.session.run(
-            lambda connection: _apply_events(connection, target, cursor, reached, events),
-            action="update the projection",
-        )
-        return reached, len(events)
+        previous = None
+        # Another projector can win every page of a large run. That is no failure while the cursor advances.
+        while (cursor := await self.get_cursor(target)) is not None and cursor != previous:
+            previous = cursor
+            rows = await self.session.fetch_all("events", target.binding_id, cursor.position, until, page_size)
+            events = [parse_event(row) for row in rows]
+            if not events:
+                return cursor, 0
+            _require_linked(target, cursor, events)
+            reached = Cursor(events[-1].position, events[-1].hash)
+            update = partial(_apply_events, target=target, cursor=cursor, reached=reached, events=events)
+            with suppress(ProjectionCollisionError):
+                await self.session.run(update, action="update the projection")
+                return reached, len(events)
+        raise _collision_error(target)
 
 
 async def _retry_on_collision(step: Any, *arguments: Any) -> Any:

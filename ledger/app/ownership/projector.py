@@ -18,20 +18,21 @@ from ledger.store.projections import ProjectionStore
 
 _log = structlog.get_logger(__name__)
 _MIN_INTERVAL = 2.0
+_WATCHED_KINDS = frozenset({*FOLDED_KINDS, "approval.requested", "plan.superseded"})
 
 
-async def update_ownership(dsn: str) -> bool:
-    """Bring the ownership projection up to date. Return False if the login may not update projections."""
+async def update_ownership(dsn: str, *, with_runs: bool = False) -> bool:
+    """Update the ownership projection, and optionally those of runs. Return False if the login may not do so."""
     try:
         async with await ProjectionStore.open(dsn) as projections:
-            await projections.catch_up_ownership()
+            await (projections.catch_up() if with_runs else projections.catch_up_ownership())
     except LedgerPermissionError:
         return False
     return True
 
 
 class OwnershipProjector:
-    """Updates the ownership projection when a service starts, and after its writers have ended a run."""
+    """Updates the projections when a service starts, and after its writers have ended or held a run."""
 
     def __init__(self) -> None:
         self._due = asyncio.Event()
@@ -41,7 +42,7 @@ class OwnershipProjector:
 
         def on_append(events: Sequence[NewEvent]) -> None:
             observer(events)
-            if any(event.kind in FOLDED_KINDS for event in events):
+            if any(event.kind in _WATCHED_KINDS for event in events):
                 self._due.set()
 
         return on_append
@@ -57,7 +58,8 @@ class OwnershipProjector:
         while True:
             self._due.clear()
             try:
-                if not await update_ownership(dsn):
+                # A committer's login can list runs, but cannot update their projections.
+                if not await update_ownership(dsn, with_runs=True):
                     _log.warning("this login lacks the role ledger_projector, so another process must update ownership")
                     return
             except ApplyLedgerError as exc:

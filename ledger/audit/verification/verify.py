@@ -84,13 +84,7 @@ async def verify_binding(
         verifier.finish()
         report_projections(projections, reports[Level.PROJECTIONS], resumed=resume_from is not None)
     await runs.finish(resumed=resume_from is not None)
-    if isinstance(ledger, Ledger):
-        await check_commands(ledger.iter_audited_commands(row.id), reports[Level.COMMANDS])
-        report_missing_commands(await ledger.find_unmatched_events(row.id), reports[Level.COMMANDS])
-        await _check_guards(ledger, reports[Level.GUARDS])
-    else:
-        reports[Level.COMMANDS].skip("the inbox, which is not exported")
-        reports[Level.GUARDS].skip("the database's triggers, functions and keys, which are not exported")
+    await _check_database(ledger, row, reports)
     await check_ownership(ledger, row, reports, progress, requested=ownership, resumed=resume_from is not None)
     return VerifyReport(
         url=row.url,
@@ -140,6 +134,16 @@ async def _check_bindings(ledger: AuditSource, orphans: Sequence[tuple[str, int]
             expected="registered bindings",
             found=f"the unknown id {binding_id}",
         )
+
+
+async def _check_database(ledger: AuditSource, row: BindingRow, reports: dict[Level, LevelReport]) -> None:
+    if isinstance(ledger, Ledger):
+        await check_commands(ledger.iter_audited_commands(row.id), reports[Level.COMMANDS])
+        report_missing_commands(await ledger.find_unmatched_events(row.id), reports[Level.COMMANDS])
+        await _check_guards(ledger, reports[Level.GUARDS])
+    else:
+        reports[Level.COMMANDS].skip("the inbox, which is not exported")
+        reports[Level.GUARDS].skip("the database's triggers, functions and keys, which are not exported")
 
 
 async def _check_guards(ledger: Ledger, report: LevelReport) -> None:

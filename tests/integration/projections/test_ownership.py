@@ -231,7 +231,8 @@ async def test_export_reproduces_and_verifies_claims(scenario: Scenario, tmp_pat
 async def test_service_projects_at_start_and_after_appends(monkeypatch: pytest.MonkeyPatch) -> None:
     updates: asyncio.Queue[str] = asyncio.Queue()
 
-    async def record_update(dsn: str) -> bool:
+    async def record_update(dsn: str, *, with_runs: bool) -> bool:
+        assert with_runs
         await updates.put(dsn)
         return True
 
