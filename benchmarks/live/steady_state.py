@@ -35,6 +35,8 @@ _PROGRAMS = (_OURS, _THEIRS, _THEIRS_INCREMENTAL, _OURS_FULL)
 _CHANGES, _IDLE = "1 % changes", "no changes"
 _BRANCH_PREFIX = "bench-steady"
 _PORTS = 48
+_TIMEOUTS = {"APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "300", "APPLY_LEDGER_WRITER__LEASE_TTL": "400"}
+"""A cold Neo4j on a busy machine can take minutes to plan a query."""
 _WRITTEN = """query($since: DateTime, $text: String) {
   written: InterfacePhysical(node_metadata__updated_at__after: $since) { count }
   current: InterfacePhysical(description__value: $text) { count }
@@ -118,7 +120,8 @@ class _Comparison:
         name, *flags = program.split()
         folder = self._folder / program.replace(" ", "")  # Each has its own cache.
         folder.mkdir(exist_ok=True)
-        environment = LiveProgram(folder, self._folder / "ledger", self._branch, self._netbox.variables).environment
+        variables = self._netbox.variables | _TIMEOUTS
+        environment = LiveProgram(folder, self._folder / "ledger", self._branch, variables).environment
         flags += ["--config-file", str(self._folder / CONFIG.name), "--branch", self._branch.name]
         if name == _OURS:
             flags += ["--yes", "--output", "json"]

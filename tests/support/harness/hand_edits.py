@@ -85,10 +85,16 @@ class HandEdits:
         profiles = [self.create(f"Profile{SITE}", facility={"value": "profile"}) for _ in range(3)]
         sites = [self.create(SITE, profiles=[{"id": profile}]) for profile in profiles]
         plain = self.create(SITE)
+
+        def change_profile() -> None:
+            self.update(profiles[1], facility={"value": "changed"})
+            # A task worker would do this, but the test server has none.
+            self.branch.query(f'mutation {{ InfrahubProfilesRefresh(data: {{id: "{sites[1]}"}}) {{ ok }} }}')
+
         return [
             lambda: self.update(plain, profiles=[{"id": profiles[0]}]),
             lambda: self.update(sites[0], profiles=[]),
-            lambda: self.update(profiles[1], facility={"value": "changed"}),
+            change_profile,
             lambda: self.delete(profiles[2]),
         ]
 
