@@ -117,11 +117,12 @@ class ChangeIndex:
         text = f"{kind} {record['identity']}\n{fields} {members} {line.get('reason', '')}"
         self.entries.append(Entry(categories, kinds, text.casefold(), operations, coverage))
 
-    def search(self, text: str, kind: str | None, category: Category | None) -> list[Entry]:
+    def search(self, text: str, kind: str | None, category: Category | Literal["write"] | None) -> list[Entry]:
         """Return the entries that pass the filters and contain every word of ``text``. Cascades count."""
         entries = [entry for entry in self.entries if kind in entry.kinds] if kind else self.entries
         if category:
-            entries = [entry for entry in entries if category in entry.categories]
+            wanted = {"create", "update", "delete"} if category == "write" else {category}
+            entries = [entry for entry in entries if not wanted.isdisjoint(entry.categories)]
         for word in text.casefold().split():
             entries = [entry for entry in entries if word in entry.text]
         return entries
@@ -165,7 +166,11 @@ def _list_fields(resource: Resource) -> list[FieldDiff]:
         values = get_removed_fields(resource.cascade[0])
         passwords = sorted({name for item in resource.cascade for name in item.secrets})
         return [
-            *(FieldDiff(field=name, old=_format(resource, name, value)) for name, value in values.items()),
+            *(
+                FieldDiff(field=name, old=_format(resource, name, value))
+                for name, value in values.items()
+                if name not in resource.identity
+            ),
             *(FieldDiff(field=name, warning="not restorable") for name in passwords),
         ]
     protected = get_protected_fields(resource)

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 from weakref import WeakValueDictionary
 
 from pydantic import BaseModel, ConfigDict, Field
@@ -46,7 +46,7 @@ class ReviewFilter(BaseModel):
 
     text: str = Field(default="", max_length=200, description="Words to find in names, fields and values.")
     kind: str | None = Field(default=None, max_length=128)
-    category: Category | None = None
+    category: Literal[Category, "write"] | None = Field(default=None, description="`write`: create, update or delete.")
     start: int = Field(default=0, ge=0, le=2**31)
     limit: int = Field(default=50, ge=1, le=500)
 
@@ -118,7 +118,7 @@ class Reviews:
         )
 
     async def list_saved(self) -> list[str]:
-        """Return ``<source>/<run-id>`` for the latest saved plans that have changes and are not committed."""
+        """Return ``<source>/<run-id>`` for the latest saved plans that are neither empty nor committed."""
         run_dirs = await asyncio.to_thread(_find_saved, self._settings.cache_dir)
         committed = await self._ledger.find_final_runs([path.name for path in run_dirs])
         return [get_run_name(path) for path in run_dirs if path.name not in committed]
@@ -171,7 +171,9 @@ def _find_saved(root: Path) -> list[Path]:
     run_dirs = []
     for path in sorted(root.glob("*/[0-9]*"), key=lambda path: path.name, reverse=True)[:MAX_SAVED_PLANS]:
         with suppress(ApplyLedgerError):  # Planning failed or has not finished.
-            if (manifest := _read_manifest(path)).operations_count or (manifest.claims and manifest.claims.count):
+            manifest = _read_manifest(path)
+            skipped = manifest.coverage and manifest.coverage.counts.get("skip")
+            if manifest.operations_count or skipped or (manifest.claims and manifest.claims.count):
                 run_dirs.append(path)
     return run_dirs
 

@@ -1,38 +1,21 @@
-"""The home page and the pages of destinations."""
+"""The home page and the destination page."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Annotated, Literal
 
 from fastapi import APIRouter, Form, Request
-from fastapi import Query as Parameters
-from pydantic import Field
 from starlette.responses import RedirectResponse, Response
 
 from ledger.api.http.dependencies import BindingId, CurrentCaller, RunIdPath
 from ledger.app.queries.filters import RunFilter
-from ledger.app.queries.integrity import get_latest_checkpoints
-from ledger.app.queries.models import BindingHead
 from ledger.app.queries.run_models import RunView
-from ledger.dashboard.rendering.overview import get_destination_status, get_latest_event
-from ledger.dashboard.rendering.pages import CsrfCheck, PageRenderer, Query, Renderer
+from ledger.dashboard.rendering.overview import get_destination_status
+from ledger.dashboard.rendering.pages import CsrfCheck, PageRenderer, Renderer
 
 router = APIRouter()
 
 LISTED_RUNS = 10
-DESTINATIONS_PER_PAGE = 100
-
-
-class DestinationsQuery(Query):
-    """The binding ID after which a list of destinations continues."""
-
-    after: Annotated[int, Field(ge=0, le=2**63 - 1)] = 0
-
-
-def get_next_after(bindings: Sequence[BindingHead], page: Sequence[BindingHead]) -> int | None:
-    """Return the ``after`` parameter of the next page, or None on the last page."""
-    return page[-1].id if page and page[-1].id < bindings[-1].id else None
 
 
 @router.get("/")
@@ -68,27 +51,6 @@ async def control_sync(
     return RedirectResponse("/", status_code=303)
 
 
-@router.get("/destinations")
-async def list_destinations(
-    request: Request, renderer: Renderer, query: Annotated[DestinationsQuery, Parameters()]
-) -> Response:
-    """Show the status of every destination."""
-    reader = renderer.service.reader
-    page = await reader.list_bindings(after=query.after, limit=DESTINATIONS_PER_PAGE)
-    heads = await reader.list_heads()
-    return renderer.render(
-        request,
-        "destinations.html",
-        title="Destinations",
-        current="/destinations",
-        bindings=[(binding, get_destination_status(binding), get_latest_event(binding)) for binding in page],
-        checkpoints=await get_latest_checkpoints(reader, page),
-        total=len(heads),
-        next_after=get_next_after(heads, page),
-        has_previous=query.after > 0,
-    )
-
-
 @router.get("/bindings/{binding_id}")
 async def show_binding(request: Request, renderer: Renderer, binding_id: BindingId) -> Response:
     """Show one destination and its latest runs."""
@@ -97,7 +59,7 @@ async def show_binding(request: Request, renderer: Renderer, binding_id: Binding
         request,
         "binding.html",
         title=f"{binding.branch} at {binding.url}",
-        current="/destinations",
+        current="/workers",
         binding=binding,
         state=get_destination_status(binding),
         recent=await _list_recent(renderer, binding_id),

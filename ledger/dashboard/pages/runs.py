@@ -141,7 +141,7 @@ async def show_run(
         policy=format_policy(run.commit.policy.model_dump()),
         # The parameter may come from an old link, so confirm only a command that is still queued.
         submitted=next((command.kind for command in run.queued_commands if command.kind == query.submitted), None),
-        review=await renderer.service.reviews.get_stored(run, ReviewFilter(limit=MAX_CHANGES)),
+        review=await renderer.service.reviews.get_stored(run, ReviewFilter(category="write", limit=MAX_CHANGES)),
     )
 
 
@@ -158,7 +158,6 @@ async def list_operations(
     return renderer.render(
         request,
         "operations.html",
-        fragment="_operations.html",
         title=f"Operations of {run_id}",
         current="/runs",
         run=run,

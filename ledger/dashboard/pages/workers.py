@@ -2,16 +2,31 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Annotated
 
 from fastapi import APIRouter, Request
 from fastapi import Query as Parameters
+from pydantic import Field
 from starlette.responses import Response
 
-from ledger.dashboard.pages.overview import DESTINATIONS_PER_PAGE, DestinationsQuery, get_next_after
-from ledger.dashboard.rendering.pages import Renderer
+from ledger.app.queries.models import BindingHead
+from ledger.dashboard.rendering.pages import Query, Renderer
 
 router = APIRouter()
+
+DESTINATIONS_PER_PAGE = 100
+
+
+class DestinationsQuery(Query):
+    """The binding ID after which a list of destinations continues."""
+
+    after: Annotated[int, Field(ge=0, le=2**63 - 1)] = 0
+
+
+def get_next_after(bindings: Sequence[BindingHead], page: Sequence[BindingHead]) -> int | None:
+    """Return the ``after`` parameter of the next page, or None on the last page."""
+    return page[-1].id if page and page[-1].id < bindings[-1].id else None
 
 
 @router.get("/workers")

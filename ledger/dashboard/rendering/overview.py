@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from ledger.app.queries.models import BindingView
-from ledger.projections.binding_status import LifecycleEvent
 
 
 def get_destination_status(binding: BindingView) -> str:
@@ -15,16 +14,10 @@ def get_destination_status(binding: BindingView) -> str:
     if binding.last_end is None:
         return "new"
     end = binding.last_end.kind.removeprefix("run.").removeprefix("plan.")
-    return "settled" if end == "applied" else end
+    return {"applied": "settled", "approval.requested": "waiting"}.get(end, end)
 
 
 def is_running(binding: BindingView) -> bool:
     """Return whether a run has started and not ended."""
     start, end = binding.last_start, binding.last_end
     return start is not None and (end is None or end.position < start.position)
-
-
-def get_latest_event(binding: BindingView) -> LifecycleEvent | None:
-    """Return the latest commit, start or end of a run."""
-    events = [event for event in (binding.last_commit, binding.last_start, binding.last_end) if event is not None]
-    return max(events, key=lambda event: event.position, default=None)

@@ -24,7 +24,6 @@ PAGE_PERMISSIONS: Permissions = {
     ("GET", f"{_RUN}/review"): _ALL,
     ("GET", "/plans"): _ALL,
     ("GET", "/plans/{source}/{run_id}"): _ALL,
-    ("GET", "/destinations"): _ALL,
     ("GET", "/objects"): _ALL,
     ("GET", "/conflicts"): _ALL,
     ("GET", "/inbox"): _ALL,

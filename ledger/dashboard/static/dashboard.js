@@ -82,20 +82,7 @@
       for (const kind of live.dataset.kinds.split(" ")) stream.addEventListener(kind, refresh);
     }
   };
-  // Do not refresh the operations while the user is editing the filter.
-  const isEditingFilter = () => {
-    const form = document.querySelector("#operations form");
-    if (form === null) return false;
-    const isModified = [...form.elements].some((field) => field.tagName === "SELECT"
-      ? field.selectedIndex !== Math.max(0, [...field.options].findIndex((option) => option.defaultSelected))
-      : field.type === "text" && field.value !== field.defaultValue);
-    return isModified || form.contains(document.activeElement);
-  };
-  setInterval(() => {
-    if (!document.querySelector("[data-live]") || document.hidden) return;
-    refresh();
-    if (!isEditingFilter()) document.body.dispatchEvent(new CustomEvent("operations-moved"));
-  }, 3000);
+  setInterval(refresh, 3000);
 
   // Announce an update to screen readers.
   const announce = (message) => {
@@ -104,7 +91,7 @@
   };
 
   // If a fragment fails to load, keep its content and mark it as stale.
-  const FRAGMENTS = "[data-live], #operations";
+  const FRAGMENTS = "[data-live]";
   const findFragment = (element) => element?.closest?.(FRAGMENTS) ?? null;
   const setStale = (fragment, isStale) => {
     for (const notice of fragment.querySelectorAll("[data-stale]")) notice.hidden = !isStale;
@@ -112,13 +99,9 @@
   // Keep expanded details open across a refresh. They are identified by their summary text.
   let opened = new Set();
   const getSummary = (details) => details.querySelector("summary")?.textContent.trim();
-  const findDetails = (parts) => [...document.querySelectorAll("#progress, #operations")].flatMap((fragment) => [...fragment.querySelectorAll(parts)]);
-  // Record before the swap whether the user triggered it, because the swap removes the source element.
-  let isUserInitiated = false;
+  const findDetails = (parts) => [...document.querySelectorAll("#progress")].flatMap((fragment) => [...fragment.querySelectorAll(parts)]);
   document.addEventListener("htmx:before:swap", (event) => {
-    const source = event.detail?.ctx?.sourceElement;
     opened = new Set(findDetails("details[open]").map(getSummary));
-    isUserInitiated = source?.matches?.("#operations-next, #operations-first, #operations form") ?? false;
     const fragment = findFragment(event.target);
     if (fragment === null || (event.detail?.ctx?.response?.status ?? 0) < 400) return;
     event.preventDefault();
@@ -128,17 +111,7 @@
     for (const fragment of document.querySelectorAll(FRAGMENTS)) setStale(fragment, true);
   });
   document.addEventListener("htmx:after:swap", () => {
-    const operations = document.getElementById("operations");
-    if (isUserInitiated) {
-      // Scroll to the top of the new table, and focus it if the button that was pressed is gone.
-      operations?.scrollIntoView({ block: "start" });
-      setTimeout(() => {
-        if (document.activeElement === document.body) operations?.querySelector("[role=region]")?.focus({ preventScroll: true });
-      });
-      announce(operations?.dataset.range ?? "");
-    } else {
-      announce(document.querySelector("[data-announce]")?.dataset.announce ?? "");
-    }
+    announce(document.querySelector("[data-announce]")?.dataset.announce ?? "");
     for (const details of findDetails("details:not([open])")) details.open = opened.has(getSummary(details));
     updateAges();
     syncStream();

@@ -11,7 +11,6 @@ import pytest
 from ledger.app.queries.objects import ObjectReader
 from ledger.app.tokens import Role
 from ledger.dashboard.pages import objects as object_pages
-from ledger.dashboard.pages import overview as overview_pages
 from ledger.dashboard.pages import workers as worker_pages
 from ledger.store.db.pool import Session
 from tests.support.ledgers.dashboard_scenario import OBJECT_PAGES
@@ -37,17 +36,15 @@ async def _read_all_pages(user: Visitor, path: str) -> list[str]:
     return pages
 
 
-@pytest.mark.parametrize("path", ["/destinations", "/workers"])
-async def test_destinations_are_paginated_with_total(site: Served, monkeypatch: pytest.MonkeyPatch, path: str) -> None:
+async def test_destinations_are_paginated_with_total(site: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     async with visitor(site, Role.READER) as reader:
-        [full] = await _read_all_pages(reader, path)
-        for module in (overview_pages, worker_pages):
-            monkeypatch.setattr(module, "DESTINATIONS_PER_PAGE", 1)
-        pages = await _read_all_pages(reader, path)
+        [full] = await _read_all_pages(reader, "/workers")
+        monkeypatch.setattr(worker_pages, "DESTINATIONS_PER_PAGE", 1)
+        pages = await _read_all_pages(reader, "/workers")
     assert _DESTINATIONS.findall(full) == ["1", "2"]
     assert [_DESTINATIONS.findall(page) for page in pages] == [["1"], ["2"]]
     for page in pages:
-        assert ("2 total" if path == "/destinations" else "1 without a writer") in page
+        assert "1 without a writer" in page
         assert ("First page" in page) == (page is pages[1])
         assert page.count("/bindings/2/runs/") >= full.count("/bindings/2/runs/") - 1, "runs keep their destinations"
 

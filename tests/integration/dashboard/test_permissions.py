@@ -35,7 +35,6 @@ TABLE: dict[Endpoint, str] = {
     ("GET", "/bindings/{binding_id}/objects/{object_key}"): "auditor operator approver",
     ("GET", "/bindings/{binding_id}/events"): "auditor operator approver",
     ("GET", "/bindings/{binding_id}/events/{position}"): "auditor operator approver",
-    ("GET", "/destinations"): "reader auditor operator approver",
     ("GET", "/plans"): "reader auditor operator approver",
     ("GET", "/plans/{source}/{run_id}"): "reader auditor operator approver",
     ("GET", f"{RUN}/review"): "reader auditor operator approver",

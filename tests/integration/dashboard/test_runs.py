@@ -33,20 +33,13 @@ def _runs(text: str) -> list[str]:
     return re.findall(r'<a class="run" href="/bindings/\d+/runs/([^"]+)"', text)
 
 
-async def test_overview_shows_destination_status(site: Served) -> None:
+async def test_destination_without_writer_needs_attention(site: Served) -> None:
     async with visitor(site, Role.READER) as user:
-        text = _extract_text((await user.get("/destinations")).text)
-        assert "commands queued" in text
-        assert "no writer" in text
-        assert "1 command oldest" in text
+        assert "commands queued" in (await user.get("/bindings/1")).text
+        assert "no writer http://other.example" in _extract_text((await user.get("/")).text)
         bindings = (await user.get(f"{BASE}/bindings")).json()
         assert [binding["open_commands"] for binding in bindings] == [1, 1]
         assert all(binding["oldest_open_command_at"] for binding in bindings)
-        assert f"{bindings[0]['head_position']:,}" in text
-        signed = (await user.get(f"{BASE}/bindings/1")).json()["head_position"] - 1
-        assert f"at event {signed:,}; 0 events since" in text, "the overview must not claim verification"
-        assert "covers" not in text
-        assert 'href="/verification?binding=2">none</a>' in (await user.get("/destinations")).text
 
 
 async def test_run_filters(site: Served) -> None:
@@ -268,8 +261,8 @@ async def test_page_without_match_continues_search(site: Served, monkeypatch: py
         text = (await user.get_fragment(f"{HOSTILE}/operations?outcome=unknown&kind=BuiltinTag")).text
         assert ">5</a>" in text
         text = (await user.get_fragment(f"{HOSTILE}/operations?kind=DcimDevice")).text
-        assert 'data-hx-trigger="load"' in text
-        assert "searching" in text
+        assert "None so far" in text
+        assert 'rel="next"' in text
         assert await _ordinals(user, f"{HOSTILE}/operations?kind=DcimDevice") == []
 
 

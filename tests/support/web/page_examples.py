@@ -24,7 +24,6 @@ _LAST = len(HOSTILE_RUN.operations) - 1
 
 EXAMPLES: Mapping[str, Sequence[Example]] = {
     "/": [("home", "/")],
-    "/destinations": [("destinations", "/destinations")],
     "/bindings/{binding_id}": [("binding", "/bindings/1"), ("binding-hostile", "/bindings/2")],
     "/runs": [("runs", "/runs"), ("runs-none", "/runs?state=refused&source=nobody")],
     "/bindings/{binding_id}/runs/{run_id}": [

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from ledger.app.queries.models import BindingView, WriterView
 from ledger.dashboard.rendering.assets import Assets
-from ledger.dashboard.rendering.overview import get_destination_status, get_latest_event
+from ledger.dashboard.rendering.overview import get_destination_status
 from ledger.dashboard.rendering.run_view import build_progress_bar, list_changes, parse_refusal
 from ledger.dashboard.rendering.states import STATES
 from ledger.dashboard.rendering.templating import (
@@ -82,15 +82,6 @@ def _binding(*, live: bool = True, commands: int = 0, **events: LifecycleEvent) 
 def test_destination_status(binding: BindingView, word: str) -> None:
     assert get_destination_status(binding) == word
     assert word in STATES
-
-
-def test_latest_event_has_highest_position() -> None:
-    assert get_latest_event(_binding()) is None
-    actual = get_latest_event(
-        _binding(last_commit=_make_event("plan.committed", 7), last_end=_make_event("run.applied", 5))
-    )
-    assert actual is not None
-    assert actual.position == 7
 
 
 @given(st.integers(0, 10**6), st.integers(0, 10**6), st.integers(0, 3), st.integers(0, 3), st.integers(0, 10**6))

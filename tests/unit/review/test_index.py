@@ -79,6 +79,7 @@ def test_search_finds_values_cascades_and_reasons(text: str, name: str) -> None:
 
 
 def test_filters_combine() -> None:
+    assert len(INDEX.search("", None, "write")) == 4
     assert list(search(kind="Port")) == ["sw1"]
     assert list(search(category="protected")) == ["red"]
     assert list(search("10", TAG, "create")) == ["port10"]
