@@ -56,6 +56,7 @@ class RunRecord(BaseModel):
         document: The path of the document that replaces a configuration, or ``-`` for standard input.
         reverts: The id of the run that the plan undoes.
         prune: Which objects the plan was asked to prune, as in its manifest.
+        approve_deletes: Whether a schedule made the plan, and its deletes wait for approval whoever commits it.
         disposable: Whether a later pass may remove the directory, unless the plan has been committed.
         source_settings: Overrides of source settings, never credentials.
         source_location: Where the source was read from.
@@ -74,6 +75,7 @@ class RunRecord(BaseModel):
     document: str | None = Field(default=None, exclude_if=lambda path: path is None)
     reverts: str | None = Field(default=None, exclude_if=lambda run_id: run_id is None)
     prune: str | None = Field(default=None, exclude_if=lambda mode: mode is None)
+    approve_deletes: bool = Field(default=False, exclude_if=lambda value: not value)
     disposable: bool = Field(default=False, exclude_if=lambda value: not value)
     source_settings: dict[str, str] = {}
     source_location: str | None = None

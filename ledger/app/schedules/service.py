@@ -113,7 +113,7 @@ class Schedules:
         plan = await plans.create(
             _get_source(entry), branch=entry.branch, prune=entry.prune, continue_on_error=entry.continue_on_error
         )
-        mark_disposable(plan)
+        mark_disposable(plan, approve_deletes=entry.approve_deletes)
         needs_commit = await Syncs(self._context).needs_commit(plan, await plans.review(plan.run), policy)
         # A revert pauses the sync before its first write. One that starts after this check makes the plan stale.
         status = await self._get(entry.name)

@@ -65,9 +65,10 @@ class PassTracker:
             await remove_old_runs(self.context, self.target.source)
 
 
-def mark_disposable(plan: Plan) -> None:
+def mark_disposable(plan: Plan, *, approve_deletes: bool = False) -> None:
     """Let a later pass remove a plan's directory, unless the plan has been committed."""
-    write_run_record(plan.run_dir, read_run_record(plan.run_dir).model_copy(update={"disposable": True}))
+    update = {"disposable": True, "approve_deletes": approve_deletes}
+    write_run_record(plan.run_dir, read_run_record(plan.run_dir).model_copy(update=update))
 
 
 @asynccontextmanager

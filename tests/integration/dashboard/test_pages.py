@@ -146,7 +146,7 @@ async def test_static_files_are_public_and_immutable(site: Served) -> None:
 
 async def test_htmx_request_returns_fragment(site: Served) -> None:
     async with visitor(site, Role.OPERATOR) as user:
-        for path in ("/bindings/1/runs/run-hostile", "/bindings/1/runs/run-hostile/operations?outcome=failed"):
+        for path in ("/bindings/1/runs/run-hostile", "/"):
             page, part = await user.get(path), await user.get_fragment(path)
             assert "<html" in page.text
             assert "<html" not in part.text

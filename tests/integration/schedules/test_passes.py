@@ -13,6 +13,7 @@ import pytest
 
 from consumers.sandbox.faults import FaultAnswer, FaultRule
 from ledger.app import Application, ApplyLedgerError, Policy, load_settings
+from ledger.app.planning.reviews import Reviews
 from ledger.app.schedules import service
 from ledger.app.schedules.service import SyncStatus
 from ledger.app.submit import Submitter
@@ -114,6 +115,10 @@ async def test_delete_waits_unless_sync_opts_out(site: Installation) -> None:
     assert commit is not None
     assert (commit.actor, commit.authenticated) == ("scheduler", True)
     assert (await site.sync()).waiting_run == waiting.waiting_run
+    # The repeated pass leaves an uncommitted plan, which must not get around the request.
+    [copy] = await Reviews(await site.app.context.get_ledger(), site.app.settings).list_saved()
+    await Submitter(site.app.context).commit(copy, expected_checksum=None, policy=Policy(allow_deletes=True))
+    assert (await site.app.runs.wait(copy)).duplicate_of == waiting.waiting_run
     assert (await site.sync(approve_deletes=False)).state == "in_sync"
     assert len(site.read()) == 2
 
