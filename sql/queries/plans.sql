@@ -93,7 +93,8 @@ select line from ledger.plan_coverage where plan_checksum = $1 and ordinal >= $2
 -- The line of a plan's coverage for the update of node $2. Only steps need this scan; other lines are found by order.
 select line from ledger.plan_coverage
 where plan_checksum = $1
-    and starts_with(line, '{"action":"update","destination_id":' || to_json($2::text)::text || ',')
+    and starts_with(line, '{"action":"update",')
+    and strpos(line, ',"destination_id":' || to_json($2::text)::text || ',"differences":') > 0
 order by ordinal limit 1;
 
 -- name: plan_lines_between
