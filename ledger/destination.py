@@ -162,6 +162,7 @@ class NodeReader(Protocol):
         """Return the objects that have one of the listed values in each filtered field.
 
         The values for ``id`` and for a relationship are node ids. A password takes no values, and matches if it is set.
+        ``<relationship>__isnull`` takes none either, and matches if there is no peer.
 
         Raises:
             DestinationUnavailableError: A later attempt may succeed. All other errors are permanent.

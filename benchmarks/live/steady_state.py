@@ -85,12 +85,11 @@ class _Comparison:
             objects = sum(json.loads(output)["plan"]["counts"].values())
             interfaces = [row["id"] for row in self._netbox.read("dcim.interfaces", fields="id", ordering="id")]
             count = math.ceil(objects / 100)
-            if rounds:  # Warm up the servers and fill the caches.
+            if rounds:  # Generate the models of infrahub-sync, and fill our cache.
                 await self._run_program(_THEIRS, "generate")
-                await self._run_program(_THEIRS_INCREMENTAL)
                 await self._run_program(_OURS)
-            for number in range(rounds):
-                for program in _PROGRAMS[::-1] if number % 2 else _PROGRAMS:
+            for _ in range(rounds):
+                for program in _PROGRAMS:
                     await self._time_passes(program, interfaces[:: len(interfaces) // count][:count])
         errors = Series("passes", "passes", (float(len(self._errors)),))
         return [
@@ -118,7 +117,7 @@ class _Comparison:
 
     async def _run_program(self, program: str, action: str = "sync") -> tuple[str, Usage]:
         name, *flags = program.split()
-        folder = self._folder / program.replace(" ", "")  # Each has its own cache.
+        folder = self._folder / name  # A full pass fills the cache for the incremental one that follows.
         folder.mkdir(exist_ok=True)
         variables = self._netbox.variables | _TIMEOUTS
         environment = LiveProgram(folder, self._folder / "ledger", self._branch, variables).environment

@@ -10,6 +10,7 @@ import asyncio
 import gzip
 import json
 import zlib
+from collections import defaultdict
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
@@ -20,7 +21,7 @@ from typing import Literal
 from pydantic import AwareDatetime, BaseModel
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.core.schema import DestinationSchema
+from ledger.core.schema import DestinationSchema, Kind
 from ledger.destination import (
     DestinationReader,
     DestinationUnavailableError,
@@ -34,6 +35,7 @@ from producers.extract.mapping import CompiledMapping, compute_schema_hash
 CACHE_FILE = "destination-cache.json.gz"
 _MAX_AGE = timedelta(days=1)
 _BATCH_SIZE = 200
+_LINK_BATCH_SIZE = 1000
 
 
 class FullReadRequiredError(Exception):
@@ -85,6 +87,7 @@ class CachingReader:
         self._counts: dict[str, int] = {}
         self._reason: str | None = None
         self._total = self._reused = 0
+        self._is_default_branch = False
 
     def describe(self) -> str:
         """Return which kind of read was made, for the review."""
@@ -102,6 +105,7 @@ class CachingReader:
             "the schema has changed": mapping.schema.hash,
             "the mapped fields have changed": compute_schema_hash(mapping),
         }
+        self._is_default_branch = await self._reader.is_default_branch()
         self._new = _Cache(keys=keys, full_read_at=self._policy.now)
         try:
             self._old = await asyncio.to_thread(_load, self._policy, keys)
@@ -127,7 +131,7 @@ class CachingReader:
         """Yield all objects of a kind, as :meth:`DestinationReader.read` does."""
         old, new, schema = self._old, self._new, await self._reader.schema()
         objects, encoded = self._reader.read(kind, fields), None
-        ends = _find_reverse_ends(schema, kind, fields)
+        ends = _find_reverse_ends(schema, kind, fields) if self._is_default_branch else {}
         # An edit of such an attribute on another branch does not move the object's time on the default one.
         shared = (schema.kinds[kind].attributes[name].is_branch_agnostic for name in fields.attributes)
         is_tracked = schema.kinds[kind].is_branch_agnostic or not any(shared)
@@ -136,6 +140,9 @@ class CachingReader:
             encoded = new.objects.setdefault(kind, {})
             if old is not None and old.selections.get(kind) == repr(fields):
                 stale = await self._find_stale(old, new, kind, ends)
+                if not self._is_default_branch:
+                    kept = {key: old.objects[kind][key] for key in new.timestamps[kind] if key not in stale}
+                    stale |= await self._find_unlinked(schema.kinds[kind], kept)
                 if len(stale) <= max(_BATCH_SIZE, self._counts[kind] // 2):  # Beyond that, pages are cheaper.
                     objects = self._merge(kind, fields, new.timestamps[kind], stale, old.objects.pop(kind))
         async for item in objects:
@@ -167,6 +174,27 @@ class CachingReader:
             async for item in self._fetch(peer_kind, fields, created):
                 stale.update(peer.id for peers in (item.one.values(), *item.many.values()) for peer in peers if peer)
         return stale & current.keys()
+
+    async def _find_unlinked(self, kind: Kind, cached: Mapping[str, str]) -> set[str]:
+        """Return the ids of the objects that may have lost a peer.
+
+        On a branch, removing a link that was made there leaves no time. A filter finds the loss of an only peer.
+        """
+        stale: set[str] = set()
+        single: dict[str, list[str]] = defaultdict(list)
+        for node_id, text in cached.items():
+            item = _decode(kind.kind, node_id, text)
+            links = {name: (peer,) for name, peer in item.one.items() if peer} | dict(item.many)
+            for name, peers in links.items():
+                if len(peers) == 1 and kind.relationships[name].kind != "Hierarchy":  # Its filters span levels.
+                    single[name].append(node_id)
+                elif peers:
+                    stale.add(node_id)
+        for name, ids in single.items():
+            for start in range(0, len(ids), _LINK_BATCH_SIZE):
+                filters = {"id": ids[start : start + _LINK_BATCH_SIZE], f"{name}__isnull": []}
+                stale.update(item.id for item in await self._reader.find(kind.kind, FieldSelection(), filters))
+        return stale
 
     async def _merge(
         self, kind: str, fields: FieldSelection, ids: Collection[str], stale: set[str], cached: dict[str, str]

@@ -49,6 +49,9 @@ def build_find_query(kind: Kind, fields: FieldSelection, filters: Iterable[str])
     """Return the query for a page of filtered objects. The values of the filters are in ``$v0``, ``$v1`` and so on."""
     variables, arguments = ["$offset: Int!", "$limit: Int!"], ["offset: $offset", "limit: $limit", _BY_ID]
     for number, name in enumerate(filters):
+        if name.endswith("__isnull"):
+            arguments.append(f"{name}: true")
+            continue
         if name in kind.attributes and kind.attributes[name].is_secret:
             arguments.append(f"{name}__isnull: false")
             continue

@@ -124,7 +124,9 @@ class BranchStore:
         for peer_id, edges in added.items():
             self._add_edges(node, end, peer_id, edges, timestamp)
         for peer_id in before.keys() ^ node.peer_ids(end.slot).keys():
-            node.linked_at = self.nodes[peer_id].linked_at = timestamp
+            # On a branch, Infrahub keeps no time for the removal of an edge that was made there.
+            if self.info.is_default or before.get(peer_id, "") < self.info.branched_from:
+                node.linked_at = self.nodes[peer_id].linked_at = timestamp
 
     def _add_edges(self, node: Node, end: RelationshipEnd, peer_id: str, edges: int, timestamp: str) -> None:
         peer = self.nodes[peer_id]

@@ -66,7 +66,11 @@ class HandEdits:
         tagged = [self.create(SITE, tags=[{"id": tag}]) for tag in tags[:3]]
         grouped = [self.create(SITE, site_group={"id": group}) for group in groups[:2]]
         sites, maker = [self.create(SITE) for _ in range(4)], self.create(MAKER)
+        pair = [{"id": self.create(TAG)} for _ in range(2)]
+        twice_tagged = self.create(SITE, tags=pair)
+        self.update(groups[0], description={"value": "newer than its link"})
         return [
+            lambda: self.update(twice_tagged, tags=pair[:1]),
             lambda: self.update(sites[0], facility={"value": "by hand"}),
             lambda: self.update(sites[1], site_group={"id": groups[2]}),
             lambda: self.update(sites[2], tags=[]),  # Changes nothing.
