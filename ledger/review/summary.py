@@ -58,7 +58,7 @@ def print_header(page: Page, saved: SavedPlan, origin: PlanOrigin | None) -> Non
 
 
 def _describe_operations(summary: PlanSummary) -> str:
-    deletes = summary.counts["remove"] - summary.deletes
+    deletes = summary.recorded_deletes
     text = f"{summary.operations_count:,} in {summary.tiers:,} tier{'' if summary.tiers == 1 else 's'}"
     if not deletes:
         return text

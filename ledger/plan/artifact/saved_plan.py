@@ -59,9 +59,17 @@ class PlanSummary:
     removed: int = 0
 
     @property
+    def recorded_deletes(self) -> int:
+        """The number of deletes that are only recorded. Their objects stay at the destination."""
+        return self.counts["remove"] - self.deletes
+
+    @property
     def line(self) -> str:
-        """All five counts, formatted as the last line of a review (H12, H14)."""
-        return format_counts(self.counts)
+        """The last line of a review: all five counts (H12, H14), then how many deletes are only recorded."""
+        line = format_counts(self.counts)
+        if recorded := self.recorded_deletes:
+            line += f" ({recorded:,} delete{'' if recorded == 1 else 's'} only recorded)"
+        return line
 
     @property
     def in_sync(self) -> bool:
