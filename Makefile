@@ -1,5 +1,5 @@
 # Requires make and Python 3.11 to 3.13.
-#   make demo    plan, apply and audit real inventories
+#   make demo    plan, approve and audit real inventories
 #   make test    run the fast tests
 .DEFAULT_GOAL := help
 SHELL := /bin/bash
@@ -28,7 +28,7 @@ $(BIN)/.installed: requirements.lock pyproject.toml
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation --editable .
 	@touch $@
 
-demo: $(BIN)/.installed ## plan, apply and audit two real inventories (about a minute)
+demo: $(BIN)/.installed ## plan, approve and audit two real inventories (about a minute)
 	@$(CLEAN) $(BIN)/python -m examples.demo --state $(STATE)
 
 PORT = 8400

@@ -1,4 +1,4 @@
-"""Plan, apply and audit two real inventories with the Python API, and check every step."""
+"""Plan, approve, apply and audit two real inventories with the Python API, and check every step."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ import asyncio
 import logging
 import time
 from pathlib import Path
+
+from pydantic import SecretStr
 
 from examples.demo.environment import (
     CONFIGS,
@@ -17,11 +19,13 @@ from examples.demo.environment import (
     require,
     start_installation,
 )
-from ledger.app import Application, ApplyLedgerError
+from ledger.app import Application, ApplyLedgerError, Policy
 from ledger.app.planning.plans import Plan
+from ledger.app.tokens import Role
 
 NETBOX = CONFIGS / "netbox-demo.config.yml"
 LIBRARY = CONFIGS / "overlap-devicetype-library.config.yml"
+APPROVAL = "require_approval = { deletes = true }"
 PRECEDENCE = 'precedence.kinds.DcimDeviceType = ["overlap-devicetype-library"]'
 
 
@@ -55,7 +59,7 @@ async def apply(app: Application, plan: Plan, actor: str, reason: str) -> None:
     print_line(f"Applied by {actor}: {run.applied:,} writes{deletes}", "green")
 
 
-async def sync_inventories(app: Application, sandbox: Sandbox) -> None:
+async def sync_netbox(app: Application, sandbox: Sandbox) -> None:
     print_step("1. Plan and review the import of NetBox's demo inventory")
     plan = await app.plans.create(NETBOX, source_settings={"directory": "../netbox-demo-data/day0"})
     print_plan(plan)
@@ -66,14 +70,48 @@ async def sync_inventories(app: Application, sandbox: Sandbox) -> None:
     await apply(app, plan, "ada", "CHG-1001 Import NetBox")
     require(sandbox.count_writes() == plan.counts["create"], "Infrahub did not receive one write per object.")
 
-    print_step("3. NetBox has changed: apply its next export")
-    # Nine of the fourteen AS numbers are gone. A drop of that size must be allowed explicitly.
-    plan = await app.plans.create(NETBOX, allow_rowcount_drop_of=["IpamASN"])
+    print_step("3. NetBox has changed: plan its next export, and prune what it dropped")
+    # Nine of the fourteen AS numbers are gone, and the export is in another directory. Both need confirmation.
+    plan = await app.plans.create(
+        NETBOX, prune=True, allow_rowcount_drop_of=["IpamASN"], confirm_prune=True, full_extract=True
+    )
     print_plan(plan)
     await print_changes(app, plan, "update", "DcimDeviceType")
-    await apply(app, plan, "ada", "CHG-1002 Sync NetBox")
 
-    print_step("4. Add a second source: the community's device-type library")
+    print_step("4. Deletes wait for a second person")
+    print_line(f"apply-ledger.toml: {APPROVAL}")
+    await apply_with_approval(app, plan, sandbox)
+
+
+async def apply_with_approval(app: Application, plan: Plan, sandbox: Sandbox) -> None:
+    writes_before, asns_before = sandbox.count_writes(), sandbox.count_objects("IpamASN")
+    run = await app.runs.apply(
+        plan.run,
+        expected_checksum=plan.plan_checksum,
+        actor="ada",
+        reason="CHG-1002 Sync NetBox",
+        policy=Policy(allow_deletes=True),
+    )
+    require(run.state == "waiting", f"run {run.run_id} is {run.state} instead of waiting for approval.")
+    require(sandbox.count_writes() == writes_before, "the waiting plan wrote to Infrahub.")
+    print_line("Committed by ada: waiting for approval, nothing written", "yellow")
+
+    token = await app.tokens.create("grace", Role.APPROVER)
+    await app.approvals.decide("approve", plan.run, reason="These AS numbers are retired", token=SecretStr(token.text))
+    run = await app.runs.wait(plan.run)
+    require(run.state == "applied", f"run {run.run_id} is {run.state}: {run.failure or run.findings}")
+    deleted = asns_before - sandbox.count_objects("IpamASN")
+    require(deleted == plan.counts["remove"], f"the deletes of run {run.run_id} differ from its plan.")
+    print_line(f"Approved by grace: {run.applied:,} writes, including {deleted} deletes", "green")
+
+    [history] = await app.audit.history("IpamASN", {"asn": 65013})
+    last = history.assertions[-1].provenance
+    require(last["action"] == "delete" and last["approval"], "history does not show the approved delete.")
+    print_line("History of IpamASN 65013: deleted by {actor}, approved by {approval[by]}".format_map(last))
+
+
+async def add_library(app: Application) -> None:
+    print_step("5. Add a second source: the community's device-type library")
     plan = await app.plans.create(LIBRARY)
     print_plan(plan)
     await apply(app, plan, "grace", "CHG-1003 Add device types")
@@ -83,18 +121,18 @@ async def sync_inventories(app: Application, sandbox: Sandbox) -> None:
     print_line(f"  * {slug.kind} MX480: slug is {slug.owner_value!r}, the library has {slug.value!r}", "yellow")
 
 
-def add_precedence(settings_file: Path) -> None:
+def add_setting(settings_file: Path, line: str) -> None:
     with settings_file.open("a", encoding="utf-8") as settings:
-        print(PRECEDENCE, file=settings)
+        print(line, file=settings)
 
 
 async def resolve_conflicts(app: Application, sandbox: Sandbox) -> None:
-    print_step("5. Give the library precedence for device types, and plan it again")
+    print_step("6. Give the library precedence for device types, and plan it again")
     print_line(f"apply-ledger.toml: {PRECEDENCE}")
     plan = await app.plans.create(LIBRARY)
     print_plan(plan)
 
-    print_step("6. Apply that plan with one changed byte, and then as reviewed")
+    print_step("7. Apply that plan with one changed byte, and then as reviewed")
     await apply_modified_plan(app, plan, sandbox)
     await apply(app, plan, "grace", "CHG-1004 Prefer the library")
     require(not await app.ownership.conflicts(), "precedence left conflicts open.")
@@ -102,7 +140,7 @@ async def resolve_conflicts(app: Application, sandbox: Sandbox) -> None:
 
 
 async def blame(app: Application) -> None:
-    print_step("7. Blame: who set the slug of the Juniper MX480, and why?")
+    print_step("8. Blame: who set the slug of the Juniper MX480, and why?")
     juniper = {"peer_kind": "OrganizationManufacturer", "identity": {"name": "Juniper"}}
     fields = await app.audit.blame("DcimDeviceType", {"manufacturer": juniper, "name": "MX480"})
     slug = next(field for field in fields if field.name == "slug")
@@ -131,16 +169,20 @@ async def apply_modified_plan(app: Application, plan: Plan, sandbox: Sandbox) ->
 
 
 async def verify(app: Application) -> None:
-    print_step("8. Verify the ledger")
+    print_step("9. Verify the ledger")
     verification = await app.audit.verify()
     require(verification.is_intact, "the ledger failed verification.")
-    print_line(f"{verification.reports[0].events:,} events: hash chain, plans and outcomes are intact.", "green")
+    print_line(
+        f"{verification.reports[0].events:,} events: hash chain, plans, approvals and outcomes are intact.", "green"
+    )
 
 
 async def run_demo(sandbox: Sandbox, settings_file: Path) -> None:
+    add_setting(settings_file, APPROVAL)
     async with Application.open() as app:
-        await sync_inventories(app, sandbox)
-    add_precedence(settings_file)
+        await sync_netbox(app, sandbox)
+        await add_library(app)
+    add_setting(settings_file, PRECEDENCE)
     async with Application.open() as app:
         await resolve_conflicts(app, sandbox)
         await blame(app)

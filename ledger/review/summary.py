@@ -63,7 +63,7 @@ def _describe_operations(summary: PlanSummary) -> str:
     if not deletes:
         return text
     written = summary.operations_count - deletes
-    return f"{text}: {written:,} to write, {deletes:,} recorded delete{'' if deletes == 1 else 's'} (never executed)"
+    return f"{text}: {written:,} to write, {deletes:,} recorded delete{'' if deletes == 1 else 's'} (not executed)"
 
 
 def _describe_deletes(summary: PlanSummary) -> str:

@@ -29,7 +29,7 @@ destination:
     url: http://localhost:8000
     # branch: main
 
-# Objects that only Infrahub has are recorded as deletes, but not deleted. To ignore those that this source never had:
+# Objects that only Infrahub has are recorded as deletes, and kept by default. To ignore those this source never had:
 # ignore_unclaimed: true
 
 schema_mapping:

@@ -83,6 +83,6 @@ def unpause(context: typer.Context, name: NameArgument) -> None:
 
 @syncs.command()
 def forget(context: typer.Context, name: NameArgument) -> None:
-    """Remove the schedule and last result of a retired sync."""
+    """Remove a retired sync and its status."""
     call_app(context, lambda app: app.schedules.forget(name))
     print_line(f"Removed the status of {name}. Its runs and claims remain.")

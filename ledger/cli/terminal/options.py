@@ -71,7 +71,7 @@ RebindRowsOption = Annotated[
     bool, typer.Option("--rebind-rows", help="Match rows by key, after the source has reassigned its ids.")
 ]
 PruneOption = Annotated[
-    bool, typer.Option("--prune", help="Delete what this ledger created and only this source had, if it is gone there.")
+    bool, typer.Option("--prune", help="Delete the objects that this source has dropped, if this ledger created them.")
 ]
 PruneAdoptedOption = Annotated[
     bool, typer.Option("--prune-adopted", help="Prune, including objects that this ledger did not create.")
@@ -143,7 +143,8 @@ AllowStaleOption = Annotated[
     bool, typer.Option("--allow-stale", help="Apply even if this source has since applied a newer plan.")
 ]
 AllowDeletesOption = Annotated[
-    bool, typer.Option("--allow-deletes", help="Accept a plan that deletes objects. Recorded deletes stay unexecuted.")
+    bool,
+    typer.Option("--allow-deletes", help="Accept a plan that deletes objects. Recorded deletes are still skipped."),
 ]
 AllowChangeOption = Annotated[
     bool,

@@ -119,7 +119,7 @@ def test_table_has_one_line_for_each_kind_with_its_tiers(tmp_path: Path) -> None
 
 
 def test_recorded_deletes_are_not_counted_as_something_to_write(run_dir: Path, tmp_path: Path) -> None:
-    assert "7 in 2 tiers: 5 to write, 2 recorded deletes (never executed)" in render_text(run_dir)
+    assert "7 in 2 tiers: 5 to write, 2 recorded deletes (not executed)" in render_text(run_dir)
     assert "operations   1 in 1 tier\n" in render_text(save_plan(tmp_path / "a", [create("BuiltinTag", {"name": "t"})]))
 
 
