@@ -49,7 +49,7 @@ MUTANTS = (
     Mutant(
         "a delete is never planned from cached values",
         "producers/planning/run.py",
-        "if deletes_count and self.cache.is_incremental:",
+        'if deletes_count and self.cache.mode == "incremental":',
         "if False:",
         "tests/integration/incremental/test_cache.py::test_document_never_deletes_by_a_cached_value",
     ),

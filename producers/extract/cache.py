@@ -44,12 +44,7 @@ class FullReadRequiredError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class CachePolicy:
-    """Where a source's cache is, and when to read in full.
-
-    Attributes:
-        full_resync_every: The number of incremental reads between two full ones. Zero means no limit.
-        full_reason: If set, why this read must be full.
-    """
+    """Where a source's cache is, and when to read in full. A ``full_reason`` forces a full read."""
 
     path: Path
     now: datetime
@@ -72,13 +67,11 @@ class _Cache(BaseModel):
 class CachingReader:
     """Reads a destination once, between :meth:`open` and :meth:`save`. Without a policy, no cache is used.
 
-    Attributes:
-        is_incremental: Whether a usable cache was found.
-        cursors: The latest update time in each kind (C6).
+    ``mode`` is ``incremental`` if a usable cache was found. ``cursors`` has the latest update time per kind (C6).
     """
 
     def __init__(self, reader: DestinationReader, policy: CachePolicy | None = None) -> None:
-        self.is_incremental = False
+        self.mode: Literal["full", "incremental"] = "full"
         self.cursors: dict[str, str | None] = {}
         self._reader = reader
         self._policy = policy
@@ -91,7 +84,7 @@ class CachingReader:
 
     def describe(self) -> str:
         """Return which kind of read was made, for the review."""
-        if self.is_incremental:
+        if self.mode == "incremental":
             return f"incremental ({self._total - self._reused:,} of {self._total:,} objects fetched)"
         return f"full ({self._reason})" if self._reason else "full"
 
@@ -112,14 +105,15 @@ class CachingReader:
         except FullReadRequiredError as exc:
             self._reason = str(exc)
             return
-        self.is_incremental = True
+        self.mode = "incremental"
         self._new.full_read_at, self._new.incremental_reads = self._old.full_read_at, self._old.incremental_reads + 1
 
     async def save(self) -> None:
         """Replace the cache with what was read, or raise ``PlanWriteFailedError``."""
         cache, self._old, self._new = self._new, None, None
         if cache is not None and self._policy is not None:
-            await asyncio.to_thread(_store, self._policy.path, cache)
+            data = await asyncio.to_thread(lambda: gzip.compress(cache.model_dump_json().encode(), compresslevel=1))
+            await asyncio.to_thread(write_durably, self._policy.path, data)
 
     async def counts(self, kinds: Sequence[str]) -> Mapping[str, int]:
         """Return the number of objects of each kind."""
@@ -247,10 +241,6 @@ def _load(policy: CachePolicy, keys: Mapping[str, str | None]) -> _Cache:
     if 0 < policy.full_resync_every <= cache.incremental_reads or abs(policy.now - cache.full_read_at) >= _MAX_AGE:
         raise FullReadRequiredError("periodic")
     return cache
-
-
-def _store(path: Path, cache: _Cache) -> None:
-    write_durably(path, gzip.compress(cache.model_dump_json().encode(), compresslevel=1))
 
 
 def _encode(item: ObservedObject) -> str:

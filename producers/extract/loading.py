@@ -72,7 +72,7 @@ async def observe(
     try:
         side = await load_destination(reader, mapping, snapshots, progress)
     except IncompleteExtractionError as exc:
-        if reader.is_incremental:
+        if reader.mode == "incremental":
             raise FullReadRequiredError("the cache does not match the destination") from exc
         if explain is None:
             raise

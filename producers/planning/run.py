@@ -48,8 +48,6 @@ _log = structlog.get_logger(__name__)
 
 _GC_THRESHOLDS = (200_000, 20, 100)
 
-ReadMode = Literal["full", "incremental"]
-
 
 @contextmanager
 def reduce_gc_frequency() -> Iterator[None]:
@@ -141,7 +139,7 @@ class PlannedRun:
     warnings: tuple[str, ...]
     filtered_rows: Mapping[str, int]
     source_rows: Mapping[str, EndpointRows]
-    destination_read: ReadMode
+    destination_read: Literal["full", "incremental"]
 
 
 @dataclass(slots=True)
@@ -161,11 +159,6 @@ class Run:
 
     def __post_init__(self) -> None:
         self.rejections = Rejections(self.options.rejected)
-
-    @property
-    def read_mode(self) -> ReadMode:
-        """How the destination was read."""
-        return "incremental" if self.cache.is_incremental else "full"
 
     async def plan_incrementally(
         self, plan: Callable[[], Awaitable[PlannedRun]], full_resync_every: int = FULL_RESYNC_EVERY
@@ -192,7 +185,7 @@ class Run:
             FullReadRequiredError: The plan executes deletes, but the destination was read incrementally (C37).
         """
         deletes_count = len(collect_removed(computed.operations))
-        if deletes_count and self.cache.is_incremental:
+        if deletes_count and self.cache.mode == "incremental":
             raise FullReadRequiredError("the plan deletes objects")
         if self.options.on_conflict == "fail":
             require_no_conflicts(self.name, computed.coverage)
@@ -235,7 +228,7 @@ class Run:
             warnings=tuple(self.warnings),
             filtered_rows=record.filtered_rows,
             source_rows=record.source_rows,
-            destination_read=self.read_mode,
+            destination_read=self.cache.mode,
         )
 
     def finish(self, status: str, summary: Mapping[str, int], findings: Sequence[Finding]) -> RunRecord:
@@ -243,7 +236,7 @@ class Run:
         write_error_table(self.directory, findings)
         record = RunRecord(
             status=status,
-            mode=self.read_mode,
+            mode=self.cache.mode,
             destination_read=self.cache.describe(),
             summary=dict(summary),
             finished_at=self.clock().astimezone(UTC).isoformat(timespec="microseconds"),
