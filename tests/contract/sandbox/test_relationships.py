@@ -180,7 +180,7 @@ def test_peer_change_updates_timestamp(lab: GraphQLClient, tags: list[str]) -> N
     lab.write("LabSiteUpsert", {"id": site, "tags": _pointers(tags)})
     after = lab.query(query)
     assert after["LabSite"] != before["LabSite"]
-    assert after["LabTag"] == before["LabTag"]
+    assert after["LabTag"] != before["LabTag"]  # Infrahub stamps both ends.
 
 
 def test_renamed_parent_is_found_by_its_new_name(lab: GraphQLClient) -> None:
