@@ -36,7 +36,7 @@ select coalesce(s.name, source) as name, source, url, branch, b.id as binding_id
        p.checked_at as last_check, greatest(p.succeeded_at, success.received_at) as last_success,
        nullif(p.error, '') as error, coalesce(p.conflicts, 0) as conflicts, coalesce(p.skipped, 0) as skipped,
        change.recorded_at as last_change, change.run_id as last_change_run, latest.run_id as last_run,
-       case when (latest.recorded_at < p.succeeded_at) is not true then latest.kind end as last_event,
+       case when (latest.recorded_at < p.succeeded_at) is not true then latest.kind end as last_event, latest.refusal,
        exists (select from ledger.inbox o where o.binding_id = b.id and o.state = 'open' and o.kind <> 'stop'
                and o.run_id = any(c.run_ids)) as applying
 from ledger.schedule s
@@ -48,7 +48,7 @@ full join (
 left join ledger.binding b using (url, branch)
 left join lateral (
     select r.run_id, e.* from unnest(c.run_ids) with ordinality as r (run_id, place), lateral (
-        select e.kind, e.recorded_at from ledger.event e
+        select e.kind, e.recorded_at, case when e.kind = 'plan.refused' then e.body end as refusal from ledger.event e
         where e.binding_id = b.id and e.run_id between r.run_id and r.run_id
         order by e.run_id desc, e.position desc limit 1) e
     where e.kind <> 'plan.superseded' order by r.place limit 1

@@ -34,7 +34,7 @@ STATES: Mapping[str, State] = {
     "syncing": State("busy", "syncing", "A run is queued or in progress"),
     "conflicts": State("warn", "conflicts", "Another source owns a field and has a different value"),
     "failing": State("bad", "failing", "The last pass or run did not succeed"),
-    "pending": State("quiet", "not synced yet", "No pass has succeeded yet"),
+    "pending": State("quiet", "not synced yet", "No pass has succeeded yet, or since a plan was rejected or reopened"),
     # Changes
     "create": State("good", "create", "A new object"),
     "update": State("busy", "update", "An object with changed fields"),

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from datetime import datetime
 from typing import Any, Literal, NamedTuple, Self
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
-from ledger.core.errors import SafeText
+from ledger.core.errors import SafeText, format_sentence
+from ledger.events.catalog import PlanRefused
 from ledger.store.queries.approvals import ApprovalQueries
 
 SyncState = Literal["paused", "failing", "syncing", "waiting", "conflicts", "pending", "in_sync"]
@@ -76,13 +78,17 @@ class SyncQueries(ApprovalQueries):
         waiting_run = next((approval.run_id for approval in pending if approval.state == "waiting"), None)
         if row["last_event"] in _FAILURES and not (row["error"] or row["applying"]):
             row["error"] = f"Run {row['last_run']} {_FAILURES[row['last_event']]}."
+            if row["refusal"]:
+                with suppress(ValidationError, IndexError):  # A damaged event must not hide the other syncs.
+                    first = PlanRefused.model_validate_json(row["refusal"]).findings[0]
+                    row["error"] += f" {first.summary} {format_sentence(first.next_action)}"
         states: dict[SyncState, object] = {
             "paused": row["paused"],
             "failing": row["error"],
             "syncing": row["applying"],
             "waiting": waiting_run,
             "conflicts": row["conflicts"],
-            "pending": not row["last_success"],
+            "pending": not row["last_success"] or row["last_event"] in ("plan.rejected", "plan.reopened"),
             "in_sync": True,
         }
         return SyncStatus(**row, waiting_run=waiting_run, state=next(state for state in states if states[state]))

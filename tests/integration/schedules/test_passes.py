@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from pydantic import SecretStr
 
 from consumers.sandbox.faults import FaultAnswer, FaultRule
 from ledger.app import Application, ApplyLedgerError, Policy, load_settings
@@ -121,6 +122,28 @@ async def test_delete_waits_unless_sync_opts_out(site: Installation) -> None:
     assert (await site.app.runs.wait(copy)).duplicate_of == waiting.waiting_run
     assert (await site.sync(approve_deletes=False)).state == "in_sync"
     assert len(site.read()) == 2
+
+
+async def test_status_says_why_run_was_refused(site: Installation) -> None:
+    await site.sync()
+    site.write(description="new")
+    queued = await site.plan()
+    (site.cli.folder / f"runs/tags/{queued.last_run}/plan/operations.jsonl").write_text("")
+    run = await site.app.runs.wait(str(queued.last_run))
+    assert f"was refused. {run.findings[0].summary}" in str((await site.get_status()).error)
+
+
+async def test_rejected_or_reopened_plan_is_pending_until_next_pass(site: Installation) -> None:
+    await site.sync()
+    site.write("ab")
+    run = str((await site.sync()).waiting_run)
+    token = SecretStr((await site.app.tokens.create("grace", Role.APPROVER)).text)
+    await site.app.approvals.decide("reject", run, reason="in use", token=token)
+    assert (await site.get_status()).state == "pending"
+    status = await site.sync()
+    assert (status.state, status.skipped) == ("in_sync", 1)
+    await site.app.approvals.decide("reopen", run, reason="retired", token=token)
+    assert (await site.get_status()).state == "pending"
 
 
 @pytest.mark.parametrize("file", ["config.yml", "data/tags.jsonl"])
