@@ -1722,9 +1722,9 @@ END;
 
 ALTER FUNCTION ledger.run_is_open(p_binding_id bigint, p_run_id text) OWNER TO ledger_owner;
 
--- Name: save_outbox_v1(text, bigint, jsonb, integer); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+-- Name: save_outbox_v1(text, bigint, text, integer); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
-CREATE FUNCTION ledger.save_outbox_v1(p_name text, p_version bigint, p_outbox jsonb, p_lock_seconds integer) RETURNS boolean
+CREATE FUNCTION ledger.save_outbox_v1(p_name text, p_version bigint, p_outbox text, p_lock_seconds integer) RETURNS boolean
     LANGUAGE plpgsql SECURITY DEFINER
     SET search_path TO 'pg_catalog', 'pg_temp'
     AS $$
@@ -1746,7 +1746,7 @@ exception when unique_violation then
 end
 $$;
 
-ALTER FUNCTION ledger.save_outbox_v1(p_name text, p_version bigint, p_outbox jsonb, p_lock_seconds integer) OWNER TO ledger_owner;
+ALTER FUNCTION ledger.save_outbox_v1(p_name text, p_version bigint, p_outbox text, p_lock_seconds integer) OWNER TO ledger_owner;
 
 -- Name: seal_plan_v1(bytea); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
@@ -2357,7 +2357,7 @@ COMMENT ON TABLE ledger.projection_document IS 'Computed from events; may be del
 CREATE TABLE ledger.receiver (
     name text NOT NULL COLLATE pg_catalog."C",
     version bigint NOT NULL,
-    outbox jsonb NOT NULL,
+    outbox text NOT NULL,
     locked_until timestamp with time zone NOT NULL,
     CONSTRAINT receiver_name_check CHECK (((octet_length(name) >= 1) AND (octet_length(name) <= 128)))
 );
@@ -3204,10 +3204,10 @@ GRANT ALL ON FUNCTION ledger.revoke_api_token_v1(p_token_id text) TO ledger_writ
 
 REVOKE ALL ON FUNCTION ledger.run_is_open(p_binding_id bigint, p_run_id text) FROM PUBLIC;
 
--- Name: FUNCTION save_outbox_v1(p_name text, p_version bigint, p_outbox jsonb, p_lock_seconds integer); Type: ACL; Schema: ledger; Owner: ledger_owner
+-- Name: FUNCTION save_outbox_v1(p_name text, p_version bigint, p_outbox text, p_lock_seconds integer); Type: ACL; Schema: ledger; Owner: ledger_owner
 
-REVOKE ALL ON FUNCTION ledger.save_outbox_v1(p_name text, p_version bigint, p_outbox jsonb, p_lock_seconds integer) FROM PUBLIC;
-GRANT ALL ON FUNCTION ledger.save_outbox_v1(p_name text, p_version bigint, p_outbox jsonb, p_lock_seconds integer) TO ledger_writer;
+REVOKE ALL ON FUNCTION ledger.save_outbox_v1(p_name text, p_version bigint, p_outbox text, p_lock_seconds integer) FROM PUBLIC;
+GRANT ALL ON FUNCTION ledger.save_outbox_v1(p_name text, p_version bigint, p_outbox text, p_lock_seconds integer) TO ledger_writer;
 
 -- Name: FUNCTION seal_plan_v1(p_checksum bytea); Type: ACL; Schema: ledger; Owner: ledger_owner
 

@@ -119,7 +119,8 @@ class TokenVerifier:
         stored = None if token_id is None else await self._store.get_token(token_id)
         if stored is None or not is_valid_token(token, stored):
             return None
-        return replace(_build_caller(stored), secret=SecretStr(token) if stored.role == Role.APPROVER else None)
+        caller = _build_caller(stored)
+        return replace(caller, secret=SecretStr(token)) if caller.role == Role.APPROVER else caller
 
     async def get_caller(self, token_id: str | None) -> Caller | None:
         """Return the owner of a previously verified token, or None if it is no longer active."""

@@ -36,6 +36,7 @@ _COMMIT_HEADERS = {
 def build_commit_schema() -> dict[str, Any]:
     """Return the JSON Schema of a plan commit."""
     schema = PlanCommit.model_json_schema(mode="validation")
+    del schema["properties"]["authenticated"]  # A message cannot claim it.
     description = (
         f"Body of a plan commit: canonical JSON of at most {MAX_MESSAGE_BYTES:,} bytes; carries no operations."
     )

@@ -7,13 +7,13 @@ set local role ledger_owner;
 create table ledger.receiver (
     name text collate "C" primary key check (pg_catalog.octet_length(name) between 1 and 128),
     version bigint not null,
-    outbox jsonb not null,
+    outbox text not null,
     locked_until timestamptz not null
 );
 comment on table ledger.receiver is 'What each receiver of notifications has been told, and what is still to be sent.';
 
 -- Store the next version of an outbox. Return false if another worker has stored that version first.
-create function ledger.save_outbox_v1(p_name text, p_version bigint, p_outbox jsonb, p_lock_seconds integer)
+create function ledger.save_outbox_v1(p_name text, p_version bigint, p_outbox text, p_lock_seconds integer)
 returns boolean
 language plpgsql security definer set search_path = pg_catalog, pg_temp
 as $$

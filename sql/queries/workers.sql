@@ -15,7 +15,7 @@ where datname = current_database() and application_name not in ('', $1)
 group by 1 order by 1;
 
 -- name: read_outbox
-select version, outbox::text, locked_until > clock_timestamp() from ledger.receiver where name = $1;
+select version, outbox, locked_until > clock_timestamp() from ledger.receiver where name = $1;
 
 -- name: save_outbox
-select ledger.save_outbox_v1($1, $2, $3::text::jsonb, $4);
+select ledger.save_outbox_v1($1, $2, $3, $4);

@@ -92,7 +92,7 @@ class Site:
         assert (await self.drain(), self.pipeline.mutations()) == (ending, [])
 
     def build_context(self, **settings: Any) -> Context:
-        values = {"cache_dir": self.pipeline.root, "destination": [self.pipeline.binding.model_dump()]}
+        values: dict[str, Any] = {"cache_dir": self.pipeline.root, "destination": [self.pipeline.binding.model_dump()]}
         return Context(Settings(**values, **settings), ledger=self.admin)
 
 

@@ -285,13 +285,19 @@ class Plans:
             self._reporter.warning(warning)
         if planned.counts.get("update") and position:
             await self._warn_about_rewrites(reader.binding, planned.run_dir)
-        return await self._predict_approval(_build_plan(planned), reader)
+        return await self._check_policy(_build_plan(planned), reader)
 
-    async def _predict_approval(self, plan: Plan, reader: DestinationReader) -> Plan:
-        """Add and report why a plan will wait. ``reader`` has its schema cached, and may be closed."""
+    async def _check_policy(self, plan: Plan, reader: DestinationReader) -> Plan:
+        """Report why the writer will hold or refuse a plan. ``reader`` has its schema cached, and may be closed."""
         if not plan.needs_apply:
             return plan
-        required = (await predict_policy(self._context, reader.binding)).require_approval
+        policy = await predict_policy(self._context, reader.binding)
+        if plan.deletes_count > policy.max_deletes:
+            self._reporter.warning(
+                f"The plan deletes more objects ({plan.deletes_count:,}) than max_deletes allows "
+                f"({policy.max_deletes:,}). Delete fewer at a time, or raise that setting of the writer."
+            )
+        required = policy.require_approval
         if required == "never":
             return plan
         artifact = await asyncio.to_thread(load_plan_artifact, plan.run_dir)
@@ -349,7 +355,7 @@ class Plans:
                 )
         for warning in planned.warnings:
             self._reporter.warning(warning)
-        return await self._predict_approval(_build_plan(planned), reader)
+        return await self._check_policy(_build_plan(planned), reader)
 
     async def review(self, run: str) -> Review:
         """Read a saved plan and compare it with the ledger, if there is one.

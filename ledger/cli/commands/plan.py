@@ -62,7 +62,7 @@ if TYPE_CHECKING:
     from ledger.app.planning.plans import Plan, Review
 
 DetailedExitcodeOption = Annotated[
-    bool, typer.Option("--detailed-exitcode", help="Exit with 2 if the plan contains a create or an update.")
+    bool, typer.Option("--detailed-exitcode", help="Exit with 2 if the plan creates, updates or deletes anything.")
 ]
 
 

@@ -101,7 +101,8 @@ def up(
                 await dashboard(stop)
                 return
             scheduler = Scheduler(app, partial(configure_logging, app.settings.log_level))
-            components = {**scheduler.build_components(), "dashboard": dashboard}
+            components = dict(scheduler.build_components())
+            components["dashboard"] = dashboard
             await app.service.run(
                 stop, metrics_port=metrics_port, metrics_host=metrics_host or "127.0.0.1", components=components
             )

@@ -65,11 +65,8 @@ class PlanSummary:
 
     @property
     def line(self) -> str:
-        """The last line of a review: all five counts (H12, H14), then how many deletes are only recorded."""
-        line = format_counts(self.counts)
-        if recorded := self.recorded_deletes:
-            line += f" ({recorded:,} delete{'' if recorded == 1 else 's'} only recorded)"
-        return line
+        """All five counts, formatted as the last line of a review (H12, H14)."""
+        return format_counts(self.counts)
 
     @property
     def in_sync(self) -> bool:

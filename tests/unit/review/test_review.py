@@ -31,7 +31,7 @@ DEPTHS = [False, True]
 @pytest.mark.rules("H12", "H14", "A85")
 @pytest.mark.parametrize("detail", DEPTHS)
 def test_last_line_is_always_the_five_counts(run_dir: Path, detail: bool) -> None:
-    counts = "3 create · 2 update · 2 remove · 1 skip · 40 none (2 deletes only recorded)"
+    counts = "3 create · 2 update · 2 remove · 1 skip · 40 none"
     assert render_text(run_dir, detail=detail).splitlines()[-1] == counts
     assert render_text(run_dir, detail=detail, kind="DcimDevice").splitlines()[-1] == counts
     assert render_text(run_dir, detail=detail, kind="Nope").splitlines()[-1] == counts

@@ -39,6 +39,7 @@ def test_deletes_need_flag_and_room_in_limit(here: InProcessCli, planned: dict[s
     result = here.run(*apply, "--allow-deletes")
     assert (result.returncode, "max_deletes" in result.stderr, here.cli.mutations()) == (3, True, 3)
     assert "config.yml --prune" in result.stderr
+    assert "than max_deletes allows (0)" in here.run("plan", "--config-file", "config.yml", "--prune").stderr
     settings.write_text(settings.read_text().replace("max_deletes = 0", "max_deletes = 1"))
     run = here.cli.summary(here.run("resume", planned["run"], "--freshness", "replan", "--output", "json"), 0)
     assert (run["applied"], run["skipped_delete_count"], here.cli.mutations()) == (1, 0, 4)
