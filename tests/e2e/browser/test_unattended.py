@@ -46,8 +46,9 @@ async def test_delete_waits_for_second_person(browser: Browser, tmp_path: Path) 
 
             live.cli.source(CORE, EDGE | {"description": "replaces lab"})
             _schedule(live, "0 0 29 2 *")
+            # Before the worker starts, the trigger coalesces with a pass that the shutdown may have cut short.
+            await ada.page.get_by_role("button", name="Sync now").click()
             async with live.writer():
-                await ada.page.get_by_role("button", name="Sync now").click()
                 await _expect_state(ada.page, "waiting for approval")
                 await ada.require_accessible()
                 assert _count_tags(live) == 3

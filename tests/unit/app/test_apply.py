@@ -17,6 +17,7 @@ from ledger.app import apply
 from ledger.cli.terminal.progress import TerminalReporter
 from ledger.cli.terminal.runs import OVERRIDE_OPTIONS, show_result, suggest_commands
 from ledger.core.errors import ApplyLedgerError, Finding
+from ledger.plan.format.errors import DeletesNotAllowedError
 from ledger.store.db.errors import EpochMovedError, FencedWriterError, LeaseHeldError, LedgerPermissionError
 from tests.support.ledgers.run_documents import make_run
 
@@ -179,7 +180,7 @@ def test_g11_refused_run_suggests_override_option(name: str, advice: str, expect
         command.split("   ")[0].removeprefix("apply-ledger ") for command in suggest_commands(result, "tags/r", "fresh")
     ]
     assert suggested == expected
-    assert OVERRIDE_OPTIONS.keys() <= vars(writer_errors).keys() | STALE_CODES
+    assert OVERRIDE_OPTIONS.keys() <= vars(writer_errors).keys() | STALE_CODES | {DeletesNotAllowedError.__name__}
 
 
 def test_queued_run_suggests_worker_unless_served() -> None:

@@ -14,6 +14,7 @@ from consumers.service import service
 from consumers.service.metrics import ServiceMetrics
 from consumers.service.supervisor import Component, run_components
 from ledger.app import service as serving
+from ledger.cli.commands import service as commands
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import BODIES, NewEvent
 from ledger.metrics import catalog
@@ -74,5 +75,5 @@ async def test_component_restarts_are_counted() -> None:
 
 @pytest.mark.parametrize("name", catalog.PART.values)
 def test_part_labels_match_component_names(name: str) -> None:
-    text = "".join(Path(str(module.__file__)).read_text(encoding="utf-8") for module in (service, serving))
-    assert f'Component("{name}"' in text
+    text = "".join(Path(str(module.__file__)).read_text(encoding="utf-8") for module in (service, serving, commands))
+    assert f'Component("{name}"' in text or f'components["{name}"]' in text

@@ -162,7 +162,7 @@ def test_g11_incomplete_read_names_concurrent_run(
         )
 
     monkeypatch.setattr("producers.extract.loading.load_destination", load)
-    result = here.run(*PLAN)
+    result = here.run(*PLAN, "--full-extract")  # An incomplete incremental read would be repeated in full.
     held.release()
     assert process is not None
     process.communicate(timeout=60)
