@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import ipaddress
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -21,10 +20,9 @@ from ledger.app.planning.reviews import Reviews
 from ledger.app.queries.connections import Connections, open_audit_ledger, open_reader, open_token_verifier
 from ledger.app.submit import Submitter
 from ledger.audit.checkpoints.keys import KeyFolder
-from ledger.core.errors import ConfigurationError
 from ledger.plan.storage.private_copy import get_temp_folder
 from ledger.plan.storage.private_folder import remove_abandoned
-from ledger.runtime.http_server import Certificate, open_listener
+from ledger.runtime.http_server import Certificate
 from ledger.runtime.http_server import serve_until as serve_application
 from ledger.settings.api import ApiLimits
 from ledger.settings.installation import Settings
@@ -79,33 +77,6 @@ async def open_api(
         finally:
             await audits.close()
             await watch.close()
-
-
-def listen(host: str, port: int, *, local: bool) -> socket.socket:
-    """Open a listening socket. Port 0 selects a free port.
-
-    Raises:
-        ConfigurationError: The address is unavailable, or local mode is requested on a non-loopback address.
-    """
-    if local and not is_loopback(host):
-        raise ConfigurationError(
-            f"--local disables authentication and cannot be used with the host '{host}'.",
-            checked="--local and --host",
-            expected="a loopback address: 127.0.0.1, ::1 or localhost",
-            found=host,
-            next_action="listen on a loopback address, or omit --local and run `apply-ledger token create`",
-        )
-    return open_listener(host, port)
-
-
-def is_loopback(host: str) -> bool:
-    """Return whether ``host`` is ``localhost`` or a loopback address. Names are not resolved, as DNS can change."""
-    if host == "localhost":
-        return True
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return False
 
 
 async def serve_until(

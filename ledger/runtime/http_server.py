@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import ipaddress
 import socket
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
@@ -50,6 +51,33 @@ def open_listener(host: str, port: int) -> socket.socket:
             next_action="choose another port, or 0 for a free one",
         ) from exc
     return listener
+
+
+def listen(host: str, port: int, *, local: bool) -> socket.socket:
+    """Open a listening socket. Port 0 selects a free port.
+
+    Raises:
+        ConfigurationError: The address is unavailable, or local mode is requested on a non-loopback address.
+    """
+    if local and not is_loopback(host):
+        raise ConfigurationError(
+            f"--local disables authentication and cannot be used with the host '{host}'.",
+            checked="--local and --host",
+            expected="a loopback address: 127.0.0.1, ::1 or localhost",
+            found=host,
+            next_action="listen on a loopback address, or omit --local and run `apply-ledger token create`",
+        )
+    return open_listener(host, port)
+
+
+def is_loopback(host: str) -> bool:
+    """Return whether ``host`` is ``localhost`` or a loopback address. Names are not resolved, as DNS can change."""
+    if host == "localhost":
+        return True
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False
 
 
 def get_listener_url(listener: socket.socket, *, tls: bool = False) -> str:

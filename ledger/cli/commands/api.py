@@ -48,7 +48,7 @@ def serve(
 
     The server queues commands but does not execute them. Run `work` for that.
     """
-    from ledger.api.serving import listen
+    from ledger.runtime.http_server import listen
 
     if (certificate is None) != (key is None):
         raise UsageError(
@@ -77,12 +77,12 @@ async def run_server(
 ) -> None:
     """Print the address and how to log in, then serve the dashboard and the API until ``stop`` is set."""
     # Imported here so that the token commands do not load the web framework.
-    from ledger.api.serving import is_loopback, open_api, serve_until
+    from ledger.api.serving import open_api, serve_until
     from ledger.app.queries.connections import Connections
     from ledger.app.submit import Submitter
     from ledger.audit.checkpoints.keys import KeyFolder
     from ledger.dashboard.application import Dashboard
-    from ledger.runtime.http_server import Certificate, get_listener_url
+    from ledger.runtime.http_server import Certificate, get_listener_url, is_loopback
 
     settings, reporter = app.settings, app.context.reporter
     dsns = await app.context.get_dsns()

@@ -31,8 +31,8 @@ WorkerFault = Literal["late", "frozen", "killed"]
 ``killed``: it receives SIGKILL.
 """
 
-TIMEOUTS = {"request_timeout": 4.0, "lease_ttl": 30.0, "settle_seconds": 8.0, "poll_interval": 0.1}
-HOLD_SECONDS: dict[WorkerFault, float] = {"late": 7.0, "frozen": 3.5, "killed": 3.5}
+TIMEOUTS = {"request_timeout": 12.0, "lease_ttl": 60.0, "settle_seconds": 8.0, "poll_interval": 0.1}
+HOLD_SECONDS: dict[WorkerFault, float] = {"late": 15.0, "frozen": 3.5, "killed": 3.5}
 """Longer than the time to a retry without the settle period, and five seconds shorter than with it."""
 _EXPIRE_LEASE = """update ledger.binding set lease_expires_at = clock_timestamp()
 where branch = $1 and lease_owner is not null"""

@@ -61,6 +61,7 @@ class LiveWriter(WriterOnLedger):
             seen = endings
             if resume and seen[-1] == "run.interrupted":
                 await self.resume(run_id)
+            assert resume or seen.count("run.interrupted") <= 1, "the run was interrupted again after the takeover"
         return seen
 
 

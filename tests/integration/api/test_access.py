@@ -13,12 +13,12 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from ledger.api.application import list_endpoints
 from ledger.api.http.middleware import HEADERS
 from ledger.api.http.permissions import PERMISSIONS, PUBLIC_PATHS, Endpoint
-from ledger.api.serving import listen
 from ledger.app.tokens import TOKEN_PATTERN, Role, generate_token, hash_token, is_valid_token
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.core.errors import ConfigurationError
 from ledger.plan.format.canonical import object_key
+from ledger.runtime.http_server import listen
 from ledger.settings.api import ApiLimits
 from ledger.store.ledger import ApiLedger
 from tests.support.ledgers.recorded_runs import Recorder, make_plan

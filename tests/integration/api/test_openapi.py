@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from concurrent.futures import Future
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import pytest
 import schemathesis
@@ -49,6 +50,9 @@ NEEDS_DESTINATION = {f"GET {BASE}/bindings/{{binding_id}}/drift"}
 
 ACCEPTED_STATUSES = ["2xx", "3xx", "400", "401", "403", "404", "409"]
 """Valid responses to a well-formed request. They include 400, because the schema cannot describe valid cursors."""
+
+MAX_URL_BYTES = 15_000
+"""The HTTP server may drop a request with a longer head before the application sees it."""
 
 NEGATIVE_CHECKS = [
     not_a_server_error,
@@ -161,7 +165,8 @@ def _send_examples(requests: Any, headers: dict[str, str], *, checks: list[Any] 
     )
     @given(case=requests)
     def ask(case: Any) -> None:
-        statuses.add(case.call_and_validate(headers=headers, timeout=30, checks=checks).status_code)
+        if len(quote(repr((case.query, case.path_parameters)))) <= MAX_URL_BYTES:
+            statuses.add(case.call_and_validate(headers=headers, timeout=30, checks=checks).status_code)
 
     ask()
     return statuses
