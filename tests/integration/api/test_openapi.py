@@ -75,6 +75,7 @@ async def _record_examples(dsns: dict[str, str]) -> dict[str, Any]:
             "binding_id": recording.binding_id,
             "run_id": "run-1",
             "source": "sync",
+            "name": "sync",
             "ordinal": 0,
             "operation_id": first.operation_id,
             "object_key": object_key(first.kind, first.identity).hex(),
