@@ -84,7 +84,7 @@ async def _plan_document(scratch: Path) -> PlannedRun:
         FileDestination(scratch / "destination"),
         name="document",
         root=scratch / "work",
-        options=PlanOptions(),
+        options=PlanOptions(full_extract=True),
         clock=lambda: datetime.now(UTC),
     )
 

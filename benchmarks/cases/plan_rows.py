@@ -153,7 +153,7 @@ class FileDestination:
     async def find(
         self, kind: str, fields: FieldSelection, filters: Mapping[str, Sequence[Any]]
     ) -> list[ObservedObject]:
-        raise NotImplementedError("the benchmark plans no deletes")
+        raise NotImplementedError("the benchmark reads in full and plans no deletes")
 
     async def is_default_branch(self) -> bool:
         return True
@@ -217,7 +217,7 @@ async def run_planner(
         _write_configuration(scratch),
         FileDestination(scratch / destination),
         root=scratch / _WORK,
-        options=PlanOptions(allow_rowcount_drop=True, ownership=ownership),
+        options=PlanOptions(allow_rowcount_drop=True, full_extract=True, ownership=ownership),
         clock=lambda: datetime.now(UTC),
         environ={},
     )
