@@ -28,7 +28,7 @@ $(BIN)/.installed: requirements.lock pyproject.toml
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation --editable .
 	@touch $@
 
-demo: $(BIN)/.installed ## plan, approve and audit two real inventories (about a minute)
+demo: $(BIN)/.installed ## plan, approve and audit two real inventories (a minute or two)
 	@$(CLEAN) $(BIN)/python -m examples.demo --state $(STATE)
 
 PORT = 8400
