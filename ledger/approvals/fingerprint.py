@@ -28,21 +28,33 @@ def fingerprint_operation(operation: PlannedOperation, observed: Mapping[str, An
     return _hash([operation.operation_id, operation.destination_id, operation.field_values, cascade, observed or {}])
 
 
-def iter_fingerprints(
+def fingerprint_parts(operation: PlannedOperation, observed: Mapping[str, Any] | None = None) -> list[str]:
+    """Return the digests by which a rejected change is recognised: its own, and one per field of an update.
+
+    A rejected value therefore stays rejected when another field of the object changes too.
+    """
+    values = operation.field_values
+    fields = ([operation.destination_id, name, old, values.get(name)] for name, old in (observed or {}).items())
+    return [fingerprint_operation(operation, observed), *map(_hash, fields)]
+
+
+def iter_changes(
     operations: Sequence[PlannedOperation], coverage: Iterable[bytes] | None
-) -> Iterator[tuple[PlannedOperation, str]]:
-    """Yield each main operation with its fingerprint. ``coverage`` has the plan's verified lines."""
+) -> Iterator[tuple[PlannedOperation, Mapping[str, Any] | None]]:
+    """Yield each write, merged with its steps, and its observed values. ``coverage`` has the plan's verified lines.
+
+    Deletes that are only recorded are left out, because they change nothing.
+    """
     observed, steps = read_observed_values(coverage or ()), group_steps(operations)
     for operation in operations:
-        if operation.step is None:
-            merged = merge_steps(operation, steps.get(operation.target, ()))
-            yield operation, fingerprint_operation(merged, observed.get(operation.target))
+        if operation.step is None and not operation.is_recorded_delete:
+            yield merge_steps(operation, steps.get(operation.target, ())), observed.get(operation.target)
 
 
 def fingerprint_plan(artifact: PlanArtifact) -> str:
-    """Return the SHA-256 hex digest of a verified plan's operations, observed values and forced conflicts."""
-    changes = iter_fingerprints(artifact.operations, artifact.raw.coverage_lines)
-    return _hash([sorted(fingerprint for _, fingerprint in changes), list_forced_fields(artifact)])
+    """Return the SHA-256 hex digest of a verified plan's writes, observed values and forced conflicts."""
+    changes = iter_changes(artifact.operations, artifact.raw.coverage_lines)
+    return _hash([sorted(fingerprint_operation(*change) for change in changes), list_forced_fields(artifact)])
 
 
 def _hash(value: object) -> str:

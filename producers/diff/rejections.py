@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from ledger.approvals.fingerprint import fingerprint_operation
+from ledger.approvals.fingerprint import fingerprint_parts
 from ledger.plan.format.model import PlannedOperation
 
 
@@ -28,7 +28,7 @@ class Rejections:
 
     def match(self, operation: PlannedOperation, observed: Mapping[str, Any] | None = None) -> str:
         """Return and remember the note of a rejected operation. It is empty for any other."""
-        if note := self.notes.get(fingerprint_operation(operation, observed), ""):
+        if note := next(filter(None, map(self.notes.get, fingerprint_parts(operation, observed))), ""):
             self.found[operation.target] = note
         return note
 

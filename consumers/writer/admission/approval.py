@@ -12,7 +12,7 @@ from consumers.freshness.objects import ObjectCheck
 from consumers.writer.state.errors import OperationRejectedError
 from consumers.writer.state.history import RunHistory
 from consumers.writer.state.ports import LedgerPort
-from ledger.approvals.fingerprint import fingerprint_plan, iter_fingerprints
+from ledger.approvals.fingerprint import fingerprint_parts, fingerprint_plan, iter_changes
 from ledger.approvals.model import Approval
 from ledger.approvals.rules import has_changes, list_approval_reasons
 from ledger.core.errors import Finding
@@ -92,11 +92,12 @@ class ApprovalGate:
 def check_rejections(
     artifact: PlanArtifact, schema: DestinationSchema, rejected: Mapping[str, Approval]
 ) -> list[Finding]:
-    """Return a finding for each operation whose fingerprint is in ``rejected``."""
+    """Return a finding for each operation that has a fingerprint in ``rejected``."""
     findings: list[Finding] = []
     secrets = SecretFields(schema)
-    for operation, fingerprint in iter_fingerprints(artifact.operations, artifact.raw.coverage_lines):
-        if (rejection := rejected.get(fingerprint)) and (decision := rejection.decision):
+    for operation, observed in iter_changes(artifact.operations, artifact.raw.coverage_lines):
+        rejection = next(filter(None, map(rejected.get, fingerprint_parts(operation, observed))), None)
+        if rejection and (decision := rejection.decision):
             subject = f"{operation.action} of {format_object(operation.kind, operation.identity, secrets=secrets)}"
             findings += OperationRejectedError(
                 f"The {subject} was rejected by {decision.by}.",

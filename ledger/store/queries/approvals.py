@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from itertools import groupby
 
-from ledger.approvals.fingerprint import iter_fingerprints
+from ledger.approvals.fingerprint import fingerprint_parts, iter_changes
 from ledger.approvals.model import Approval, fold_approval
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.queries.pages import LifecycleEvent
@@ -38,7 +38,7 @@ class ApprovalQueries(PlanQueries):
         return [item for item in await self._read_approvals(binding_id, run_ids) if item.state == "rejected"]
 
     async def read_rejected_operations(self, binding_id: int, source: str) -> dict[str, Approval]:
-        """Return the rejection of each write that a source may not repeat, by the operation's fingerprint."""
+        """Return the rejection of each write that a source may not repeat, by each of its fingerprints."""
         rejected: dict[str, Approval] = {}
         for rejection in await self.list_rejections(binding_id, source):
             checksum = rejection.request.plan_checksum
@@ -56,4 +56,4 @@ class ApprovalQueries(PlanQueries):
 
 def _fingerprint_writes(lines: list[bytes], coverage: list[bytes]) -> list[str]:
     operations = [PlannedOperation.model_validate_json(line) for line in lines]
-    return [fingerprint for item, fingerprint in iter_fingerprints(operations, coverage) if not item.is_recorded_delete]
+    return [part for change in iter_changes(operations, coverage) for part in fingerprint_parts(*change)]

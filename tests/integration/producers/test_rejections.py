@@ -70,6 +70,16 @@ async def test_only_the_rejected_change_of_an_object_is_skipped(lab: DocumentLab
     assert [(await lab.get_state(name)).claims["git"].values["note"] for name in "ab"] == ["1", "3"]
 
 
+async def test_rejected_value_stays_rejected_when_another_field_changes(lab: DocumentLab) -> None:
+    sites: Inventory = {"Site": {"s": {}}}
+    await lab.sync("git", sites | {"Host": {"h": {"note": "1", "site": None}}})
+    rejected = await reject(lab, await lab.plan("git", sites | {"Host": {"h": {"note": "2", "site": None}}}))
+    moved = sites | {"Host": {"h": {"note": "2", "site": "s"}}}
+    assert get_skips(await lab.plan("git", moved, rejected=rejected)).keys() == {"h"}
+    unaware = await lab.pipeline.apply(await lab.plan("git", moved), ledger_position=len(lab.pipeline.ledger.log))
+    assert (unaware.exit_code, lab.find("h").values["note"]) == (ExitCode.REFUSED, "1")
+
+
 async def test_dependants_of_a_rejected_create_are_skipped(lab: DocumentLab) -> None:
     rejected = await reject(lab, await lab.plan("git", {"Site": {"s": {}}}))
     assert get_skips(await lab.plan("git", HOST, rejected=rejected)).keys() == {"s", "h", "p"}
