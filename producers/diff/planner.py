@@ -50,7 +50,13 @@ from producers.ownership.index import OwnershipIndex
 from producers.ownership.keys import keep_owned_keys
 from producers.ownership.peer_sets import PeerSets
 from producers.ownership.pruning import Pruning
-from producers.ownership.renames import find_renames, require_stable_ids, skip_ambiguous, warn_about_renamed_peers
+from producers.ownership.renames import (
+    find_renames,
+    require_stable_ids,
+    skip_ambiguous,
+    warn_about_renamed_peers,
+    warn_about_untracked_renames,
+)
 
 _MISSING_PEER = "{field} refers to {other}, which is left out and not at the destination"
 _MISSING_RENAME = "{field} refers to {other}, whose rename is left out"
@@ -167,7 +173,13 @@ class Planner:
         for record in self._records:
             if not record.is_skipped:
                 record.tokens.clear()  # Only the report of an invalid row still needs them.
-        return self.compute_matched(self._match())
+        matches = self._match()
+        plan = self.compute_matched(matches)
+        if not self._track_renames:
+            created = (item.record for item in self._drafts if item.observed is None and not item.record.is_skipped)
+            dropped = (node for node in self._iter_unmatched_nodes(matches) if node.id in self._owners.claimed)
+            plan.warnings += warn_about_untracked_renames(created, dropped, self._destination)
+        return plan
 
     def set_matches(self, pairs: Iterable[tuple[SourceRecord, ObservedRecord | None]]) -> Matches:
         """Return the matches of records that already have their identities and peers, given the node of each.

@@ -33,6 +33,15 @@ async def test_rename_keeps_node_id_and_children(lab: Lab) -> None:
     assert (lab.find("new").id, lab.find("eth0").id) == before
 
 
+async def test_untracked_rename_warns_if_a_value_identifies_the_old_object(lab: Lab) -> None:
+    others = {"spare": {"note": "in stock"}}
+    await lab.sync("a", {"Host": others | {"old": {"note": "SN-1"}, "gone": {"note": "in stock"}}})
+    run = await lab.plan("a", {"Host": others | {"unrelated": {"note": "in stock"}, "new": {"note": "SN-1"}}})
+    (warning,) = run.warnings
+    assert warning.startswith('LabHost(name="new") (Host row 3) looks like a rename of LabHost(name="old")')
+    assert not (await lab.plan("a", {"Host": others | {"old": {"note": "SN-1"}, "x": {"note": "SN-1"}}})).warnings
+
+
 async def test_other_source_does_not_create_old_name_again(lab: Lab) -> None:
     await lab.sync("a", numbered("old"), config=TRACKED)
     await lab.sync("b", numbered("old"))
