@@ -28,6 +28,7 @@ CATEGORIES: tuple[Category, ...] = get_args(Category)
 _WRITES: Mapping[Category, CoverageAction] = {"create": "create", "update": "update"}
 _SECRETS = SecretFields()
 _is_secret = lru_cache(maxsize=4096)(_SECRETS.is_secret)
+_encode = json.JSONEncoder(ensure_ascii=False).encode
 _NUMBER = re.compile(r"[0-9]+")
 
 
@@ -114,7 +115,7 @@ class ChangeIndex:
         conflicts = [(item["field"], list(item.values())) for item in line.get("conflicts", ())]
         fields = [item for item in (*values.items(), *conflicts) if not _is_secret(kind, item[0])]
         members = [(item["kind"], item["identity"]) for item in cascade[1:]]
-        text = f"{kind} {record['identity']}\n{fields} {members} {line.get('reason', '')}"
+        text = f"{kind} {_encode(record['identity'])}\n{_encode([fields, members])} {line.get('reason', '')}"
         self.entries.append(Entry(categories, kinds, text.casefold(), operations, coverage))
 
     def search(self, text: str, kind: str | None, category: Category | Literal["write"] | None) -> list[Entry]:

@@ -29,6 +29,8 @@ _RESERVED_BYTES = 5_000
 """The room that a long section leaves for each later one."""
 _MAX_RESOURCES = 5_000
 """More cannot fit, so they are not rendered."""
+_SIGN = re.compile(r"(?m)^( {1,8})([-+!]) ")
+"""A sign after its indent. Lines of a text value are indented further, and may start with a dash of their own."""
 _TRUNCATED = "\n**This list is incomplete.** Run `apply-ledger show RUN --detail` to see all of it.\n"
 
 
@@ -79,7 +81,7 @@ def _capture(sections: dict[str, str], title: str) -> Iterator[Page]:
     yield page
     page.flush()
     if text := file.getvalue().rstrip():
-        sections[title] = re.sub(r"(?m)^( +)([-+!]) ", r"\2\1 ", text)  # Only a sign in the first column is coloured.
+        sections[title] = _SIGN.sub(r"\2\1 ", text)  # Only a sign in the first column is coloured.
 
 
 def _format_section(title: str, body: str, max_bytes: int) -> str:

@@ -27,13 +27,14 @@ select ledger.pause_source_v1($1, $2, $3, $4);
 select ledger.record_pass_v1($1, $2, $3, $4, $5, $6, $7);
 
 -- name: sync_states
--- Every source that has a schedule, a pass or a commit, or only those named $1. Only its latest runs are read.
+-- Every source that has a schedule, a pass or a commit, unless it was forgotten since. $1 selects a name.
 select coalesce(s.name, source) as name, source, url, branch, b.id as binding_id, s.cron as schedule,
        case when s.paused_by is null then s.next_pass end as next_pass, s.triggered is true as triggered,
        s.paused_by is not null as paused, s.paused_by, s.pause_reason,
        (s.lease_expires_at > clock_timestamp()) is true as running,
        (s.polled_at > clock_timestamp() - interval '1 minute') is true as served,
-       p.checked_at as last_check, greatest(p.succeeded_at, success.received_at) as last_success,
+       case when not p.forgotten then p.checked_at end as last_check,
+       greatest(p.succeeded_at, success.received_at) as last_success,
        nullif(p.error, '') as error, coalesce(p.conflicts, 0) as conflicts, coalesce(p.skipped, 0) as skipped,
        change.recorded_at as last_change, change.run_id as last_change_run, latest.run_id as last_run,
        case when (latest.recorded_at < p.succeeded_at) is not true then latest.kind end as last_event, latest.refusal,
@@ -42,7 +43,8 @@ select coalesce(s.name, source) as name, source, url, branch, b.id as binding_id
 from ledger.schedule s
 full join ledger.last_pass p using (source, url, branch)
 full join (
-    select i.source, d.url, d.branch, array_agg(i.run_id order by i.inbox_id desc) as run_ids
+    select i.source, d.url, d.branch, array_agg(i.run_id order by i.inbox_id desc) as run_ids,
+           max(i.received_at) as committed_at
     from ledger.inbox i join ledger.binding d on d.id = i.binding_id where i.kind = 'commit' group by 1, 2, 3
 ) c using (source, url, branch)
 left join ledger.binding b using (url, branch)
@@ -70,7 +72,8 @@ left join lateral (
         order by e.run_id desc, e.position desc limit 1) e
     order by r.place limit 1
 ) success on true
-where (url <> '' or s.name is not null) and ($1::text is null or $1 = coalesce(s.name, source))
+where (s.name is not null or url <> '' and (p.forgotten is not true or c.committed_at > p.checked_at))
+  and ($1::text is null or $1 = coalesce(s.name, source))
 order by 1, s.name nulls last, url, branch;
 
 -- name: plan_failures

@@ -1,4 +1,4 @@
-"""Deciding what a receiver has not been told yet.
+"""The queue of notifications for one receiver.
 
 Messages leave the installation, so they contain no field values and no responses of a server (G12).
 """
@@ -34,7 +34,7 @@ class Message(BaseModel):
 
 
 class Outbox(BaseModel):
-    """The unsent messages of a receiver, and what it already knows.
+    """The unsent messages of a receiver, and the state that prevents duplicates.
 
     Attributes:
         since: When the receiver was added. Runs that failed earlier are not reported.

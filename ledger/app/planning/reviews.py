@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
 from functools import partial
+from itertools import islice
+from operator import attrgetter
 from pathlib import Path
 from typing import Any, Literal
 from weakref import WeakValueDictionary
@@ -119,9 +120,10 @@ class Reviews:
 
     async def list_saved(self) -> list[str]:
         """Return ``<source>/<run-id>`` for the latest saved plans that are neither empty nor committed."""
-        run_dirs = await asyncio.to_thread(_find_saved, self._settings.cache_dir)
+        run_dirs = await asyncio.to_thread(list, self._settings.cache_dir.glob("*/[0-9]*"))
         committed = await self._ledger.find_final_runs([path.name for path in run_dirs])
-        return [get_run_name(path) for path in run_dirs if path.name not in committed]
+        saved = sorted((path for path in run_dirs if path.name not in committed), key=attrgetter("name"), reverse=True)
+        return await asyncio.to_thread(list, map(get_run_name, islice(filter(_has_content, saved), MAX_SAVED_PLANS)))
 
     async def _get_index(self, key: str, build: Callable[[], Awaitable[ChangeIndex]]) -> ChangeIndex:
         cache = self._indexes
@@ -167,15 +169,13 @@ def _read_manifest(run_dir: Path) -> PlanManifest:
         raise build_not_found_error(f"saved plan {get_run_name(run_dir)}", "check this server's cache_dir") from None
 
 
-def _find_saved(root: Path) -> list[Path]:
-    run_dirs = []
-    for path in sorted(root.glob("*/[0-9]*"), key=lambda path: path.name, reverse=True)[:MAX_SAVED_PLANS]:
-        with suppress(ApplyLedgerError):  # Planning failed or has not finished.
-            manifest = _read_manifest(path)
-            skipped = manifest.coverage and manifest.coverage.counts.get("skip")
-            if manifest.operations_count or skipped or (manifest.claims and manifest.claims.count):
-                run_dirs.append(path)
-    return run_dirs
+def _has_content(run_dir: Path) -> bool:
+    try:
+        manifest = _read_manifest(run_dir)
+    except ApplyLedgerError:  # Planning failed or has not finished.
+        return False
+    skipped = manifest.coverage and manifest.coverage.counts.get("skip")
+    return bool(manifest.operations_count or skipped or (manifest.claims and manifest.claims.count))
 
 
 def _index_saved(run_dir: Path, checksum: str) -> ChangeIndex:

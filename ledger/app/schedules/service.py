@@ -64,7 +64,7 @@ class Schedules:
         return await self._control(name, "unpause")
 
     async def forget(self, name: str) -> None:
-        """Remove the schedule and the last result of a retired sync, so that it causes no alerts."""
+        """Remove a retired sync from lists and alerts, until it runs again. Its runs stay in the ledger."""
         if name in self._entries:
             raise _build_state_error(name, "still in the settings", "remove its [[sync]] and restart the workers")
         await self._get(name)
@@ -88,7 +88,7 @@ class Schedules:
         await self._build_tracker(await self._get(name)).record_error(message)
 
     async def run_pass(self, entry: SyncSettings) -> bool:
-        """Plan a scheduled sync, commit the plan if necessary, and record the result. Writers do the rest.
+        """Plan a scheduled sync, commit the plan if necessary, and record the result. A writer applies the plan.
 
         The caller must hold the sync's lease. Return False if the source was busy and the pass must be repeated.
         """

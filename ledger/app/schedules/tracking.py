@@ -51,7 +51,7 @@ class PassTracker:
     target: SyncTarget
 
     async def record(self, plan: Plan, *, succeeded: bool = False) -> None:
-        """Record a plan. Unless it ``succeeded`` without a run, the result is that of the source's last run."""
+        """Record a pass. If ``succeeded`` is false, the source's last run determines its state."""
         conflicts, skipped = plan.conflicts.get("open", 0), plan.counts.get("skip", 0)
         with suppress(StoreError):  # The pass does not depend on its status, and the login may be read-only.
             ledger = await self.context.get_ledger()
@@ -73,7 +73,7 @@ def mark_disposable(plan: Plan, *, approve_deletes: bool = False) -> None:
 
 @asynccontextmanager
 async def track_pass(context: Context, target: SyncTarget) -> AsyncIterator[PassTracker]:
-    """Yield a tracker, and record an error in the block unless it says nothing about the sync."""
+    """Yield a tracker, and record any error in the block, except usage, busy and database errors."""
     tracker = PassTracker(context, target)
     try:
         yield tracker

@@ -58,7 +58,7 @@ LEVEL_DESCRIPTIONS: Mapping[Level, str] = {
     " earlier events",
     Level.PLANS: "each stored plan is sealed and matches its checksum, digests, commit and index columns",
     Level.OUTCOMES: "outcomes follow the plan's operations in order, with no gaps or duplicates",
-    Level.APPROVALS: "each run that needed an approval started only after somebody else approved its checksum",
+    Level.APPROVALS: "each run that needed an approval started only after another person approved its checksum",
     Level.COMMANDS: "the inbox contains every command that the log refers to, in the state that the log implies",
     Level.GUARDS: "the database's triggers, unique keys and functions are enabled and match the migrations",
     Level.CHECKPOINTS: "the log matches each checkpoint that was stored outside this database",

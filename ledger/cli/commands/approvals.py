@@ -36,7 +36,7 @@ def approve(
     wait_timeout: options.WaitTimeoutOption = None,
     output: options.OutputOption = OutputFormat.TABLE,
 ) -> int:
-    """Approve a waiting plan that somebody else committed. Without a worker, this process applies it if it can."""
+    """Approve a waiting plan that someone else committed. Without a worker, this process applies it if it can."""
     if wait_timeout is not None and not wait:
         raise options.build_unused_option_error("--wait-timeout", "with --no-wait")
 

@@ -76,7 +76,8 @@ class SyncQueries(ApprovalQueries):
     async def _build_status(self, row: dict[str, Any]) -> SyncStatus:
         pending = await self.list_pending_approvals(row["binding_id"], row["source"]) if row["last_run"] else []
         waiting_run = next((approval.run_id for approval in pending if approval.state == "waiting"), None)
-        if row["last_event"] in _FAILURES and not (row["error"] or row["applying"]):
+        is_stopped_on_purpose = row["paused"] and row["last_event"] == "run.stopped"
+        if row["last_event"] in _FAILURES and not (row["error"] or row["applying"] or is_stopped_on_purpose):
             row["error"] = f"Run {row['last_run']} {_FAILURES[row['last_event']]}."
             if row["refusal"]:
                 with suppress(ValidationError, IndexError):  # A damaged event must not hide the other syncs.
@@ -103,7 +104,7 @@ class SyncQueries(ApprovalQueries):
         return now
 
     async def claim_pass(self, name: str, holder: str, ttl: float, next_pass: datetime) -> bool:
-        """Take the lease of a pass if one is due. It stands for all triggers and missed times so far."""
+        """Take the lease of a pass if one is due. Earlier triggers and missed passes are merged into it."""
         return bool(await self._session.fetch_value("claim_pass", name, holder, ttl, next_pass))
 
     async def renew_pass(self, name: str, holder: str, ttl: float) -> bool:

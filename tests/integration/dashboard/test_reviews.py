@@ -37,7 +37,7 @@ async def waiting(postgres18_ledger_dsns: dict[str, str], tmp_path: Path) -> Asy
             source="netbox",
             reasons=["it is big"],
             fingerprint="f",
-            policy=Policy(),
+            policy=Policy(allow_stale=True),
             created_at="",
         )
         await recording.event("approval.requested", request, "run-1", n=0)
@@ -50,8 +50,10 @@ async def test_review_explains_request_and_pages_changes(waiting: Served) -> Non
     async with visitor(waiting, Role.OPERATOR) as user:
         assert f'href="{REVIEW}"' in (await user.get("/")).text
         page = (await user.get(f"{REVIEW}?text=tag")).text
-        for text in ("because it is big", "not authenticated", "Only an approver", "?start=50&amp;text=tag"):
+        for text in ("because it is big", "allows a stale plan", "not authenticated", "Only an approver"):
             assert text in page
+        assert "?start=50&amp;text=tag" in page
+        assert (await user.get(f"{BASE}{REVIEW}", params={"text": '"tag-5"'})).json()["matches"] == 1
         rest = (await user.get(f"{BASE}{REVIEW}?start=58")).json()
     assert (rest["matches"], rest["counts"]) == (60, {"BuiltinTag": {"create": 60}})
     assert [change["identity"]["name"] for change in rest["changes"]] == ["tag-58", "tag-59"]
@@ -95,6 +97,15 @@ async def test_saved_plan_is_shown_unless_altered(waiting: Served, tmp_path: Pat
         for run_id, status in (("2-altered", 409), ("missing", 404)):
             response = await user.get(f"/plans/sync/{run_id}")
             assert (response.status_code, str(tmp_path) in response.text) == (status, False)
+
+
+async def test_empty_passes_do_not_crowd_out_saved_plans(
+    waiting: Served, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ledger.app.planning.reviews.MAX_SAVED_PLANS", 1)
+    save(tmp_path, "1-saved", [tag("red")])
+    save(tmp_path, "2-empty", [])
+    assert await waiting.service.reviews.list_saved() == ["sync/1-saved"]
 
 
 @pytest.mark.rules("G12")

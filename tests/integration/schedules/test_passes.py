@@ -115,6 +115,7 @@ async def test_delete_waits_unless_sync_opts_out(site: Installation) -> None:
     commit = await (await site.app.context.get_ledger()).get_run_commit(1, str(waiting.last_run))
     assert commit is not None
     assert (commit.actor, commit.authenticated) == ("scheduler", True)
+    site.cli.sandbox.store.create("BuiltinTag", {"name": "added by hand"}, branch=site.cli.branch)
     assert (await site.sync()).waiting_run == waiting.waiting_run
     # The repeated pass leaves an uncommitted plan, which must not get around the request.
     [copy] = await Reviews(await site.app.context.get_ledger(), site.app.settings).list_saved()
@@ -142,6 +143,9 @@ async def test_rejected_or_reopened_plan_is_pending_until_next_pass(site: Instal
     assert (await site.get_status()).state == "pending"
     status = await site.sync()
     assert (status.state, status.skipped) == ("in_sync", 1)
+    await site.app.schedules.record_error(NAME, "The source is down.")
+    assert (await site.get_status()).skipped == 1
+    await site.sync()
     await site.app.approvals.decide("reopen", run, reason="retired", token=token)
     assert (await site.get_status()).state == "pending"
 
@@ -187,7 +191,9 @@ async def test_pass_waits_for_queued_run_and_stop_pauses(site: Installation) -> 
     ledger = await site.app.context.get_ledger()
     assert not await ledger.claim_pass(NAME, "a", 60, datetime(2999, 1, 1, tzinfo=UTC))
     await site.app.runs.stop(str(queued.last_run), actor="ada")
-    assert (await site.get_status()).paused_by == "ada"
+    await site.app.runs.wait(str(queued.last_run))
+    status = await site.get_status()
+    assert (status.paused_by, status.error) == ("ada", None)
 
 
 async def test_revert_pauses_sync(site: Installation) -> None:
@@ -232,7 +238,10 @@ async def test_manual_sync_has_status(site: Installation) -> None:
     with pytest.raises(ApplyLedgerError, match="not scheduled"):
         await site.app.schedules.pause("tags")
     await site.app.schedules.forget("tags")
-    assert (await site.app.schedules.list())[1].last_check is None
+    assert [status.name for status in await site.app.schedules.list()] == [NAME]
+    site.write(description="new")
+    await site.app.runs.apply((await site.app.plans.create(config)).run, expected_checksum=None)
+    assert (await site.app.schedules.list())[1].state == "in_sync"
 
 
 async def test_retention_keeps_what_can_be_applied(site: Installation) -> None:
