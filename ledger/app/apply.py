@@ -102,11 +102,11 @@ def _describe_wait(error: ApplyLedgerError) -> tuple[str, str]:
     """Return the reason for a wait, and separately the part that changes with every attempt."""
     if not isinstance(error, LeaseHeldError):
         return f"Waiting for the next writer. {error.message}", ""
-    notice = f"Waiting for another writer (on {error.facts.get('host')}, since {error.facts.get('since')})."
+    notice = f"The writer on {error.facts.get('host')} (running since {error.facts.get('since')}) applies this run."
     seconds = error.facts.get("seconds")
     if not isinstance(seconds, int | float):
         return notice, ""
-    return notice, f" If it has died, this process takes over in {max(seconds, 0):.0f} s."
+    return notice, f" Should it stop, this process takes over in {max(seconds, 0):.0f} s."
 
 
 class WaitNoticeFilter:

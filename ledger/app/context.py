@@ -87,7 +87,9 @@ class Context:
         """
         from producers.config.binding import resolve_binding, resolve_file_token
 
-        binding = resolve_binding(config, environ=os.environ, branch_flag=branch)
+        declared = self.settings.destination
+        default = declared[0].binding if len(declared) == 1 else None
+        binding = resolve_binding(config, environ=os.environ, branch_flag=branch, default=default)
         if not self.settings.restricts_destinations:
             self._sync_destinations[binding] = ImplicitDestination(
                 url=binding.url,

@@ -25,10 +25,12 @@ from ledger.core.diagnostics import Check, CheckResult, Diagnosis, failure, good
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.schema import DestinationSchema
 from ledger.settings.installation import DestinationSettings
+from ledger.settings.syncs import SyncSettings
 from ledger.store.diagnostics import DatabaseDiagnostics
 from producers.config.binding import resolve_file_token
 from producers.config.loader import LoadedConfiguration, load_configuration
 from producers.config.settings import expand_variables
+from producers.documents.reader import read_files
 from producers.extract.mapping import compile_mapping
 from producers.sources import Source, close_source, get_location, open_source
 from producers.sources.context import SourceContext
@@ -47,7 +49,7 @@ class Doctor:
         """Yield the result of each check as soon as it is known.
 
         Args:
-            config_file: Check this sync's source, destination and kinds instead of all declared destinations.
+            config_file: Check this sync's source, destination and kinds instead of all that the settings declare.
             branch: The branch of the sync's destination.
 
         Raises:
@@ -62,6 +64,8 @@ class Doctor:
         groups = [self._check_destination(destination, loaded) for destination in destinations]
         if loaded is not None:
             groups.append(self._check_source(loaded, destinations))
+        else:
+            groups += map(self._check_sync, self._settings.sync)
         for group in (*groups, self._check_ledger(), self._check_kafka(), self._check_artifact_store()):
             async with aclosing(group) as results:
                 async for result in results:
@@ -106,6 +110,24 @@ class Doctor:
                 ledger = await self._context.get_ledger()
                 return replace(result, diagnosis=good("a committer need not write")) if ledger.is_committer else result
         return result
+
+    async def _check_sync(self, entry: SyncSettings) -> Results:
+        subject = f"the sync {entry.name}"
+        try:
+            if entry.config_file is None:
+                read_files(Path(str(entry.document)))
+                loaded, destination = None, self._context.select_destination(entry.url, entry.branch)
+            else:
+                loaded = load_configuration(entry.config_file)
+                destination = self._context.resolve_destination(loaded.config, entry.branch)
+        except ApplyLedgerError as exc:
+            yield CheckResult(subject, "files", _diagnose(exc))
+            return
+        yield CheckResult(subject, "files", good(f"writes to {destination.binding} at '{entry.schedule}'"))
+        if loaded is not None:
+            async with aclosing(self._check_source(loaded, [destination])) as results:
+                async for result in results:
+                    yield result
 
     async def _check_source(self, loaded: LoadedConfiguration, destinations: Sequence[DestinationSettings]) -> Results:
         infrahub = None

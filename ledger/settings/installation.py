@@ -321,6 +321,7 @@ def load_settings(*, config: Path | None = None) -> Settings:
 
 def _describe_problem(error_type: str, location: tuple[int | str, ...], message: str) -> str:
     """Describe one validation error, with a close match for an unknown key."""
+    message = message.removeprefix("Value error, ")
     if "require_approval" in location:  # Leave out the tag by which Pydantic names the member of a union.
         location = tuple(part for part in location if part not in ("value", "rules"))
     if error_type == "tuple_type" and location in (("sync",), ("destination",), ("notification",)):

@@ -23,9 +23,15 @@ DEFAULT_BRANCH = "main"
 
 
 def resolve_binding(
-    config: SyncConfiguration, *, environ: Mapping[str, str], branch_flag: str | None = None
+    config: SyncConfiguration,
+    *,
+    environ: Mapping[str, str],
+    branch_flag: str | None = None,
+    default: DestinationBinding | None = None,
 ) -> DestinationBinding:
     """Return the destination's normalised address and branch, without credentials (A64, C24).
+
+    If neither the file nor the environment has an address, ``default`` supplies it and the default branch.
 
     Raises:
         ConfigurationError: The address is missing or invalid.
@@ -34,6 +40,8 @@ def resolve_binding(
     settings = expand_variables(
         {name: value for name, value in config.destination.settings.items() if name in ("url", "branch")}, environ
     )
+    if default and "url" not in settings and not any(map(environ.get, ADDRESS_VARIABLES)):
+        environ = {ADDRESS_VARIABLES[0]: default.url, BRANCH_VARIABLE: environ.get(BRANCH_VARIABLE) or default.branch}
     return DestinationBinding(
         url=_resolve_address(settings.get("url"), environ),
         branch=_resolve_branch(settings.get("branch"), branch_flag, environ),
@@ -60,7 +68,7 @@ def _resolve_address(from_file: object, environ: Mapping[str, str]) -> str:
         checked="the destination's address",
         expected=f"a url in destination.settings, or {' or '.join(ADDRESS_VARIABLES)} in the environment",
         found="none of them" if from_file is None else f"a {type(from_file).__name__} in destination.settings.url",
-        next_action=f"set {ADDRESS_VARIABLES[0]} or the url in the file",
+        next_action=f"set {ADDRESS_VARIABLES[0]} or destination.settings.url in the sync's file",
     )
 
 

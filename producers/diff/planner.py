@@ -176,8 +176,8 @@ class Planner:
         matches = self._match()
         plan = self.compute_matched(matches)
         if not self._track_renames:
-            created = (item.record for item in self._drafts if item.observed is None and not item.record.is_skipped)
-            dropped = (node for node in self._iter_unmatched_nodes(matches) if node.id in self._owners.claimed)
+            created = [item.record for item in self._drafts if item.observed is None and not item.record.is_skipped]
+            dropped = [node for node in self._iter_unmatched_nodes(matches) if node.id in self._owners.claimed]
             plan.warnings += warn_about_untracked_renames(created, dropped, self._destination)
         return plan
 

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import islice
 
 from producers.diff.matching import Matcher, PreviousMatches
 from producers.errors import PlanRefusedError, SuspiciousRenameError
@@ -87,36 +86,30 @@ def warn_about_renamed_peers(peers: Mapping[tuple[str, str], ObservedRecord]) ->
 
 
 def warn_about_untracked_renames(
-    created: Iterable[SourceRecord], dropped: Iterable[ObservedRecord], destination: DestinationSide
+    created: Sequence[SourceRecord], dropped: Sequence[ObservedRecord], destination: DestinationSide
 ) -> list[str]:
     """Return one warning for each kind in which a new row has a value that only one dropped object has."""
-    rows: dict[str, list[SourceRecord]] = defaultdict(list)
-    for record in created:
-        rows[record.kind].append(record)
-    candidates = {node.id: node for node in dropped if node.kind in rows}
-    warnings = []
-    for kind in sorted({node.kind for node in candidates.values()}):
-        holders: dict[tuple[str, str], list[str]] = defaultdict(list)
-        for node in destination.get_records(kind):
-            for item in _iter_texts(node):
-                holders[item].append(node.id)
-        uses = Counter(item for record in rows[kind] for item in _iter_texts(record))
-        pairs = (
-            f"{record.label} looks like a rename of {candidates[holders[item][0]].label}, which has the same {item[0]}, "
-            "but will be created. If it is, rename the object in Infrahub first, and set track_renames: true."
-            for record in rows[kind]
-            for item in _iter_texts(record)
-            if uses[item] == len(holders[item]) == 1 and holders[item][0] in candidates
-        )
-        warnings += islice(pairs, 1)
-    return warnings
+    kinds = {record.kind for record in created} & {node.kind for node in dropped}
+    nodes = [node for kind in kinds for node in destination.get_records(kind)]
+    rows = [record for record in created if record.kind in kinds]
+    uses = Counter(text for texts in (*map(_iter_texts, nodes), *map(_iter_texts, rows)) for text in texts)
+    holders = {text: node for node in dropped for text in _iter_texts(node) if uses[text] == 2}
+    warnings: dict[str, str] = {}
+    for record in rows:
+        for text in filter(holders.__contains__, _iter_texts(record)):
+            warnings.setdefault(
+                record.kind,
+                f"{record.label} looks like a rename of {holders[text].label}, which has the same {text[1]}, "
+                "but will be created. If it is, rename the object in Infrahub first, and set track_renames: true.",
+            )
+    return list(warnings.values())
 
 
-def _iter_texts(record: SourceRecord | ObservedRecord) -> Iterator[tuple[str, str]]:
-    """Yield the name and value of each text attribute that is neither empty nor an identifier."""
+def _iter_texts(record: SourceRecord | ObservedRecord) -> Iterator[tuple[str, str, str]]:
+    """Yield the kind, name and value of each text attribute that is neither empty nor an identifier."""
     for name, value in record.values.items():
         if value and isinstance(value, str) and name not in (record.identity or ()):
-            yield name, value
+            yield record.kind, name, value
 
 
 def _find_suspicious(

@@ -122,6 +122,7 @@ class PlannedRun:
     Attributes:
         counts: The number of objects per coverage action.
         deletes_count: The number of objects that executed deletes remove.
+        skipped_count: The number of objects that are left out for another reason than a conflict.
         conflicts: The number of conflicts per status.
         findings: The errors of skipped rows.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
@@ -134,6 +135,7 @@ class PlannedRun:
     manifest: PlanManifest
     counts: Mapping[str, int]
     deletes_count: int
+    skipped_count: int
     conflicts: Mapping[str, int]
     findings: tuple[Finding, ...]
     warnings: tuple[str, ...]
@@ -223,6 +225,7 @@ class Run:
             manifest=manifest,
             counts=action_counts,
             deletes_count=deletes_count,
+            skipped_count=sum(line.action == "skip" and not line.conflicts for line in computed.coverage),
             conflicts=Counter(conflict.status for line in computed.coverage for conflict in line.conflicts),
             findings=tuple(computed.findings),
             warnings=tuple(self.warnings),

@@ -57,7 +57,7 @@ class FileSource:
                 checked=f"the endpoint {endpoint!r} of the source",
                 expected=f"a file {path.name} in {self._directory}",
                 found="no such file: a missing endpoint is not an empty one",
-                next_action="correct the mapping or the directory, or put an empty file there",
+                next_action="restore the file, or correct the mapping or the directory",
             )
         return path
 

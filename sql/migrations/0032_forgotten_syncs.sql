@@ -1,10 +1,29 @@
 -- migrate:up
 --
--- A forgotten source stays hidden although it has commits, and a failed pass keeps the counts of the previous one.
+-- A forgotten source stays hidden although it has commits, a failed pass keeps the counts of the previous one, and a
+-- renamed sync stays paused.
 
 set local role ledger_owner;
 
 alter table ledger.last_pass add column forgotten boolean not null default false;
+
+create or replace function ledger.declare_schedule_v1(
+    p_name text, p_source text, p_url text, p_branch text, p_cron text, p_next_pass timestamptz) returns void
+language plpgsql security definer set search_path = pg_catalog, pg_temp
+as $$
+begin
+    perform ledger.check_no_nulls(num_nulls(p_name, p_source, p_url, p_branch, p_cron, p_next_pass));
+    perform pg_advisory_xact_lock(hashtextextended('schedule ' || p_name, 0));
+    insert into ledger.schedule (name, source, url, branch, cron, next_pass, paused_by, pause_reason)
+    select p_name, p_source, p_url, p_branch, p_cron, p_next_pass, former.paused_by, former.pause_reason
+    from (select) one left join (
+        select paused_by, pause_reason from ledger.schedule where (source, url, branch) = (p_source, p_url, p_branch)
+        order by polled_at desc nulls last limit 1) former on true
+    where not exists (select from ledger.schedule where name = p_name);
+    update ledger.schedule set cron = p_cron, next_pass = p_next_pass where name = p_name and cron <> p_cron;
+    update ledger.schedule set source = p_source, url = p_url, branch = p_branch where name = p_name and p_url <> '';
+end
+$$;
 
 create or replace function ledger.control_schedule_v1(p_name text, p_action text, p_by text, p_reason text)
 returns void
@@ -31,6 +50,8 @@ begin
         insert into ledger.last_pass
         select *, clock_timestamp(), null, '', 0, 0, true
         from (select * from removed union select * from unscheduled where not exists (select from removed)) target
+        -- The source of a renamed sync keeps its status.
+        where (source, url, branch) not in (select source, url, branch from ledger.schedule where name <> p_name)
         on conflict (source, url, branch) do update
         set checked_at = excluded.checked_at, error = '', conflicts = 0, skipped = 0, forgotten = true;
     else

@@ -138,6 +138,8 @@ def _convert_exception(request: Request, exception: Exception) -> ApplyLedgerErr
                 f"{'.'.join(str(part)[:64] for part in error['loc'])}: {error['msg']}" for error in exception.errors()
             }
             return _build_invalid_request_error("; ".join(sorted(problems)[:20]))
+        case HTTPException(status_code=404) if not request.url.path.startswith("/api"):
+            return build_not_found_error("this page", "check the URL, or start from the list of syncs")
         case HTTPException(status_code=404):
             return build_not_found_error("this URL", "check the URL; /api/v1/openapi.json lists the API endpoints")
         case HTTPException(status_code=405):

@@ -86,6 +86,7 @@ class Plan(BaseModel):
         destination_read: ``incremental`` if only the objects that changed since the last plan were fetched.
         findings: The errors of rows that ``continue_on_error`` skipped.
         approval_reasons: Why the destination's ``require_approval`` will make the plan wait, if it will.
+        skipped_count: The number of objects that are left out for another reason than a conflict.
     """
 
     model_config = ConfigDict(frozen=True)
@@ -104,6 +105,7 @@ class Plan(BaseModel):
     destination_read: Literal["full", "incremental"]
     findings: tuple[Finding, ...]
     approval_reasons: tuple[str, ...] = ()
+    skipped_count: int = 0
 
     @property
     def has_changes(self) -> bool:
@@ -355,6 +357,9 @@ class Plans:
                 )
         for warning in planned.warnings:
             self._reporter.warning(warning)
+        for sync in await ledger.list_syncs():
+            if sync.schedule and (sync.source, sync.binding_id) == (planned.manifest.source, row.id):
+                self._reporter.info(f"Applying this plan pauses the sync '{sync.name}', which would undo it otherwise.")
         return await self._check_policy(_build_plan(planned), reader)
 
     async def review(self, run: str) -> Review:
@@ -383,9 +388,9 @@ class Plans:
                 self._reporter.warning(warning)
 
     def _warn_about_overridden_url(self, loaded: LoadedConfiguration, branch: str | None) -> None:
-        binding = resolve_binding(loaded.config, environ=os.environ, branch_flag=branch)
         url = loaded.config.destination.settings.get("url")
         if isinstance(url, str) and "$" not in url:
+            binding = resolve_binding(loaded.config, environ=os.environ, branch_flag=branch)
             try:
                 url = normalise_url(url)
             except ConfigurationError:
@@ -485,6 +490,7 @@ def _build_plan(planned: PlannedRun) -> Plan:
         source_rows=dict(planned.source_rows),
         destination_read=planned.destination_read,
         findings=planned.findings,
+        skipped_count=planned.skipped_count,
     )
 
 

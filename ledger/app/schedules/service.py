@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import difflib
+import re
+import shlex
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
@@ -14,7 +17,6 @@ from ledger.app.queries.errors import build_not_found_error
 from ledger.app.schedules.tracking import PassTracker, describe_error, mark_disposable, resolve_target
 from ledger.app.submit import Submitter, get_current_user
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
-from ledger.core.text import with_close_match
 from ledger.events.commit import Policy
 from ledger.settings.syncs import SyncSettings
 from ledger.store.queries.syncs import SyncAction, SyncStatus, SyncTarget
@@ -25,6 +27,7 @@ __all__ = ["Schedules", "SyncStatus"]
 ACTOR = "scheduler"
 MIN_BACKOFF, MAX_BACKOFF = 300, 6 * 3600
 """Seconds before a plan that has failed twice is committed again. The time doubles with each further failure."""
+_GUARD_OPTION = re.compile("--(allow-rowcount-drop|confirm-)")
 
 
 class Schedules:
@@ -99,7 +102,7 @@ class Schedules:
         except SyncBusyError:
             return False
         except ApplyLedgerError as error:
-            await tracker.record_error(describe_error(error))
+            await tracker.record_error(_describe_failure(entry, error))
             return True
 
     async def _plan_and_commit(self, entry: SyncSettings, tracker: PassTracker) -> bool:
@@ -156,8 +159,11 @@ class Schedules:
     async def _get(self, name: str) -> SyncStatus:
         if matches := await (await self._context.get_ledger()).list_syncs(name):
             return matches[0]
-        names = [status.name for status in await self.list()]
-        raise build_not_found_error(f"sync {with_close_match(name, names)}", "list the syncs with `apply-ledger syncs`")
+        statuses = await self.list()
+        similar = difflib.get_close_matches(name, [status.name for status in statuses], n=1)
+        similar = [status.name for status in statuses if status.source == name] or similar
+        advice = f"try '{similar[0]}', or list" if similar else "list"
+        raise build_not_found_error(f"sync '{name}'", f"{advice} the syncs with `apply-ledger syncs`")
 
     def _build_tracker(self, status: SyncStatus) -> PassTracker:
         return PassTracker(self._context, SyncTarget(status.source, status.url, status.branch))
@@ -165,6 +171,18 @@ class Schedules:
 
 def _get_source(entry: SyncSettings) -> Path | DocumentSource:
     return entry.config_file or DocumentSource(str(entry.document), entry.name, entry.url)
+
+
+def _describe_failure(entry: SyncSettings, error: ApplyLedgerError) -> str:
+    """Describe a failed pass. If a guard asks for an option, add the command that repeats the pass by hand."""
+    text = describe_error(error)
+    if entry.config_file is None or not _GUARD_OPTION.search(text):
+        return text
+    command = ["apply-ledger", "sync", "--config-file", str(entry.config_file)]
+    command += ["--branch", entry.branch] if entry.branch else []
+    command += ["--prune", "--allow-deletes"] if entry.prune else []
+    command += ["--continue-on-error"] if entry.continue_on_error else []
+    return f"{text} Add the option to `{shlex.join(command)}`, and run that once."
 
 
 def _build_state_error(name: str, state: str, next_action: str) -> ConfigurationError:

@@ -52,7 +52,7 @@ class PassTracker:
 
     async def record(self, plan: Plan, *, succeeded: bool = False) -> None:
         """Record a pass. If ``succeeded`` is false, the source's last run determines its state."""
-        conflicts, skipped = plan.conflicts.get("open", 0), plan.counts.get("skip", 0)
+        conflicts, skipped = plan.conflicts.get("open", 0), plan.skipped_count
         with suppress(StoreError):  # The pass does not depend on its status, and the login may be read-only.
             ledger = await self.context.get_ledger()
             await ledger.record_pass(self.target, succeeded=succeeded, conflicts=conflicts, skipped=skipped)

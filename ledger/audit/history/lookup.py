@@ -21,7 +21,7 @@ from ledger.store.queries.records import BindingRow
 _MAX_LINES_FOR_KINDS = 100_000
 _MAX_LINES_FOR_OBJECTS = 5_000
 _MAX_CANDIDATES = 20
-_NODE_ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+NODE_ID_PATTERN = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
 class Matches(NamedTuple):
@@ -39,7 +39,7 @@ def parse_object(arguments: Sequence[str]) -> tuple[str | None, list[dict[str, A
     """
     if len(arguments) > 1:
         return arguments[0], parse_identity(arguments[1:])
-    if "=" not in arguments[0] and not _NODE_ID.fullmatch(arguments[0].lower()):
+    if "=" not in arguments[0] and not NODE_ID_PATTERN.fullmatch(arguments[0].lower()):
         raise UsageError(
             f"{arguments[0]!r} is not a node id, and no identity follows it.",
             checked="the arguments",
@@ -58,7 +58,7 @@ def parse_identity(arguments: Sequence[str]) -> list[dict[str, Any]]:
     Raises:
         UsageError: The arguments have neither form.
     """
-    if len(arguments) == 1 and _NODE_ID.fullmatch(arguments[0].lower()):
+    if len(arguments) == 1 and NODE_ID_PATTERN.fullmatch(arguments[0].lower()):
         return [{"id": arguments[0].lower()}]
     if len(arguments) == 1 and arguments[0].lstrip().startswith("{"):
         try:

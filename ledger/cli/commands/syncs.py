@@ -50,7 +50,7 @@ def list_syncs(context: typer.Context, output: OutputOption = OutputFormat.TABLE
         if status.skipped:
             print_line(f"{status.name}: The last pass skipped {status.skipped:,} of its objects.")
         if status.schedule and not status.served:
-            print_line(f"{status.name}: No worker runs this schedule. Start `apply-ledger work`.")
+            print_line(f"{status.name}: {_describe_unserved(status.name)}")
 
 
 @syncs.command()
@@ -59,7 +59,7 @@ def trigger(context: typer.Context, name: NameArgument) -> None:
     status = call_app(context, lambda app: app.schedules.trigger(name))
     print_line(f"A pass of {name} is queued.")
     if not status.served:
-        print_warning("No worker runs this schedule. Start `apply-ledger work`.")
+        print_warning(_describe_unserved(name))
 
 
 @syncs.command()
@@ -86,3 +86,7 @@ def forget(context: typer.Context, name: NameArgument) -> None:
     """Remove a retired sync and its status."""
     call_app(context, lambda app: app.schedules.forget(name))
     print_line(f"Removed the status of {name}. Its runs and claims remain.")
+
+
+def _describe_unserved(name: str) -> str:
+    return f"No worker runs this schedule. Start `apply-ledger work`, or retire it: `apply-ledger syncs forget {name}`."

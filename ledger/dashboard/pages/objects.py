@@ -14,7 +14,7 @@ from ledger.api.http.problems import build_problem
 from ledger.api.http.request_bodies import reject_duplicate_keys
 from ledger.api.routes.objects import MAX_IDENTITY, ObjectKey
 from ledger.app.queries.object_models import ObjectView
-from ledger.audit.history.lookup import parse_identity
+from ledger.audit.history.lookup import NODE_ID_PATTERN, parse_identity
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.dashboard.rendering.pages import PageRenderer, Query, Renderer, format_object_command
 from ledger.plan.format.canonical import object_key
@@ -104,8 +104,10 @@ async def show_object(
 
 
 def _split_identity(text: str) -> list[str]:
-    """Split the identity field into one JSON object or into ``FIELD=VALUE`` lines."""
+    """Split the identity field into one JSON object or into ``FIELD=VALUE`` lines. Plain text is a name."""
     text = text.strip()
+    if not ("=" in text or text.startswith("{") or NODE_ID_PATTERN.fullmatch(text.lower())):
+        return [f"name={text}"]
     return [text] if text.startswith("{") else [line.strip() for line in text.splitlines() if line.strip()]
 
 

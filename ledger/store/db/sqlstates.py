@@ -86,7 +86,9 @@ CUSTOM_STATES: Mapping[str, ErrorSpec] = {
     ),
     "LG033": ErrorSpec(errors.DecisionForbiddenError, "a second person", "ask another approver"),
     "LG034": ErrorSpec(
-        errors.CommandConflictError, "a plan that awaits this decision", "check it with `apply-ledger runs show RUN`"
+        errors.CommandConflictError,
+        "a plan that awaits this decision",
+        "review the plan that is waiting now, if any; the dashboard and `apply-ledger syncs` link to it",
     ),
     "LG040": ErrorSpec(
         errors.ApprovalMissingError,

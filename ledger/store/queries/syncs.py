@@ -59,7 +59,7 @@ class SyncStatus(BaseModel):
     waiting_run: str | None = None
     error: SafeText | None = None
     conflicts: int = Field(default=0, description="The open conflicts in the last pass.")
-    skipped: int = Field(default=0, description="The objects that the last pass left out.")
+    skipped: int = Field(default=0, description="The objects that the last pass left out, apart from conflicts.")
 
     def redact(self) -> Self:
         """Return a copy without the text of the error, which may quote a server's response."""

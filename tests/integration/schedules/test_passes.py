@@ -226,6 +226,36 @@ async def test_pass_that_commits_after_revert_is_stale(site: Installation, monke
     assert (await site.sync()).state == "in_sync"
 
 
+async def test_renamed_sync_stays_paused(site: Installation) -> None:
+    await site.sync()
+    await site.app.schedules.pause(NAME, reason="bad data")
+    renamed = await site.app.schedules.declare(site.app.settings.sync[0].model_copy(update={"name": "renamed"}))
+    assert renamed.pause_reason == "bad data"
+    await site.app.schedules.forget("renamed")
+    assert [status.last_check is not None for status in await site.app.schedules.list()] == [True]
+
+
+async def test_guard_names_the_command_that_passes_it(site: Installation) -> None:
+    await site.sync()
+    site.write("a")
+    assert "config.yml --prune --allow-deletes`" in str((await site.sync()).error)
+
+
+async def test_conflict_is_not_counted_as_skipped(site: Installation) -> None:
+    other = site.cli.folder / "other.yml"
+    other.write_text((site.cli.folder / "config.yml").read_text().replace("name: tags", "name: other"))
+    await site.app.syncs.run(other)
+    site.write(description="new")
+    status = await site.sync()
+    assert (status.state, status.conflicts, status.skipped) == ("conflicts", 3, 0)
+
+
+async def test_doctor_checks_scheduled_syncs(site: Installation) -> None:
+    (site.cli.folder / "config.yml").unlink()
+    results = [result async for result in site.app.doctor.check()]
+    assert [item.diagnosis.verdict for item in results if item.subject == f"the sync {NAME}"] == ["failure"]
+
+
 async def test_manual_sync_has_status(site: Installation) -> None:
     config = site.cli.folder / "config.yml"
     await site.app.syncs.run(config)

@@ -24,7 +24,7 @@ def test_g03_resume_waits_for_new_result(cli: CommandLine) -> None:
     resumed = cli.run("resume", planned["run"], "--output", "json")
     assert resumed.returncode == 0, resumed.stderr
     assert json.loads(resumed.stdout)["state"] == "applied"
-    assert "Waiting for another writer" in resumed.stderr
+    assert "applies this run" in resumed.stderr
 
 
 @pytest.mark.usefixtures("service")
