@@ -881,10 +881,18 @@ begin
         update ledger.schedule set paused_by = null, pause_reason = null, retry_requested_at = clock_timestamp()
         where name = p_name;
     when 'forget' then
-        delete from ledger.last_pass p using ledger.schedule s
-        where s.name = p_name and (p.source, p.url, p.branch) = (s.source, s.url, s.branch);
-        delete from ledger.schedule where name = p_name;
-        delete from ledger.last_pass where source = p_name and not found;
+        with removed as (delete from ledger.schedule where name = p_name returning source, url, branch),
+        unscheduled as (
+            select source, url, branch from ledger.last_pass where source = p_name
+            union select i.source, b.url, b.branch from ledger.inbox i join ledger.binding b on b.id = i.binding_id
+            where i.kind = 'commit' and i.source = p_name)
+        insert into ledger.last_pass
+        select *, clock_timestamp(), null, '', 0, 0, true
+        from (select * from removed union select * from unscheduled where not exists (select from removed)) target
+        -- The source of a renamed sync keeps its status.
+        where (source, url, branch) not in (select source, url, branch from ledger.schedule where name <> p_name)
+        on conflict (source, url, branch) do update
+        set checked_at = excluded.checked_at, error = '', conflicts = 0, skipped = 0, forgotten = true;
     else
         raise exception using errcode = 'LG021', message = 'no such action', detail = '{}';
     end case;
@@ -994,8 +1002,11 @@ CREATE FUNCTION ledger.declare_schedule_v1(p_name text, p_source text, p_url tex
 begin
     perform ledger.check_no_nulls(num_nulls(p_name, p_source, p_url, p_branch, p_cron, p_next_pass));
     perform pg_advisory_xact_lock(hashtextextended('schedule ' || p_name, 0));
-    insert into ledger.schedule (name, source, url, branch, cron, next_pass)
-    select p_name, p_source, p_url, p_branch, p_cron, p_next_pass
+    insert into ledger.schedule (name, source, url, branch, cron, next_pass, paused_by, pause_reason)
+    select p_name, p_source, p_url, p_branch, p_cron, p_next_pass, former.paused_by, former.pause_reason
+    from (select) one left join (
+        select paused_by, pause_reason from ledger.schedule where (source, url, branch) = (p_source, p_url, p_branch)
+        order by polled_at desc nulls last limit 1) former on true
     where not exists (select from ledger.schedule where name = p_name);
     update ledger.schedule set cron = p_cron, next_pass = p_next_pass where name = p_name and cron <> p_cron;
     update ledger.schedule set source = p_source, url = p_url, branch = p_branch where name = p_name and p_url <> '';
@@ -1377,7 +1388,9 @@ begin
     perform ledger.check_no_nulls(num_nulls(p_source, p_url, p_branch, p_succeeded, p_error, p_conflicts, p_skipped));
     perform pg_advisory_xact_lock(hashtextextended('last_pass ' || p_source, 0));
     update ledger.last_pass
-    set checked_at = clock_timestamp(), error = left(p_error, 2000), conflicts = p_conflicts, skipped = p_skipped,
+    set checked_at = clock_timestamp(), error = left(p_error, 2000), forgotten = false,
+        conflicts = case when p_error = '' then p_conflicts else conflicts end,
+        skipped = case when p_error = '' then p_skipped else skipped end,
         succeeded_at = case when p_succeeded then clock_timestamp() else succeeded_at end
     where (source, url, branch) = (p_source, p_url, p_branch);
     if not found then
@@ -2201,6 +2214,7 @@ CREATE TABLE ledger.last_pass (
     error text NOT NULL,
     conflicts integer NOT NULL,
     skipped integer NOT NULL,
+    forgotten boolean DEFAULT false NOT NULL,
     CONSTRAINT last_pass_conflicts_check CHECK ((conflicts >= 0)),
     CONSTRAINT last_pass_error_check CHECK ((length(error) <= 2000)),
     CONSTRAINT last_pass_skipped_check CHECK ((skipped >= 0)),

@@ -24,6 +24,7 @@ from ledger.app.context import (
 from ledger.core.diagnostics import Check, CheckResult, Diagnosis, failure, good, run_checks, warning
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.schema import DestinationSchema
+from ledger.core.text import format_count
 from ledger.settings.installation import DestinationSettings
 from ledger.settings.syncs import SyncSettings
 from ledger.store.diagnostics import DatabaseDiagnostics
@@ -229,7 +230,7 @@ class _SourceChecks:
         names = dict.fromkeys(entry.mapping for entry in self._config.schema_mapping if entry.mapping)
         counts = {name: self._source.count(name) for name in names}
         rows = sum(count or 0 for count in counts.values())
-        summary = f"{_format_count(rows, 'row')} in {_format_count(len(counts), 'endpoint')}"
+        summary = f"{format_count(rows, 'row')} in {format_count(len(counts), 'endpoint')}"
         if empty := [name for name, count in counts.items() if count == 0]:
             return warning(f"no rows in {', '.join(empty)}; {summary}", "check that these endpoints should be empty")
         uncounted = sum(count is None for count in counts.values())
@@ -244,7 +245,3 @@ def _get_identifiers(loaded: LoadedConfiguration, schema: DestinationSchema) -> 
 
 def _diagnose(error: ApplyLedgerError) -> Diagnosis:
     return failure(error.findings[0].summary, error.next_action)
-
-
-def _format_count(count: int, noun: str) -> str:
-    return f"{count:,} {noun}{'' if count == 1 else 's'}"

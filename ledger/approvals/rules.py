@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from ledger.core.schema import DestinationSchema
+from ledger.core.text import format_count
 from ledger.events.approval_policy import ApprovalPolicy, ApprovalRules
 from ledger.events.commit import Policy
 from ledger.plan.artifact.reader import PlanArtifact
@@ -43,15 +44,15 @@ def list_approval_reasons(
             "the destination requires it for every change" if required == "always" else "its commit asks for it"
         )
     if (requested == "deletes" or (rules and rules.deletes)) and (removed := collect_removed(artifact.operations)):
-        reasons.append(f"it deletes {_count(len(removed), 'object')}")
+        reasons.append(f"it deletes {format_count(len(removed), 'object')}")
     if rules is None:
         return reasons
     if rules.forced_conflicts and (forced := list_forced_fields(artifact)):
-        reasons.append(f"it forces {_count(len(forced), 'conflict')}")
+        reasons.append(f"it forces {format_count(len(forced), 'conflict')}")
     if rules.more_than is not None:
         written = {item.target for item in artifact.operations if item.action != "delete"}
         if (total := len(written.union(collect_removed(artifact.operations)))) > rules.more_than:
-            reasons.append(f"it changes {_count(total, 'object')}, more than {rules.more_than:,}")
+            reasons.append(f"it changes {format_count(total, 'object')}, more than {rules.more_than:,}")
     named = {kind for name in rules.kinds for kind in (schema.concrete_kinds(name) if schema else [name])}
     if named and (kinds := named.intersection(_iter_changed_kinds(artifact, schema))):
         reasons.append(f"it changes {', '.join(sorted(kinds))}")
@@ -80,7 +81,3 @@ def _iter_changed_kinds(artifact: PlanArtifact | PlanContent, schema: Destinatio
                 reverse = schema.find_reverse(relationship, kind)
                 if reverse and reverse.cardinality == "one" and (reference.peers or operation.action == "update"):
                     yield kind
-
-
-def _count(number: int, noun: str) -> str:
-    return f"{number:,} {noun}{'' if number == 1 else 's'}"

@@ -124,6 +124,11 @@ def _find_affix_matches(name: str, known: Iterable[str]) -> list[str]:
     ]
 
 
+def format_count(count: int, noun: str) -> str:
+    """Format a count with a noun that has a regular plural, such as "1,200 objects"."""
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"
+
+
 def format_rate(per_second: float) -> str:
     """Format a rate, with decimals only if it is low."""
     return f"{per_second:,.0f}" if per_second >= 10 else f"{round(per_second, 2):.2g}"

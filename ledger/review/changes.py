@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from ledger.core.text import shorten_text
+from ledger.core.text import format_count, shorten_text
 from ledger.plan.artifact.saved_plan import Resource
 from ledger.plan.artifact.steps import get_step_values
 from ledger.plan.format.canonical import canonical_json_bytes
@@ -156,7 +156,7 @@ def mask_identity(kind: str, identity: Mapping[str, Any], secrets: SecretFields)
 def _format_new_value(kind: str, field: str, value: Any, secrets: SecretFields) -> ChangeText:
     if not _is_long_text(value):
         return ChangeText(format_field(kind, field, value, secrets=secrets))
-    lines = _split_lines(value)
+    lines = value.split("\n")
     visible = tuple(f"  {shorten_text(line, MAX_LINE)}" for line in lines[:MAX_EXCERPT_LINES])
     return ChangeText(f"text of {_describe_size(value)}", (*visible, *_format_omitted(len(lines) - len(visible))))
 
@@ -167,8 +167,8 @@ def _format_text_diff(observed: Any, desired: Any) -> ChangeText:
     if not isinstance(observed, str):
         before = "" if observed is NOT_RECORDED else f"{format_value(observed)} → "
         return ChangeText(f"{before}text of {_describe_size(desired)}")
-    old, new = _split_lines(observed), _split_lines(desired)
-    size = f"{len(old)} → {len(new)} lines" if len(old) != len(new) else _pluralise(len(new), "line")
+    old, new = observed.split("\n"), desired.split("\n")
+    size = f"{len(old)} → {len(new)} lines" if len(old) != len(new) else format_count(len(new), "line")
     if len(old) == len(new) == 1:
         return ChangeText(
             f"differs ({size}, {len(observed):,} → {len(desired):,} characters)",
@@ -200,7 +200,7 @@ def _format_peer_diff(
 
     excerpt = list_missing("-", before, after) + list_missing("+", after, before)
     visible = excerpt[:MAX_EXCERPT_LINES]
-    line = f"{_pluralise(len(before), 'peer')} → {_pluralise(len(after), 'peer')}"
+    line = f"{format_count(len(before), 'peer')} → {format_count(len(after), 'peer')}"
     return ChangeText(line, (*visible, *_format_omitted(len(excerpt) - len(visible))))
 
 
@@ -219,17 +219,10 @@ def _is_long_text(value: Any) -> bool:
     return isinstance(value, str) and (len(value) > MAX_INLINE_LENGTH or "\n" in value or "\r" in value)
 
 
-def _split_lines(text: str) -> list[str]:
-    return text.split("\n")
-
-
 def _describe_size(text: str) -> str:
-    return f"{_pluralise(len(_split_lines(text)), 'line')} ({len(text):,} characters)"
-
-
-def _pluralise(number: int, noun: str) -> str:
-    return f"{number:,} {noun}{'' if number == 1 else 's'}"
+    lines = text.count("\n") + 1
+    return f"{format_count(lines, 'line')} ({len(text):,} characters)"
 
 
 def _format_omitted(hidden: int) -> tuple[str, ...]:
-    return (f"  … {_pluralise(hidden, 'more line')}; --output json shows all",) if hidden > 0 else ()
+    return (f"  … {format_count(hidden, 'more line')}; --output json shows all",) if hidden > 0 else ()

@@ -8,6 +8,7 @@ from typing import Any
 
 from rich.text import Text
 
+from ledger.core.text import format_count
 from ledger.plan.artifact.saved_plan import Resource, SavedPlan
 from ledger.plan.artifact.stored_operations import collect_removed
 from ledger.plan.format.coverage import ConflictStatus, FieldConflict
@@ -101,7 +102,7 @@ def describe_claims(saved: SavedPlan) -> str:
     if saved.manifest.claims is None:
         return "unknown (planned without ownership)"
     count = saved.manifest.claims.count
-    return f"changed on {count:,} object{'' if count == 1 else 's'}" if count else "unchanged"
+    return f"changed on {format_count(count, 'object')}" if count else "unchanged"
 
 
 def _list_conflicts(resources: Sequence[Resource]) -> list[tuple[Resource, FieldConflict]]:

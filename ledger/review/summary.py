@@ -9,7 +9,7 @@ from rich.table import Table
 from rich.text import Text
 
 from ledger.core.errors import Finding
-from ledger.core.text import shorten_text
+from ledger.core.text import format_count, shorten_text
 from ledger.plan.artifact.saved_plan import PlanSummary, Resource, SavedPlan, format_counts
 from ledger.plan.format.coverage import COVERAGE_ACTIONS, CoverageAction
 from ledger.plan.format.describe import format_name
@@ -59,15 +59,15 @@ def print_header(page: Page, saved: SavedPlan, origin: PlanOrigin | None) -> Non
 
 def _describe_operations(summary: PlanSummary) -> str:
     deletes = summary.recorded_deletes
-    text = f"{summary.operations_count:,} in {summary.tiers:,} tier{'' if summary.tiers == 1 else 's'}"
+    text = f"{summary.operations_count:,} in {format_count(summary.tiers, 'tier')}"
     if not deletes:
         return text
     written = summary.operations_count - deletes
-    return f"{text}: {written:,} to write, {deletes:,} recorded delete{'' if deletes == 1 else 's'} (not executed)"
+    return f"{text}: {written:,} to write, {format_count(deletes, 'recorded delete')} (not executed)"
 
 
 def _describe_deletes(summary: PlanSummary) -> str:
-    return f"{summary.deletes:,} to execute, removing {summary.removed:,} object{'' if summary.removed == 1 else 's'}"
+    return f"{summary.deletes:,} to execute, removing {format_count(summary.removed, 'object')}"
 
 
 def _format_note(version: int) -> str:

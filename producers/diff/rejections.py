@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ledger.approvals.fingerprint import fingerprint_parts
+from ledger.core.text import format_count
 from ledger.plan.format.model import PlannedOperation
 
 
@@ -39,4 +40,4 @@ class Rejections:
     def list_warnings(self) -> list[str]:
         """Return one warning for each rejection that the plan has met."""
         counts = sorted(Counter(self.found.values()).items())
-        return [f"Skipping {count:,} change{'' if count == 1 else 's'} {note}." for note, count in counts]
+        return [f"Skipping {format_count(count, 'change')} {note}." for note, count in counts]

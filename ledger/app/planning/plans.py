@@ -44,6 +44,7 @@ from ledger.app.planning.policy import describe_approval, predict_policy, read_r
 from ledger.approvals.rules import list_approval_reasons
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding
+from ledger.core.text import format_count
 from ledger.destination import DestinationReader, IncompleteExtractionError
 from ledger.events.commit import Policy
 from ledger.ownership.model import Ownership
@@ -503,7 +504,7 @@ async def _compare_with_ledger(
     position = _read_position(plan.run_dir)
     committed = await ledger.get_run_commit(row.id, plan.manifest.run_id) is not None
     if not committed and position != row.head_position and (count := await _count_new_conflicts(ledger, row.id, plan)):
-        objects = f"{count:,} object{'' if count == 1 else 's'}"
+        objects = format_count(count, "object")
         reporter.warning(f"There are new conflicts on {objects} since this plan was made. Plan again to see them.")
     return ReviewContext(stale=await find_staleness(ledger, row.id, plan.manifest, plan.run_dir), committed=committed)
 

@@ -10,7 +10,7 @@ from rich.text import Text
 
 from ledger.cli.terminal.output import get_stdout_console, print_findings, print_next, stderr
 from ledger.core.exit_codes import ExitCode
-from ledger.core.text import format_rate, shorten_text
+from ledger.core.text import format_count, format_rate, shorten_text
 
 if TYPE_CHECKING:
     from ledger.app.queries.models import BindingHead
@@ -209,7 +209,7 @@ def format_binding(binding: BindingHead, open_commands: int = 0) -> Text:
     if marker is not None:
         parts.append(f"in flight: operation {marker.ordinal:,} of run {marker.run_id}, attempt {marker.attempt}")
     if open_commands:
-        parts.append(f"{open_commands:,} open command{'' if open_commands == 1 else 's'}")
+        parts.append(format_count(open_commands, "open command"))
     if binding.settle_for > 0:
         parts.append(f"settle period ends in {binding.settle_for:.0f} s")
     return Text.assemble((binding.destination, "bold"), "  " + " · ".join(parts))

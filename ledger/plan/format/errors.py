@@ -7,6 +7,7 @@ from typing import Any, ClassVar
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
+from ledger.core.text import format_count
 
 
 class PlanArtifactError(ApplyLedgerError):
@@ -80,7 +81,7 @@ class DeletesNotAllowedError(PlanArtifactError):
 
     def __init__(self, run_id: str, count: int) -> None:
         super().__init__(
-            f"The plan deletes {count:,} object{'' if count == 1 else 's'}, which needs --allow-deletes.",
+            f"The plan deletes {format_count(count, 'object')}, which needs --allow-deletes.",
             checked=f"the deletes of run {run_id}",
             expected="allow_deletes in the policy",
             found=f"{count:,} to delete without it",

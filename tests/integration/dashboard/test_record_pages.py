@@ -99,7 +99,7 @@ async def test_object_history_is_paginated(site: Served, monkeypatch: pytest.Mon
 async def test_object_search_accepts_cli_syntax(site: Served) -> None:
     link = 'href="/bindings/1/objects/node-red"'
     async with visitor(site, Role.AUDITOR) as auditor:
-        for identity in ("name=red", "  name=red \r\n\r\n", '{"name": "red"}'):
+        for identity in ("red", "name=red", "  name=red \r\n\r\n", '{"name": "red"}'):
             page = (await auditor.get("/objects", params={"kind": f" {TAG} ", "identity": identity})).text
             assert link in page, identity
             assert "Recent objects" not in page
@@ -107,7 +107,7 @@ async def test_object_search_accepts_cli_syntax(site: Served) -> None:
         assert "This object is not in the ledger" in none
         elsewhere = await auditor.get("/objects", params={"kind": TAG, "identity": "name=red", "binding": "2"})
         assert link not in elsewhere.text
-        for identity in ("red", "name=a\nname=b", "{", "[1]", '{"name": NaN}'):
+        for identity in ("=red", "name=a\nname=b", "{", '{"name": NaN}'):
             refused = await auditor.get("/objects", params={"kind": TAG, "identity": identity})
             assert refused.status_code == 422, identity
             assert "Invalid identity" in refused.text
