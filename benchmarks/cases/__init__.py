@@ -1,4 +1,4 @@
-"""Benchmark cases, in execution order. Each module defines one ``CASE``."""
+"""Benchmark cases, in execution order."""
 
 from __future__ import annotations
 
@@ -24,6 +24,7 @@ CASES: tuple[Case, ...] = (
     broker.CASE,
     audit.CASE,
     pages.CASE,
+    pages.REVIEW_CASE,
     million.CASE,
     plan_rows.CASE,
     plan_ownership.CASE,

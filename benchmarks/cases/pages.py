@@ -15,7 +15,7 @@ import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -23,7 +23,7 @@ from urllib.parse import quote
 
 import httpx
 
-from benchmarks.ledgers import BINDING, SOURCE, record_runs
+from benchmarks.ledgers import SOURCE, record_runs
 from benchmarks.model import Case, Figure, RunOptions, Series, Target
 from benchmarks.server import ledger_server, open_connection
 from ledger.api.http.permissions import PERMISSIONS
@@ -89,12 +89,7 @@ async def _measure(options: RunOptions) -> Sequence[Figure]:
     async with ledger_server(options.scratch) as dsns:
         runs, operations = options.choose_size(1000, 2), options.choose_size(1000, 2)
         await record_runs(dsns, runs=runs, operations=operations)
-        branch = BINDING.model_copy(update={"branch": "large"})
-        large_id = await record_runs(dsns, runs=1, operations=options.choose_size(100_000, 3), binding=branch)
-        async with await ProjectionStore.open(dsns.projector) as projections:
-            await projections.catch_up()
-        async with open_connection(dsns.admin) as admin:
-            await admin.execute("vacuum (analyze) ledger.projection_document")
+        await _project(dsns)
         ledger = await _load_parameters(dsns)
         before = await _count_scans(dsns)
         with _run_server(dsns, options.scratch) as url:
@@ -103,19 +98,37 @@ async def _measure(options: RunOptions) -> Sequence[Figure]:
                     route: await _time_route(client, route, ledger, options.choose_size(_REQUESTS, 1))
                     for route in _iter_routes()
                 }
-                large = replace(ledger, binding_id=large_id, runs=ledger.runs[:1])
-                first_view = await _time_route(client, _REVIEW, large, 1)
-                for query in _REVIEW_QUERIES:
-                    times = await _time_route(client, f"{_REVIEW}?{query}", large, options.choose_size(_REQUESTS, 1))
-                    timings[f"review of 100,000 operations, {query}"] = times
         scans = await _count_scans(dsns) - before
     scan_figure = Figure(
         "sequential scans of the event table", Series("scans", "scans", (scans,)), Target("at most", 0)
     )
-    first_figure = Figure(
-        "review of 100,000 operations, first view", Series("time", "ms", tuple(first_view)), Target("at most", 10_000)
-    )
-    return [*_build_figures(timings), first_figure, scan_figure]
+    return [*_build_figures(timings), scan_figure]
+
+
+def measure_review(options: RunOptions) -> Sequence[Figure]:
+    """Measure the first view of a large plan's review, which builds its index, and then paging and searching."""
+    return asyncio.run(_measure_review(options))
+
+
+async def _measure_review(options: RunOptions) -> Sequence[Figure]:
+    async with ledger_server(options.scratch) as dsns:
+        await record_runs(dsns, runs=1, operations=options.choose_size(100_000, 3))
+        await _project(dsns)
+        ledger, count = await _load_parameters(dsns), options.choose_size(_REQUESTS, 1)
+        with _run_server(dsns, options.scratch) as url:
+            async with httpx.AsyncClient(base_url=url, timeout=60.0) as client:
+                first = Series("time", "ms", tuple(await _time_route(client, _REVIEW, ledger, 1)))
+                timings = {
+                    query: await _time_route(client, f"{_REVIEW}?{query}", ledger, count) for query in _REVIEW_QUERIES
+                }
+    return [Figure("first view", first, Target("at most", 10_000)), *_build_figures(timings)]
+
+
+async def _project(dsns: Dsns) -> None:
+    async with await ProjectionStore.open(dsns.projector) as projections:
+        await projections.catch_up()
+    async with open_connection(dsns.admin) as admin:
+        await admin.execute("vacuum (analyze) ledger.projection_document")
 
 
 def _build_figures(timings: Mapping[str, Sequence[float]]) -> Iterator[Figure]:
@@ -222,3 +235,4 @@ def _read_url(process: subprocess.Popen[str]) -> str:
 
 
 CASE = Case("api-pages", "API and dashboard response times at 1,000,000 events and 1,000 runs", measure)
+REVIEW_CASE = Case("review", "response times of the review of 100,000 operations", measure_review)
