@@ -15,6 +15,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
+from itertools import starmap
 from pathlib import Path
 
 import psutil
@@ -77,6 +78,8 @@ class _Comparison:
         self._folder = folder
         self._values: dict[tuple[str, str], dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
         self._errors: list[str] = []
+        self._failures: list[str] = []
+        self._text = ""
 
     async def run(self, rounds: int) -> Sequence[Figure]:
         shutil.copy(CONFIG, self._folder)  # infrahub-sync generates its models next to the configuration.
@@ -91,29 +94,45 @@ class _Comparison:
             for _ in range(rounds):
                 for program in _PROGRAMS:
                     await self._time_passes(program, interfaces[:: len(interfaces) // count][:count])
-        errors = Series("passes", "passes", (float(len(self._errors)),))
+        errors, failures = (Series("passes", "passes", (float(len(item)),)) for item in (self._errors, self._failures))
+        measured = [(name, *key) for name in _PROGRAMS[1:] for key, values in self._values.items() if name in values]
         return [
             Figure("objects", Series("objects", "objects", (float(objects),))),
-            *(self._build_ratio(program, *key) for program in _PROGRAMS[1:] for key in self._values),
+            *starmap(self._build_ratio, measured),
+            Figure(f"failed passes of {_THEIRS_INCREMENTAL}", failures, remarks=tuple(self._failures)),
             Figure("passes with missing or extra writes", errors, Target("at most", 0), remarks=tuple(self._errors)),
         ]
 
     async def _time_passes(self, program: str, interfaces: Sequence[int]) -> None:
-        """Edit interfaces in NetBox, and time the pass that applies the edits and the one after it."""
-        text = f"Edited at {datetime.now(UTC)}"
-        self._netbox.update("dcim.interfaces", *({"id": row_id, "description": text} for row_id in interfaces))
-        for step, expected in ((_CHANGES, len(interfaces)), (_IDLE, 0)):
-            started, before = datetime.now(UTC), self._read_server_load()
-            _, usage = await self._run_program(program)
-            values = {"wall time": usage.seconds, "processor time": usage.cpu_seconds}
-            values |= {name: value - before[name] for name, value in self._read_server_load().items()}
-            print(f"{step}, {program}: {values}", file=sys.stderr, flush=True)
-            for quantity, value in values.items():
-                self._values[step, quantity][program].append(value)
-            counts = self._branch.query(_WRITTEN, {"since": started.isoformat(), "text": text})
-            written, missing = counts["written"]["count"], len(interfaces) - counts["current"]["count"]
-            if written != expected or missing:
-                self._errors.append(f"{step}, {program}: {written} interfaces written, {missing} edits missing")
+        """Time a pass that applies edits of these interfaces, and one without changes."""
+        if program != _THEIRS_INCREMENTAL:
+            self._edit(interfaces)
+            await self._time_pass(program, _CHANGES, len(interfaces))
+            await self._time_pass(program, _IDLE, 0)
+            return
+        await self._time_pass(program, _IDLE, 0)
+        self._edit(interfaces)
+        try:
+            await self._time_pass(program, _CHANGES, len(interfaces))
+        except RuntimeError as error:  # In 2.0.1, a changed row cannot refer to a cached one.
+            self._failures += [line for line in str(error).splitlines() if line.startswith("ERROR")] or [str(error)]
+
+    def _edit(self, interfaces: Sequence[int]) -> None:
+        self._text = f"Edited at {datetime.now(UTC)}"
+        self._netbox.update("dcim.interfaces", *({"id": row_id, "description": self._text} for row_id in interfaces))
+
+    async def _time_pass(self, program: str, step: str, expected: int) -> None:
+        started, before = datetime.now(UTC), self._read_server_load()
+        _, usage = await self._run_program(program)
+        values = {"wall time": usage.seconds, "processor time": usage.cpu_seconds}
+        values |= {name: value - before[name] for name, value in self._read_server_load().items()}
+        print(f"{step}, {program}: {values}", file=sys.stderr, flush=True)
+        for quantity, value in values.items():
+            self._values[step, quantity][program].append(value)
+        counts = self._branch.query(_WRITTEN, {"since": started.isoformat(), "text": self._text})
+        written, current = counts["written"]["count"], counts["current"]["count"]
+        if written != expected or current < expected:
+            self._errors.append(f"{step}, {program}: {written} interfaces written, {current} of {expected} up to date")
 
     async def _run_program(self, program: str, action: str = "sync") -> tuple[str, Usage]:
         name, *flags = program.split()
