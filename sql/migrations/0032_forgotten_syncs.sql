@@ -42,18 +42,22 @@ begin
         update ledger.schedule set paused_by = null, pause_reason = null, retry_requested_at = clock_timestamp()
         where name = p_name;
     when 'forget' then
-        with removed as (delete from ledger.schedule where name = p_name returning source, url, branch),
-        unscheduled as (
-            select source, url, branch from ledger.last_pass where source = p_name
-            union select i.source, b.url, b.branch from ledger.inbox i join ledger.binding b on b.id = i.binding_id
-            where i.kind = 'commit' and i.source = p_name)
-        insert into ledger.last_pass
-        select *, clock_timestamp(), null, '', 0, 0, true
-        from (select * from removed union select * from unscheduled where not exists (select from removed)) target
-        -- The source of a renamed sync keeps its status.
-        where (source, url, branch) not in (select source, url, branch from ledger.schedule where name <> p_name)
-        on conflict (source, url, branch) do update
-        set checked_at = excluded.checked_at, error = '', conflicts = 0, skipped = 0, forgotten = true;
+        merge into ledger.last_pass p
+        using (
+            select source, url, branch from ledger.schedule where name = p_name
+            union select * from (
+                select source, url, branch from ledger.last_pass
+                union select i.source, b.url, b.branch
+                from ledger.inbox i join ledger.binding b on b.id = i.binding_id where i.kind = 'commit') known
+            where source = p_name and not exists (select from ledger.schedule where name = p_name)
+            -- The source of a renamed sync keeps its status.
+            except select source, url, branch from ledger.schedule where name <> p_name
+        ) t on (p.source, p.url, p.branch) = (t.source, t.url, t.branch)
+        when matched then
+            update set checked_at = clock_timestamp(), error = '', conflicts = 0, skipped = 0, forgotten = true
+        when not matched then
+            insert values (t.source, t.url, t.branch, clock_timestamp(), null, '', 0, 0, true);
+        delete from ledger.schedule where name = p_name;
     else
         raise exception using errcode = 'LG021', message = 'no such action', detail = '{}';
     end case;
