@@ -141,7 +141,7 @@ async def test_lease_holder_is_reported_once(
     ]
     await _wait(monkeypatch, _Writer(held), [_Command("run-1")])
     (notice,) = [line for line in capsys.readouterr().err.splitlines() if line.startswith("The writer on")]
-    assert "there, since 2026-11-29T18:00:00" in notice
+    assert "there (running since 2026-11-29T18:00:00" in notice
     assert "takes over in 3 s" in notice
 
 
