@@ -86,7 +86,7 @@ async def test_forbidden_page_names_required_role(site: Site) -> None:
 @pytest.mark.parametrize(
     ("path", "status"),
     [("/nothing", 404), ("/bindings/9", 404), ("/bindings/1/events/99999", 404), ("/runs?sate=open", 422),
-     ("/objects?kind=BuiltinTag&identity=red", 422), (f"/bindings/1/objects/{'0' * 64}", 404)],
+     ("/objects?kind=BuiltinTag&identity=%3Dred", 422), (f"/bindings/1/objects/{'0' * 64}", 404)],
 )  # fmt: skip
 async def test_error_page_passes_checks(window: MonitoredPage, path: str, status: int) -> None:
     await window.open(path, status=status)
