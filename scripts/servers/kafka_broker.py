@@ -13,6 +13,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from filelock import FileLock
+
 POM = Path(__file__).parent / "kafka" / "pom.xml"
 HOST = "127.0.0.1"
 CONTROLLER = "CONTROLLER"
@@ -30,17 +32,27 @@ class KafkaStartError(RuntimeError):
     """A broker could not be installed or started."""
 
 
-def broker_jars() -> Path:
-    """Return the directory of the broker's jars, running Maven if it is missing or older than the POM."""
-    jars = POM.parent / "target" / "jars"
-    if not jars.is_dir() or jars.stat().st_mtime < POM.stat().st_mtime:
-        result = subprocess.run(
-            ["mvn", "-B", "-q", "package"], cwd=POM.parent, capture_output=True, text=True, check=False
-        )
-        if result.returncode != 0:
-            raise KafkaStartError(f"mvn package failed\n{result.stdout[-3000:]}{result.stderr[-3000:]}")
-        jars.touch()
-    return jars
+def broker_jars(pom: Path = POM) -> Path:
+    """Return the directory of the broker's jars, running Maven unless it has succeeded since the POM changed.
+
+    Test workers call this at the same time: one runs Maven while the others wait for it.
+
+    Raises:
+        KafkaStartError: If Maven fails.
+    """
+    target = pom.parent / "target"
+    # The directory of jars exists as soon as Maven starts to copy, so it does not show that all are there.
+    installed = target / ".installed"
+    target.mkdir(exist_ok=True)
+    with FileLock(target / ".lock"):
+        if not installed.exists() or installed.stat().st_mtime < pom.stat().st_mtime:
+            result = subprocess.run(
+                ["mvn", "-B", "-q", "package"], cwd=pom.parent, capture_output=True, text=True, check=False
+            )
+            if result.returncode != 0:
+                raise KafkaStartError(f"mvn package failed\n{result.stdout[-3000:]}{result.stderr[-3000:]}")
+            installed.touch()
+    return target / "jars"
 
 
 def free_ports(count: int) -> list[int]:
