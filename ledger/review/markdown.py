@@ -21,7 +21,7 @@ from ledger.review.origin import PlanOrigin, print_filtered_rows, print_warnings
 from ledger.review.ownership import print_conflicts, print_released, print_shared
 from ledger.review.page import Page
 from ledger.review.resources import SUMMARY_LIMIT, ResourceLists
-from ledger.review.summary import print_header, print_notes, print_problems, print_stale, print_table
+from ledger.review.summary import print_approval, print_header, print_notes, print_problems, print_stale, print_table
 
 MAX_BYTES = 60_000
 """GitHub accepts 65,536 characters. The rest is for the caller's own text."""
@@ -50,6 +50,8 @@ def render_markdown(
         print_stale(page, ledger.stale)
         print_warnings(page, origin)
         print_protected(page, resources, secrets, limit=SUMMARY_LIMIT)
+    with _capture(sections, "Approval") as page:
+        print_approval(page, ledger.approval)
     with _capture(sections, "Summary") as page:
         print_header(page, saved, origin)
         print_table(page, resources)

@@ -19,6 +19,7 @@ from ledger.review.ownership import print_conflicts, print_released, print_share
 from ledger.review.page import Page
 from ledger.review.resources import SUMMARY_LIMIT, ResourceLists
 from ledger.review.summary import (
+    print_approval,
     print_header,
     print_notes,
     print_problems,
@@ -55,6 +56,7 @@ def render_review(
     print_header(page, saved, origin)
     print_problems(page, saved)
     print_stale(page, ledger.stale)
+    print_approval(page, ledger.approval)
     print_warnings(page, origin)
     print_table(page, resources)
     print_filtered_rows(page, origin, resources, kind)

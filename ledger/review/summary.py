@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from rich.table import Table
 from rich.text import Text
 
+from ledger.approvals.model import Approval
 from ledger.core.errors import Finding
 from ledger.core.text import format_count, shorten_text
 from ledger.plan.artifact.saved_plan import PlanSummary, Resource, SavedPlan, format_counts
@@ -93,6 +94,22 @@ def print_stale(page: Page, findings: Sequence[Finding]) -> None:
     page.add_line(Text("This plan is stale: `apply` refuses it (exit code 6)", style="bold yellow"))
     for finding in findings:
         page.add_line(Text(f"!! {finding}", style="yellow"), 2)
+    page.add_blank()
+
+
+def print_approval(page: Page, approval: Approval | None) -> None:
+    """Print why a committed plan needs approval, and what has been decided."""
+    if approval is None:
+        return
+    verb = "needs" if approval.state == "waiting" else "needed"
+    reasons = shorten_text(" and ".join(approval.request.reasons), 1000)
+    page.add_line(Text(f"This plan {verb} approval, because {reasons}.", style="bold"))
+    verdict = "Rejected" if approval.state in ("rejected", "reopened") else "Approved"
+    for action, decision in ((verdict, approval.decision), ("Reopened", approval.reopened)):
+        if decision:
+            page.add_line(Text(shorten_text(f"{action} by {decision.by}: {decision.reason}")), 2)
+    if approval.superseded_by:
+        page.add_line(Text(f"Superseded by run {format_name(approval.superseded_by)}."), 2)
     page.add_blank()
 
 

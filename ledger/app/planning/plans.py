@@ -506,7 +506,11 @@ async def _compare_with_ledger(
     if not committed and position != row.head_position and (count := await _count_new_conflicts(ledger, row.id, plan)):
         objects = format_count(count, "object")
         reporter.warning(f"There are new conflicts on {objects} since this plan was made. Plan again to see them.")
-    return ReviewContext(stale=await find_staleness(ledger, row.id, plan.manifest, plan.run_dir), committed=committed)
+    return ReviewContext(
+        stale=await find_staleness(ledger, row.id, plan.manifest, plan.run_dir),
+        committed=committed,
+        approval=await ledger.get_approval(row.id, plan.manifest.run_id) if committed else None,
+    )
 
 
 async def _count_new_conflicts(ledger: Ledger, binding_id: int, plan: SavedPlan) -> int:

@@ -47,6 +47,22 @@ def test_reject_reopen_and_approve(cli: CommandLine, here: InProcessCli, approve
     assert verified.returncode == 0, verified.stdout
 
 
+@pytest.mark.parametrize("output", ["table", "markdown"])
+def test_show_includes_the_approval(here: InProcessCli, approver: dict[str, str], output: str) -> None:
+    def show(run: str) -> str:
+        return " ".join(here.run("show", run, "--output", output).stdout.split())
+
+    first = request_approval(here)
+    assert "needs approval, because the destination requires it for every change." in show(first)
+    here.cli.source({"name": "edge", "description": "b"})
+    second = request_approval(here)
+    assert f"Superseded by run {second}." in show(first)
+    for action in ("reject", "reopen"):
+        here.run(action, second, "--reason", f"CHG-{action}", **approver)
+    name = here.cli.branch
+    assert f"Rejected by {name}: CHG-reject Reopened by {name}: CHG-reopen" in show(second)
+
+
 def test_approver_does_not_run_the_committers_file(here: InProcessCli, approver: dict[str, str]) -> None:
     run = request_approval(here, "--freshness", "replan")
     result = here.run("approve", run, "--reason", "ok", *JSON, **approver)
