@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncGenerator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Container, Mapping, Sequence
 from contextlib import ExitStack, aclosing, suppress
 from dataclasses import replace
 from functools import cached_property, partial
@@ -38,6 +38,9 @@ from producers.sources.context import SourceContext
 
 Results = AsyncGenerator[CheckResult, None]
 
+_MAPPING_CHECKS = ("kinds", "permissions")
+"""The checks of a destination whose result depends on a sync's mapping."""
+
 
 class Doctor:
     """Checks an installation. Available as ``app.doctor``."""
@@ -62,11 +65,12 @@ class Doctor:
         except ApplyLedgerError as exc:
             yield CheckResult("destinations", "declared", _diagnose(exc))
             destinations = []
-        groups = [self._check_destination(destination, loaded) for destination in destinations]
+        syncs = self._settings.sync if loaded is None else ()
+        skip = _MAPPING_CHECKS if syncs else ()
+        groups = [self._check_destination(destination, loaded, skip) for destination in destinations]
+        groups += map(self._check_sync, syncs)
         if loaded is not None:
             groups.append(self._check_source(loaded, destinations))
-        else:
-            groups += map(self._check_sync, self._settings.sync)
         for group in (*groups, self._check_ledger(), self._check_kafka(), self._check_artifact_store()):
             async with aclosing(group) as results:
                 async for result in results:
@@ -87,7 +91,9 @@ class Doctor:
             )
         return self._settings.require_destinations()
 
-    async def _check_destination(self, destination: DestinationSettings, loaded: LoadedConfiguration | None) -> Results:
+    async def _check_destination(
+        self, destination: DestinationSettings, loaded: LoadedConfiguration | None, skip: Container[str]
+    ) -> Results:
         subject = str(destination.binding)
         try:
             token = None if loaded is None else resolve_file_token(loaded.config, environ=os.environ)
@@ -97,7 +103,7 @@ class Doctor:
             return
         async with (
             open_destination_checks(infrahub, None if loaded is None else partial(_get_identifiers, loaded)) as checks,
-            aclosing(run_checks(subject, checks)) as results,
+            aclosing(run_checks(subject, [check for check in checks if check.name not in skip])) as results,
         ):
             async for result in results:
                 yield await self._accept_read_only(result)
@@ -125,10 +131,16 @@ class Doctor:
             yield CheckResult(subject, "files", _diagnose(exc))
             return
         yield CheckResult(subject, "files", good(f"writes to {destination.binding} at '{entry.schedule}'"))
-        if loaded is not None:
-            async with aclosing(self._check_source(loaded, [destination])) as results:
-                async for result in results:
-                    yield result
+        if loaded is None:
+            return
+        # The destination has a report of its own, and its keep-alive check takes seconds.
+        async with aclosing(self._check_destination(destination, loaded, skip=["keep-alive"])) as results:
+            async for result in results:
+                if result.check in _MAPPING_CHECKS:
+                    yield replace(result, subject=subject)
+        async with aclosing(self._check_source(loaded, [destination])) as results:
+            async for result in results:
+                yield result
 
     async def _check_source(self, loaded: LoadedConfiguration, destinations: Sequence[DestinationSettings]) -> Results:
         infrahub = None

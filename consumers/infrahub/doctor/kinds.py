@@ -12,6 +12,7 @@ from consumers.infrahub.doctor.account import AccountChecks
 from consumers.infrahub.doctor.server import ServerChecks
 from ledger.core.diagnostics import Diagnosis, failure, good, skipped, warning
 from ledger.core.schema import DestinationSchema, KeyPath, Kind
+from ledger.core.text import format_count
 from ledger.plan.validation.keying import explain_unwritable_key, get_candidate_keys, is_unique_by
 from ledger.plan.validation.values import find_reserved_names
 
@@ -91,7 +92,7 @@ class KindChecks:
             for problem in _describe_reserved_names(self._schema.kinds[kind])
         ]
         by_constraint = [key.kind for key in keys if key.converges_on == "constraint"]
-        summary = f"{len(keys):,} kinds, {len(keys) - len(by_constraint):,} matched by human-friendly id"
+        summary = f"{format_count(len(keys), 'kind')}, {len(keys) - len(by_constraint):,} matched by human-friendly id"
         if by_constraint:
             summary += f", {len(by_constraint):,} by uniqueness constraint"
         if problems:
@@ -181,10 +182,8 @@ def _report_permissions(
                 kinds=list(unknown),
             )
         )
-    permitted_count = len(kinds) - len(denied) - len(unknown)
-    return results or [
-        good(f"the account may view, create and update all {permitted_count:,} kinds", kinds=permitted_count)
-    ]
+    permitted = _format_kinds(kinds, len(kinds))
+    return results or [good(f"the account may view, create and update {permitted}", kinds=len(kinds))]
 
 
 def _format_view_hint(actions: Sequence[str]) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
@@ -19,10 +20,12 @@ from ledger.app.schedules import service
 from ledger.app.schedules.service import SyncStatus
 from ledger.app.submit import Submitter
 from ledger.app.tokens import Role
+from ledger.settings.installation import DestinationSettings
 from scripts.paths import ROOT
 from tests.support.harness.cli import TOKEN, CommandLine, _check_server
 from tests.support.servers.sandbox import RunningSandbox
 from tests.support.web.api import BASE, served
+from tests.support.web.visitors import visitor
 
 pytestmark = pytest.mark.integration
 
@@ -196,10 +199,12 @@ async def test_pass_waits_for_queued_run_and_stop_pauses(site: Installation) -> 
     assert (status.paused_by, status.error) == ("ada", None)
 
 
-async def test_revert_pauses_sync(site: Installation) -> None:
+async def test_revert_pauses_sync(site: Installation, caplog: pytest.LogCaptureFixture) -> None:
     await site.sync()
     site.write(description="new")
-    revert = await site.app.plans.revert(str((await site.sync()).last_run))
+    with caplog.at_level(logging.INFO, "ledger.app"):
+        revert = await site.app.plans.revert(str((await site.sync()).last_run))
+    assert f"pauses the sync '{NAME}'" in caplog.text
     receipt = await site.app.runs.commit(revert.run, expected_checksum=None, actor="ada")
     site.write(description="newer")
     assert (await site.plan()).last_run == revert.run_id
@@ -250,10 +255,41 @@ async def test_conflict_is_not_counted_as_skipped(site: Installation) -> None:
     assert (status.state, status.conflicts, status.skipped) == ("conflicts", 3, 0)
 
 
-async def test_doctor_checks_scheduled_syncs(site: Installation) -> None:
-    (site.cli.folder / "config.yml").unlink()
-    results = [result async for result in site.app.doctor.check()]
-    assert [item.diagnosis.verdict for item in results if item.subject == f"the sync {NAME}"] == ["failure"]
+async def test_doctor_checks_mapping_source_and_file_of_scheduled_sync(site: Installation) -> None:
+    async def find_failures() -> dict[str, str]:
+        results = [item async for item in site.app.doctor.check() if item.subject.endswith((NAME, "tags"))]
+        return {item.check: item.diagnosis.found for item in results if item.diagnosis.verdict == "failure"}
+
+    assert await find_failures() == {}
+    config = site.cli.folder / "config.yml"
+    config.write_text(config.read_text().replace("name: description", "name: descr"))
+    (site.cli.folder / "data/tags.jsonl").unlink()
+    failures = await find_failures()
+    assert "did you mean description?" in failures["kinds"]
+    assert "no file tags.jsonl" in failures["endpoints"]
+    config.unlink()
+    assert list(await find_failures()) == ["files"]
+
+
+async def test_sync_without_url_uses_the_only_destination(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("INFRAHUB_ADDRESS")
+    monkeypatch.delenv("INFRAHUB_DEFAULT_BRANCH")
+    destination = DestinationSettings(url=site.cli.sandbox.url, branch=site.cli.branch)
+    async with Application.open(site.app.settings.model_copy(update={"destination": (destination,)})) as app:
+        assert (await Installation(app, site.cli).sync()).state == "in_sync"
+    assert len(site.read()) == 3
+
+
+async def test_home_links_to_the_plan_that_skipped_objects(
+    site: Installation, postgres18_ledger_dsns: dict[str, str]
+) -> None:
+    site.cli.source({"name": "a"}, {"name": "b"}, {"description": "has no name"})
+    async with served(postgres18_ledger_dsns) as server, visitor(server, Role.READER) as user:
+        committed = await site.sync(continue_on_error=True)
+        assert f'/runs/{committed.last_run}/review?category=skip"' in (await user.get("/")).text
+        await site.sync(continue_on_error=True)
+        attention = (await user.get("/")).text.partition('id="attention-title"')[2]
+    assert ('href="/plans"' in attention, "category=skip" in attention) == (True, False)
 
 
 async def test_manual_sync_has_status(site: Installation) -> None:

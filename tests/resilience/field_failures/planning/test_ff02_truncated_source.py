@@ -112,7 +112,7 @@ async def test_ff02_plugin_failure_mid_read_leaves_no_plan(
 async def test_ff02_missing_endpoint_fails_planning(lab: Pipeline) -> None:
     loaded = write_config(lab.folder, tags(6), [TAGS])
     (lab.folder / "rows" / "tags.jsonl").unlink()
-    with pytest.raises(SourceUnreadableError, match="a missing endpoint is not an empty one"):
+    with pytest.raises(SourceUnreadableError, match=r"source file .*\.jsonl does not exist"):
         await lab.plan_loaded(loaded)
     assert lab.saved_plans() == []
 
