@@ -17,13 +17,15 @@ from ledger.review.changes import mask_identity
 from ledger.review.page import Page
 
 
-def print_executed_deletes(page: Page, resources: Sequence[Resource], secrets: SecretFields, *, detail: bool) -> None:
+def print_executed_deletes(
+    page: Page, resources: Sequence[Resource], secrets: SecretFields, *, detail: bool, committed: bool
+) -> None:
     """Print every object that disappears, in plan order. Unlike other lists, this one is never shortened."""
     removed = [item for resource in resources for item in resource.cascade]
     if not removed:
         return
-    title = f"Objects to delete ({len(removed):,}): removed from the destination. Applying needs --allow-deletes."
-    page.add_line(Text(title, style="bold red"))
+    title = f"Objects to delete ({len(removed):,}): removed from the destination."
+    page.add_line(Text(title if committed else f"{title} Applying needs --allow-deletes.", style="bold red"))
     counts = sorted(Counter(item.kind for item in removed).items())
     page.add_line(Text(", ".join(f"{count:,} {format_name(kind)}" for kind, count in counts), style="bold"), 2)
     for resource in resources:

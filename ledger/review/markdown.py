@@ -59,7 +59,7 @@ def render_markdown(
         print_shared(page, resources)
         print_notes(page, saved, resources, kind)
     with _capture(sections, "Deletes") as page:
-        print_executed_deletes(page, resources, secrets, detail=detail)
+        print_executed_deletes(page, resources, secrets, detail=detail, committed=ledger.committed)
         print_blocked_deletes(page, resources, secrets)
         ResourceLists(page, secrets, saved, detail=detail).print_deletes(resources)
         print_released(page, saved, kind)

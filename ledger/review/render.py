@@ -69,7 +69,7 @@ def render_review(
         lists.print_groups(resources)
     lists.print_deletes(resources)
     print_blocked_deletes(page, resources, secrets)
-    print_executed_deletes(page, resources, secrets, detail=detail)
+    print_executed_deletes(page, resources, secrets, detail=detail, committed=ledger.committed)
     print_released(page, saved, kind)
     print_notes(page, saved, resources, kind)
     page.finish(Text(saved.summary.line, style="bold"))

@@ -49,7 +49,7 @@ from ledger.cli.terminal.output import (
     write_records,
     write_result,
 )
-from ledger.cli.terminal.runs import format_apply_command
+from ledger.cli.terminal.runs import format_apply_command, suggest_decision
 from ledger.core.exit_codes import ExitCode
 from ledger.review.document import build_review_document
 from ledger.review.markdown import render_markdown
@@ -180,7 +180,7 @@ def show(
     elif output == "table":
         render_review(saved, get_stdout_console(), detail=detail, kind=kind, ledger=review.ledger, origin=review.origin)
         if review.ledger.committed:
-            print_next(f"apply-ledger runs show {review.run}")
+            print_next(suggest_decision(review.ledger.approval, review.run) or f"apply-ledger runs show {review.run}")
         elif review.needs_replan:
             print_next(review.replan_command)
         elif saved.claims or not saved.summary.in_sync:

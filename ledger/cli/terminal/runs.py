@@ -15,6 +15,7 @@ from ledger.core.text import format_count, format_rate, shorten_text
 if TYPE_CHECKING:
     from ledger.app.queries.models import BindingHead
     from ledger.app.queries.run_models import Run
+    from ledger.approvals.model import Approval
 
 STATUS_STYLES = {
     "applied": "green",
@@ -168,6 +169,15 @@ def format_apply_command(run: str, checksum: str | None, *, deletes: bool) -> st
     return f"apply-ledger apply {run} --expected-checksum {checksum}{' --allow-deletes' if deletes else ''}"
 
 
+def suggest_decision(approval: Approval | None, name: str) -> str | None:
+    """Return the command with which an approver moves a waiting or rejected plan on, or None in other states."""
+    commands = {
+        "waiting": f"apply-ledger approve {name} --reason TEXT   (as an approver; `reject` declines it)",
+        "rejected": f"apply-ledger reopen {name} --reason TEXT   (as an approver; until then, plans skip its changes)",
+    }
+    return commands.get(approval.state) if approval else None
+
+
 def suggest_commands(run: Run, name: str, plan_command: str) -> list[str]:
     """Return the commands that a user may want to run next, the most likely one first."""
     if run.status == "running":
@@ -181,8 +191,8 @@ def suggest_commands(run: Run, name: str, plan_command: str) -> list[str]:
         return [f"apply-ledger replay --run {run.run_id}"]
     if run.duplicate_of:
         return [f"apply-ledger runs show {run.duplicate_of}"]
-    if run.state == "waiting":
-        return [f"apply-ledger approve {name} --reason TEXT   (as an approver; `reject` declines it)"]
+    if run.state in ("waiting", "rejected") and (decision := suggest_decision(run.approval, name)):
+        return [decision]
     if not run.is_resumable or (run.approval and run.exit_code == ExitCode.STALE):
         return [f"{plan_command}   (to create a new plan)"]
     resume = f"apply-ledger resume {name} --reason TEXT"

@@ -47,20 +47,25 @@ def test_reject_reopen_and_approve(cli: CommandLine, here: InProcessCli, approve
     assert verified.returncode == 0, verified.stdout
 
 
-@pytest.mark.parametrize("output", ["table", "markdown"])
-def test_show_includes_the_approval(here: InProcessCli, approver: dict[str, str], output: str) -> None:
-    def show(run: str) -> str:
-        return " ".join(here.run("show", run, "--output", output).stdout.split())
+def test_show_includes_approval_and_next_step(here: InProcessCli, approver: dict[str, str]) -> None:
+    def show(run: str, *options: str, **environment: str) -> str:
+        result = here.run("show", run, *options, **environment)
+        return " ".join((result.stdout + result.stderr).split())
 
-    first = request_approval(here)
+    first, name = request_approval(here), here.cli.branch
     assert "needs approval, because the destination requires it for every change." in show(first)
+    assert f"apply-ledger approve tags/{first}" in show(first)
+    assert f"/runs/{first}/review" in show(first, INFRAHUB_SYNC_CACHE_DIR=str(here.cli.folder / "elsewhere"))
     here.cli.source({"name": "edge", "description": "b"})
     second = request_approval(here)
     assert f"Superseded by run {second}." in show(first)
-    for action in ("reject", "reopen"):
-        here.run(action, second, "--reason", f"CHG-{action}", **approver)
-    name = here.cli.branch
-    assert f"Rejected by {name}: CHG-reject Reopened by {name}: CHG-reopen" in show(second)
+    here.run("reject", second, "--reason", "CHG-1", **approver)
+    assert f"apply-ledger reopen {second}" in here.run("runs", "show", second).stderr
+    here.run("reopen", second, "--reason", "CHG-2", **approver)
+    assert f"Rejected by {name}: CHG-1 Reopened by {name}: CHG-2" in show(second)
+    third = request_approval(here)
+    here.run("approve", third, "--reason", "CHG-3", **approver)
+    assert f"Approved by {name}: CHG-3" in show(third, "--output", "markdown")
 
 
 def test_approver_does_not_run_the_committers_file(here: InProcessCli, approver: dict[str, str]) -> None:
