@@ -8,9 +8,9 @@ from consumers.writer.state.errors import WriterConfigurationError
 from consumers.writer.state.lease import LeaseKeeper, run_to_completion
 from consumers.writer.state.ports import LedgerPort
 from consumers.writer.state.settings import WriterSettings
+from ledger.approvals.rules import validate_approval_kinds
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import DestinationSchema
-from ledger.core.text import with_close_match
 from ledger.events.catalog import PolicyChanged, new_event
 from ledger.ownership.precedence import resolve_precedence
 
@@ -25,17 +25,8 @@ async def record_policy(
     Raises:
         WriterConfigurationError: The settings do not match the schema.
     """
-    if unknown := [
-        with_close_match(kind, schema.kinds) for kind in settings.approval_kinds if kind not in schema.kinds
-    ]:
-        raise WriterConfigurationError(
-            f"The destination's require_approval names the unknown kind {unknown[0]}.",
-            checked="require_approval.kinds in the settings",
-            expected="kinds of the destination's schema",
-            found=", ".join(unknown),
-            next_action="correct or remove the entry in the writer's apply-ledger.toml",
-        )
     try:
+        validate_approval_kinds(settings.require_approval, schema)
         precedence = settings.precedence and resolve_precedence(settings.precedence, schema)
     except ConfigurationError as exc:
         raise WriterConfigurationError(

@@ -122,12 +122,14 @@ class Context:
         ]
         if len(matches) == 1:
             return matches[0]
+        requested = f"{normalise_url(url) if url else 'any url'} [{branch or 'any branch'}]"
         raise ConfigurationError(
-            "Several destinations are declared." if matches else "The requested destination is not declared.",
+            "Several destinations are declared." if matches else f"The destination {requested} is not declared.",
             checked="the declared destinations",
-            expected=f"one match for {normalise_url(url) if url else 'any url'} [{branch or 'any branch'}]",
+            expected=f"one match for {requested}",
             found=", ".join(str(item.binding) for item in declared),
-            next_action="choose one with --url and --branch, or add a [[destination]] to the settings",
+            next_action="choose one with --url and --branch (url and branch in a [[sync]]), "
+            "or add a [[destination]] to the settings",
         )
 
     def get_destination(self, binding: DestinationBinding, config_file: Path | None = None) -> DestinationSettings:

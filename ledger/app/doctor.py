@@ -1,4 +1,4 @@
-"""Read-only checks of an installation: destinations, source, ledger, Kafka and the artifact store."""
+"""Read-only checks of an installation: destinations, syncs, receivers, ledger, Kafka and the artifact store."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
 
-from consumers.infrahub.doctor import open_destination_checks
+from consumers.infrahub.doctor import Validator, open_destination_checks
 from consumers.service.topics import Verdict, check_topics
 from ledger.app.context import (
     Context,
@@ -21,17 +21,22 @@ from ledger.app.context import (
     open_infrahub_connector,
     require_ledger,
 )
-from ledger.core.diagnostics import Check, CheckResult, Diagnosis, failure, good, run_checks, warning
+from ledger.app.notifications.notifier import create_client
+from ledger.approvals.rules import validate_approval_kinds
+from ledger.core.diagnostics import Check, CheckResult, Diagnosis, failure, good, run_checks, skipped, warning
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count
+from ledger.events.approval_policy import ApprovalRules
+from ledger.ownership.precedence import resolve_precedence
 from ledger.settings.installation import DestinationSettings
 from ledger.settings.syncs import SyncSettings
 from ledger.store.diagnostics import DatabaseDiagnostics
 from producers.config.binding import resolve_file_token
 from producers.config.loader import LoadedConfiguration, load_configuration
 from producers.config.settings import expand_variables
-from producers.documents.reader import read_files
+from producers.documents.parser import parse_document
+from producers.documents.reader import DocumentFile, read_files
 from producers.extract.mapping import compile_mapping
 from producers.sources import Source, close_source, get_location, open_source
 from producers.sources.context import SourceContext
@@ -40,6 +45,7 @@ Results = AsyncGenerator[CheckResult, None]
 
 _MAPPING_CHECKS = ("kinds", "permissions")
 """The checks of a destination whose result depends on a sync's mapping."""
+_MAX_FINDINGS = 10
 
 
 class Doctor:
@@ -49,12 +55,15 @@ class Doctor:
         self._context = context
         self._settings = context.settings
 
-    async def check(self, config_file: Path | None = None, *, branch: str | None = None) -> Results:
+    async def check(
+        self, config_file: Path | None = None, *, branch: str | None = None, sync: str | None = None
+    ) -> Results:
         """Yield the result of each check as soon as it is known.
 
         Args:
             config_file: Check this sync's source, destination and kinds instead of all that the settings declare.
             branch: The branch of the sync's destination.
+            sync: Check only the ``[[sync]]`` of this name, and not the others.
 
         Raises:
             ConfigurationError: ``config_file`` is invalid. Any other problem is a failed check.
@@ -65,12 +74,11 @@ class Doctor:
         except ApplyLedgerError as exc:
             yield CheckResult("destinations", "declared", _diagnose(exc))
             destinations = []
-        syncs = self._settings.sync if loaded is None else ()
+        syncs = [entry for entry in self._settings.sync if loaded is None and sync in (None, entry.name)]
         skip = _MAPPING_CHECKS if syncs else ()
-        groups = [self._check_destination(destination, loaded, skip) for destination in destinations]
+        groups = [self._check_destination(item, loaded, skip, _get_policy_validators(item)) for item in destinations]
         groups += map(self._check_sync, syncs)
-        if loaded is not None:
-            groups.append(self._check_source(loaded, destinations))
+        groups.append(self._check_receivers() if loaded is None else self._check_source(loaded, destinations))
         for group in (*groups, self._check_ledger(), self._check_kafka(), self._check_artifact_store()):
             async with aclosing(group) as results:
                 async for result in results:
@@ -92,7 +100,11 @@ class Doctor:
         return self._settings.require_destinations()
 
     async def _check_destination(
-        self, destination: DestinationSettings, loaded: LoadedConfiguration | None, skip: Container[str]
+        self,
+        destination: DestinationSettings,
+        loaded: LoadedConfiguration | None,
+        skip: Container[str],
+        validators: Mapping[str, Validator],
     ) -> Results:
         subject = str(destination.binding)
         try:
@@ -101,8 +113,9 @@ class Doctor:
         except ApplyLedgerError as exc:
             yield CheckResult(subject, "settings", _diagnose(exc))
             return
+        identities = None if loaded is None else partial(_get_identifiers, loaded)
         async with (
-            open_destination_checks(infrahub, None if loaded is None else partial(_get_identifiers, loaded)) as checks,
+            open_destination_checks(infrahub, identities, validators=validators) as checks,
             aclosing(run_checks(subject, [check for check in checks if check.name not in skip])) as results,
         ):
             async for result in results:
@@ -120,9 +133,10 @@ class Doctor:
 
     async def _check_sync(self, entry: SyncSettings) -> Results:
         subject = f"the sync {entry.name}"
+        validators: dict[str, Validator] = {}
         try:
             if entry.config_file is None:
-                read_files(Path(str(entry.document)))
+                validators["document"] = partial(_validate_document, read_files(Path(str(entry.document))))
                 loaded, destination = None, self._context.select_destination(entry.url, entry.branch)
             else:
                 loaded = load_configuration(entry.config_file)
@@ -131,16 +145,25 @@ class Doctor:
             yield CheckResult(subject, "files", _diagnose(exc))
             return
         yield CheckResult(subject, "files", good(f"writes to {destination.binding} at '{entry.schedule}'"))
-        if loaded is None:
-            return
         # The destination has a report of its own, and its keep-alive check takes seconds.
-        async with aclosing(self._check_destination(destination, loaded, skip=["keep-alive"])) as results:
-            async for result in results:
-                if result.check in _MAPPING_CHECKS:
-                    yield replace(result, subject=subject)
-        async with aclosing(self._check_source(loaded, [destination])) as results:
-            async for result in results:
-                yield result
+        results = [result async for result in self._check_destination(destination, loaded, ["keep-alive"], validators)]
+        for name in validators or _MAPPING_CHECKS:
+            diagnoses = [result.diagnosis for result in results if result.check == name]
+            for diagnosis in diagnoses or [skipped("skipped because the settings check failed")]:
+                yield CheckResult(subject, name, diagnosis)
+        if loaded is not None:
+            async with aclosing(self._check_source(loaded, [destination])) as checks:
+                async for result in checks:
+                    yield result
+
+    async def _check_receivers(self) -> Results:
+        for receiver in self._settings.notification:
+            try:
+                create_client(receiver)
+                diagnosis = good("has a valid URL; nothing was sent")
+            except ApplyLedgerError as exc:
+                diagnosis = _diagnose(exc)
+            yield CheckResult("notifications", receiver.name, diagnosis)
 
     async def _check_source(self, loaded: LoadedConfiguration, destinations: Sequence[DestinationSettings]) -> Results:
         infrahub = None
@@ -255,5 +278,27 @@ def _get_identifiers(loaded: LoadedConfiguration, schema: DestinationSchema) -> 
     return {kind: tuple(mapping.get_identifiers(kind)) for kind in mapping.kinds}
 
 
+def _get_policy_validators(destination: DestinationSettings) -> dict[str, Validator]:
+    """Return the check of the settings that name kinds, if the destination has any."""
+
+    def validate(schema: DestinationSchema) -> Diagnosis:
+        try:
+            validate_approval_kinds(destination.require_approval, schema)
+            resolve_precedence(destination.precedence, schema)
+        except ApplyLedgerError as exc:
+            return _diagnose(exc)
+        return good("require_approval and precedence match the schema")
+
+    has_rules = isinstance(destination.require_approval, ApprovalRules) or destination.precedence.needs_schema
+    return {"policy": validate} if has_rules else {}
+
+
+def _validate_document(files: list[DocumentFile], schema: DestinationSchema) -> Sequence[Diagnosis]:
+    try:
+        return [good(format_count(len(parse_document(files, schema).operations), "operation"))]
+    except ApplyLedgerError as exc:
+        return [failure(finding.summary, finding.next_action) for finding in exc.findings[:_MAX_FINDINGS]]
+
+
 def _diagnose(error: ApplyLedgerError) -> Diagnosis:
-    return failure(error.findings[0].summary, error.next_action)
+    return failure(error.findings[0].summary, error.findings[0].next_action)

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from ledger.core.errors import ConfigurationError
 from ledger.core.schema import DestinationSchema
-from ledger.core.text import format_count
+from ledger.core.text import format_count, with_close_match
 from ledger.events.approval_policy import ApprovalPolicy, ApprovalRules
 from ledger.events.commit import Policy
 from ledger.plan.artifact.reader import PlanArtifact
@@ -57,6 +58,19 @@ def list_approval_reasons(
     if named and (kinds := named.intersection(_iter_changed_kinds(artifact, schema))):
         reasons.append(f"it changes {', '.join(sorted(kinds))}")
     return reasons
+
+
+def validate_approval_kinds(required: ApprovalPolicy | None, schema: DestinationSchema) -> None:
+    """Raise ``ConfigurationError`` if a rule names a kind that the schema lacks, and so could never match."""
+    kinds = required.kinds if isinstance(required, ApprovalRules) else ()
+    if unknown := [with_close_match(kind, schema.kinds) for kind in kinds if kind not in schema.kinds]:
+        raise ConfigurationError(
+            f"The destination's require_approval names the unknown kind {unknown[0]}.",
+            checked="require_approval.kinds in the settings",
+            expected="kinds of the destination's schema",
+            found=", ".join(unknown),
+            next_action="correct or remove the entry in apply-ledger.toml, and restart the worker",
+        )
 
 
 def has_changes(artifact: PlanArtifact | PlanContent) -> bool:

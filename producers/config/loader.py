@@ -157,7 +157,7 @@ def find_configuration(directory: Path, name: str) -> Path:
     paths = [path for path, document in _read_documents(directory) if document.get("name") == name]
     if len(paths) != 1:
         raise UsageError(
-            f"Found {len(paths) or 'no'} configurations named {name!r} in {directory}.",
+            f"Found {len(paths) or 'no'} configurations named {name!r} in {directory.absolute()}.",
             checked=f"the configuration files below {directory}",
             expected=f"exactly one config.yml with name {name!r}",
             found=", ".join(str(path) for path in paths) or "none",

@@ -239,7 +239,7 @@ class _Compiler:
                     f"The mapping of {name} has no field for the identifier {', '.join(missing)}.",
                     f"schema_mapping.{index} ({name}).fields",
                     f"a field for each identifier of the kind: {', '.join(identifiers)}",
-                    f"none for {', '.join(missing)}",
+                    f"no field for the identifier {', '.join(missing)}",
                 )
         declared, candidates = identifiers, self._collect_candidates(entries)
         if has_namespace(kind):

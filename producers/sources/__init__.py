@@ -136,7 +136,8 @@ def _load_factory(name: str) -> SourceFactory:
             checked="source.name",
             expected=f"exactly one installed source plug-in of that name (there are: {', '.join(installed)})",
             found=f"{name!r}, provided by {', '.join(sorted(targets)) or 'nothing'}",
-            next_action=f"install a package that provides {name!r} in the entry-point group {ENTRY_POINT_GROUP}",
+            next_action=f"use one of {', '.join(installed)}, or install a package that provides {name!r} "
+            f"in the entry-point group {ENTRY_POINT_GROUP}",
         )
     factory: SourceFactory = matches[0].load()
     return factory

@@ -56,7 +56,7 @@ class FileSource:
                 f"The source file {path} does not exist.",
                 checked=f"the endpoint {endpoint!r} of the source",
                 expected=f"a file {path.name} in {self._directory}",
-                found=f"no file {path.name}",
+                found=f"no such file: {path.name}",
                 next_action="restore the file, or correct the mapping or the directory",
             )
         return path

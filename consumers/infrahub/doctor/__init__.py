@@ -5,30 +5,36 @@ Later checks depend on earlier ones, so that each problem is reported once.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
+from functools import partial
 
 from consumers.infrahub.adapter.connection import open_gateway
 from consumers.infrahub.client.settings import InfrahubSettings
 from consumers.infrahub.client.transport import KEEPALIVE_SECONDS
 from consumers.infrahub.doctor.account import AccountChecks
-from consumers.infrahub.doctor.kinds import Identities, KindChecks
+from consumers.infrahub.doctor.kinds import Identities, KindChecks, Validator
 from consumers.infrahub.doctor.reachability import ReachabilityChecks
 from consumers.infrahub.doctor.server import ServerChecks
 from ledger.core.diagnostics import Check
 
-__all__ = ["Identities", "open_destination_checks"]
+__all__ = ["Identities", "Validator", "open_destination_checks"]
 
 
 @asynccontextmanager
 async def open_destination_checks(
-    settings: InfrahubSettings, identities: Identities | None, *, keepalive: float = KEEPALIVE_SECONDS
+    settings: InfrahubSettings,
+    identities: Identities | None,
+    *,
+    validators: Mapping[str, Validator] | None = None,
+    keepalive: float = KEEPALIVE_SECONDS,
 ) -> AsyncIterator[Sequence[Check]]:
     """Yield the checks of a destination, and close their connections when the context exits.
 
     Args:
         settings: The destination's settings.
         identities: Provides the kinds of a sync configuration. If None, the checks of kinds are skipped.
+        validators: Further checks that need the schema, by name.
         keepalive: Seconds for which the client reuses an idle connection.
 
     Raises:
@@ -53,4 +59,5 @@ async def open_destination_checks(
             Check("schema", kinds.check_schema, needs=("token", "branch")),
             Check("kinds", kinds.check_keys, needs=("schema",)),
             Check("permissions", kinds.check_permissions, needs=("schema", "token")),
+            *(Check(name, partial(kinds.validate, item), ("schema",)) for name, item in (validators or {}).items()),
         )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal
@@ -18,6 +19,9 @@ from ledger.plan.validation.values import find_reserved_names
 
 Identities = Callable[[DestinationSchema], Mapping[str, Sequence[str]]]
 """Given a schema, returns the identity fields of each kind that a configuration writes."""
+
+Validator = Callable[[DestinationSchema], Diagnosis | Sequence[Diagnosis]]
+"""Checks a setting or a document against a schema."""
 
 Convergence = Literal["human-friendly id", "constraint", "nothing"]
 
@@ -76,6 +80,10 @@ class KindChecks:
         self._schema = await fetch_schema(self._gateway)
         nodes = sum(kind.is_node for kind in self._schema.kinds.values())
         return good(f"{nodes:,} kinds, hash {self._schema.hash}", kinds=nodes, hash=self._schema.hash)
+
+    async def validate(self, validator: Validator) -> Diagnosis | Sequence[Diagnosis]:
+        """Run a caller's check on the schema."""
+        return await asyncio.to_thread(validator, self._schema or await fetch_schema(self._gateway))
 
     async def check_keys(self) -> Diagnosis | Sequence[Diagnosis]:
         """Check that the identity of each configured kind covers one of its keys."""

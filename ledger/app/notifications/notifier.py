@@ -38,7 +38,7 @@ class Notifier:
     def __init__(self, receiver: NotificationSettings, dashboard_url: str) -> None:
         self._receiver = receiver
         self._dashboard_url = dashboard_url
-        self._client = _create_client(receiver)
+        self._client = create_client(receiver)
         self._started = datetime.now(UTC)
 
     async def run_until(self, dsn: str, stop: asyncio.Event) -> None:
@@ -100,7 +100,8 @@ class Notifier:
         return sent.is_set()
 
 
-def _create_client(receiver: NotificationSettings) -> Apprise:
+def create_client(receiver: NotificationSettings) -> Apprise:
+    """Return a receiver's client. Raise ``ConfigurationError`` if Apprise is missing or the URL is invalid."""
     try:
         from apprise import Apprise, AppriseAsset
     except ImportError:

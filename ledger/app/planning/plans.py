@@ -28,7 +28,9 @@ from ledger.app.context import (
     open_infrahub_connector,
 )
 from ledger.app.lookup import (
+    RunNotFoundError,
     find_plan_origin,
+    find_run_binding,
     find_run_directory,
     format_plan_command,
     get_run_name,
@@ -41,7 +43,7 @@ from ledger.app.ownership.convergence import check_convergence
 from ledger.app.ownership.service import OwnershipService
 from ledger.app.planning.documents import DocumentSource, plan_document, validate_document_source
 from ledger.app.planning.policy import describe_approval, predict_policy, read_rejection_notes
-from ledger.approvals.rules import list_approval_reasons
+from ledger.approvals.rules import list_approval_reasons, validate_approval_kinds
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding
 from ledger.core.text import format_count
@@ -261,6 +263,9 @@ class Plans:
         from producers.planning.sync import PlanOptions
 
         async with open_reader(infrahub, schema_cache=get_schema_cache()) as reader:
+            # A writer with this mistake would leave the run queued, and a scheduled sync would not report it.
+            if required := self._settings.get_declared_policy(reader.binding).get("require_approval"):
+                validate_approval_kinds(required, await reader.schema())
             # Take the position first, so that writes during the read count as newer than the plan.
             position, baseline = await self._read_baseline(reader.binding, name)
             ownership = await self._read_ownership(reader.binding, name, apply_here=apply_here)
@@ -370,7 +375,10 @@ class Plans:
             RunNotFoundError: There is no such plan.
             PlanArtifactError: The plan cannot be read.
         """
-        run_dir = find_run_directory(self._settings.cache_dir, run)
+        try:
+            run_dir = find_run_directory(self._settings.cache_dir, run)
+        except RunNotFoundError as exc:
+            raise await self._link_stored_plan(run, exc) from None
         plan = await asyncio.to_thread(read_saved_plan, run_dir)
         if (run_dir / RUN_FILE).exists():  # A plan from another tool may have none.
             try:
@@ -378,6 +386,20 @@ class Plans:
             except RunDirectoryError as exc:
                 plan = replace(plan, problems=(*plan.problems, *exc.findings))
         return Review(get_run_name(run_dir), plan, await self._load_review_context(plan), read_plan_origin(run_dir))
+
+    async def _link_stored_plan(self, run: str, error: RunNotFoundError) -> RunNotFoundError:
+        """Return ``error``, or one with a link to the ledger's copy if the run was committed from somewhere else."""
+        with suppress(ApplyLedgerError):
+            ledger, run_id = await self._context.get_existing_ledger(), parse_run_id(run)
+            url = self._settings.build_review_url((await find_run_binding(ledger, run_id)).id, run_id)
+            return RunNotFoundError(
+                f"Run {run_id} is committed, but its files are not in {self._settings.cache_dir}.",
+                checked=error.checked,
+                expected=error.expected,
+                found=error.found,
+                next_action=f"review it at {url} or set INFRAHUB_SYNC_CACHE_DIR to the directory that has it",
+            )
+        return error
 
     async def _warn_about_rewrites(self, binding: DestinationBinding, run_dir: Path) -> None:
         if not ledger_exists(self._settings):

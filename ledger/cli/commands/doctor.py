@@ -39,7 +39,7 @@ def doctor(
     branch: SyncBranchOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
-    """Check the declared destinations and the ledger. Nothing is written, and no secret is shown.
+    """Check the destinations, syncs, receivers and ledger. Nothing is written, and no secret is shown.
 
     With --name or --config-file, check that sync's source and destination: whether its kinds exist, how their objects
     are matched, and whether the account may write them. The exit code is 1 if a check fails. Warnings do not change it.
@@ -48,10 +48,14 @@ def doctor(
     results: list[CheckResult] = []
 
     async def check(app: Application) -> None:
-        path = select_config(app, name, config_file, directory) if name or config_file or directory else None
+        path = sync = None
+        if any(entry.name == name for entry in app.settings.sync) and not (config_file or directory or branch):
+            sync = name
+        elif name or config_file or directory:
+            path = select_config(app, name, config_file, directory)
         if output is OutputFormat.NDJSON:
             write_stream_header("doctor")
-        async with aclosing(app.doctor.check(path, branch=branch)) as checks:
+        async with aclosing(app.doctor.check(path, branch=branch, sync=sync)) as checks:
             async for result in checks:
                 results.append(result)
                 if output is OutputFormat.TABLE:

@@ -116,3 +116,33 @@ def test_unreadable_source_fails_source_checks(cli: CommandLine, here: InProcess
 def test_conflicting_options_are_rejected(cli: CommandLine, here: InProcessCli) -> None:
     assert here.run("doctor", "--name", "tags", "--config-file", "config.yml").returncode == 64
     assert here.run("doctor", "--branch", "lab").returncode == 1  # Reported as a failed check.
+
+
+def test_mistakes_in_policy_document_and_receiver_fail(cli: CommandLine, here: InProcessCli) -> None:
+    settings = f"""
+        notification = [{{ name = "chat", url_env = "CHAT_URL" }}]
+        sync = [
+            {{ name = "tags", document = "tags.yml", schedule = "@daily" }},
+            {{ name = "other", document = "missing.yml", schedule = "@daily" }},
+        ]
+        [[destination]]
+        url = "{cli.sandbox.url}"
+        branch = "{cli.branch}"
+        require_approval = {{ kinds = ["KIND"] }}
+    """
+
+    def check(kind: str, **environment: str) -> list[dict[str, Any]]:
+        (cli.folder / "apply-ledger.toml").write_text(settings.replace("KIND", kind))
+        (cli.folder / "tags.yml").write_text(
+            json.dumps({"@type": "upsert", "object": kind, "value": {"a": {"name": "a"}}})
+        )
+        checks = _parse_checks(here.run("doctor", "--name", "tags", "--output", "json", **environment).stdout)
+        assert checks["destination", "files"]["subject"] == "the sync tags"
+        return [checks["destination", name] for name in ("policy", "document", "chat")]
+
+    assert [item["verdict"] for item in check("BuiltinTag", CHAT_URL="json://chat.example")] == ["good"] * 3
+    policy, document, receiver = check("BuiltinTags")
+    assert [item["verdict"] for item in (policy, document, receiver)] == ["failure"] * 3
+    assert all("did you mean BuiltinTag?" in item["found"] for item in (policy, document))
+    assert "CHAT_URL is unset" in receiver["found"]
+    assert check("BuiltinTag", INFRAHUB_API_TOKEN="wrong")[1]["verdict"] == "skipped"

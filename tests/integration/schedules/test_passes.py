@@ -20,6 +20,7 @@ from ledger.app.schedules import service
 from ledger.app.schedules.service import SyncStatus
 from ledger.app.submit import Submitter
 from ledger.app.tokens import Role
+from ledger.events.approval_policy import ApprovalRules
 from ledger.settings.installation import DestinationSettings
 from scripts.paths import ROOT
 from tests.support.harness.cli import TOKEN, CommandLine, _check_server
@@ -266,7 +267,7 @@ async def test_doctor_checks_mapping_source_and_file_of_scheduled_sync(site: Ins
     (site.cli.folder / "data/tags.jsonl").unlink()
     failures = await find_failures()
     assert "did you mean description?" in failures["kinds"]
-    assert "no file tags.jsonl" in failures["endpoints"]
+    assert "no such file: tags.jsonl" in failures["endpoints"]
     config.unlink()
     assert list(await find_failures()) == ["files"]
 
@@ -278,6 +279,15 @@ async def test_sync_without_url_uses_the_only_destination(site: Installation, mo
     async with Application.open(site.app.settings.model_copy(update={"destination": (destination,)})) as app:
         assert (await Installation(app, site.cli).sync()).state == "in_sync"
     assert len(site.read()) == 3
+
+
+async def test_misspelt_approval_kind_fails_the_pass(site: Installation) -> None:
+    rules = ApprovalRules(kinds=["BuiltinTags"])
+    destination = DestinationSettings(url=site.cli.sandbox.url, branch=site.cli.branch, require_approval=rules)
+    async with Application.open(site.app.settings.model_copy(update={"destination": (destination,)})) as app:
+        status = await Installation(app, site.cli).plan()
+    assert (status.state, status.last_run) == ("failing", None)
+    assert "did you mean BuiltinTag?" in str(status.error)
 
 
 async def test_home_links_to_the_plan_that_skipped_objects(

@@ -54,7 +54,7 @@ async def test_ff13_all_mapping_errors_are_reported_before_reading(tmp_path: Pat
             "schema_mapping.3 (BuiltinTag).descripton",
             "an unknown field: descripton (did you mean description?)",
         ),
-        ("schema_mapping.3 (BuiltinTag).fields", "none for name"),
+        ("schema_mapping.3 (BuiltinTag).fields", "no field for the identifier name"),
         ("schema_mapping.4 (IpamPrefix).prefix", "reference BuiltinTag"),
         ("schema_mapping.4 (IpamPrefix).utilization", "a read-only field"),
         ("schema_mapping.4 (IpamPrefix).parent", "a read-only field"),
