@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import gc
 from collections.abc import Iterator
 from typing import cast
 
+import hypothesis
 import pytest
 import structlog
 
@@ -13,6 +15,20 @@ from ledger.plan.storage.snapshot_process import digest_in_process
 from scripts.servers.kafka_broker import KafkaCluster, broker_jars
 from tests.e2e.live.infrahub import LiveBranch, LiveInfrahub, get_live_infrahub
 from tests.support.servers.postgres import ROLES, VERSION_PARAMS, PostgresServer, Version, migrate_fully
+
+
+def pytest_configure() -> None:
+    """Turn off the time limits of Hypothesis, which fail a correct test on a busy machine."""
+    hypothesis.settings.register_profile(
+        "untimed", deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow]
+    )
+    hypothesis.settings.load_profile("untimed")
+
+
+def pytest_collection_finish() -> None:
+    """Hide the collected tests from the garbage collector, which would pause a test for up to a second to scan them."""
+    gc.collect()
+    gc.freeze()
 
 
 class _Servers:

@@ -17,7 +17,7 @@ from consumers.writer.state.ports import postgres_connector
 from consumers.writer.state.progress import WriterProgress
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
-from tests.support.harness.real_writer import opener_for, short_times
+from tests.support.harness.real_writer import build_writer_settings, opener_for
 
 
 @dataclass(frozen=True)
@@ -39,7 +39,7 @@ def run(config: WorkerConfig, connection: Connection) -> None:
 
 
 async def _serve(config: WorkerConfig, connection: Connection) -> None:
-    settings = short_times(Path(config.root), **config.timeouts)
+    settings = build_writer_settings(Path(config.root), **config.timeouts)
     writer = BindingWriter(
         config.dsn,
         DestinationBinding(url=config.url, branch=config.branch),

@@ -17,7 +17,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from consumers.sandbox.faults import FaultRule
 from scripts.servers.kafka_broker import KafkaCluster, free_ports
 from tests.e2e.cli.conftest import cli, cli_database, cli_sandbox
-from tests.support.harness.cli import CommandLine
+from tests.support.harness.cli import SHORT_LEASE_VARIABLES, CommandLine
 
 __all__ = ["cli", "cli_database", "cli_sandbox"]
 
@@ -271,6 +271,7 @@ def _holds_lease(cli: CommandLine, port: int) -> bool:
 def test_g04_second_worker_finishes_run_of_killed_worker(
     through_kafka: CommandLine,
 ) -> None:
+    through_kafka.variables |= SHORT_LEASE_VARIABLES
     cli = through_kafka
     cli.source(*({"name": f"tag-{number:02}"} for number in range(30)))
     planned = cli.plan()

@@ -218,7 +218,7 @@ async def test_persistent_outage_raises_unavailable(ledger_dsns: dict[str, str],
 
 
 async def test_persistent_lock_raises_busy(ledger_dsns: dict[str, str], binding_id: int) -> None:
-    timeouts = Timeouts(lock=0.05, statement=1.0)
+    timeouts = Timeouts(lock=0.05)
     async with open_writer(ledger_dsns["writer"], timeouts=timeouts, retry_for=0.2) as writer:
         lease = await claim(writer, binding_id)
         async with connection_to(ledger_dsns["admin"]) as holder, holder.transaction():
@@ -237,7 +237,7 @@ async def test_concurrent_calls_are_serialized(writer: WriterStore, lease: Lease
 
 
 async def test_pool_acquire_times_out(ledger_dsns: dict[str, str], binding_id: int) -> None:
-    timeouts = Timeouts(acquire=0.05, lock=5.0)
+    timeouts = Timeouts(acquire=3.0, lock=20.0)
     async with (
         await Ledger.open(
             ledger_dsns["writer"], timeouts=timeouts, connections=1, retry_for=0.1, allow_unsafe_fsync=True

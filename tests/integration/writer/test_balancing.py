@@ -16,7 +16,7 @@ from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.store.ledger import Ledger
-from tests.support.harness.real_writer import TOKEN, opener_for, short_times
+from tests.support.harness.real_writer import TOKEN, build_writer_settings, opener_for
 from tests.support.ledgers.store import BINDING
 from tests.support.waiting import until, until_true
 
@@ -36,7 +36,7 @@ async def ledger(postgres18_ledger_dsns: dict[str, str]) -> AsyncIterator[Ledger
 @asynccontextmanager
 async def run_worker(dsn: str, ledger: Ledger, root: Path) -> AsyncIterator[LoadBalancer]:
     """Run a worker for all bindings for the duration of the block."""
-    settings = short_times(root, lease_ttl=60.0)  # Bindings must move by release, not by expiry.
+    settings = build_writer_settings(root, lease_ttl=600.0)  # Bindings must move by release, not by expiry.
     balancer, stop = LoadBalancer(BINDINGS, TIMES), asyncio.Event()
     writers = [_writer(dsn, binding, balancer, settings) for binding in BINDINGS]
     tasks = [

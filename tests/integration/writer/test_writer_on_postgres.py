@@ -18,7 +18,7 @@ from ledger.events.commit import Policy
 from ledger.store.ledger import Ledger
 from tests.resilience.faults.evidence import assert_invariants, mixed_operations
 from tests.support.harness.memory_writer import ScriptedFailpoints
-from tests.support.harness.real_writer import RealWriter
+from tests.support.harness.real_writer import SHORT_LEASE, RealWriter
 from tests.support.ledgers.store import connection_to
 from tests.support.plans.inventory_operations import (
     changed_manufacturer,
@@ -166,6 +166,7 @@ async def test_converge_retries_until_success(real: RealWriter) -> None:
 
 @pytest.mark.rules("G4")
 async def test_timed_out_request_is_unknown(real: RealWriter) -> None:
+    real.changes |= SHORT_LEASE
     await real.commit("run-1", [manufacturer("Juniper")])
     real.sandbox.faults.add(FaultRule(branch=real.branch, hold="before-answer"))
     assert (await real.writer().drain("run-1", by="ada")).ending == "run.interrupted"
@@ -196,8 +197,6 @@ async def test_stop_command_reaches_running_worker(real: RealWriter) -> None:
     await real.commit("run-1", [manufacturer(f"maker-{number}") for number in range(4)])
     held = real.sandbox.faults.add(FaultRule(branch=real.branch, nth=2, hold="before-answer"))
     stop = asyncio.Event()
-    real.changes["request_timeout"] = 5.0
-    real.changes["lease_ttl"] = 20.0
     worker = asyncio.create_task(Worker([real.writer()]).run_until(stop))
     assert await asyncio.to_thread(held.wait_reached, 30.0)
     await real.ledger.submit_stop(await real.binding_id(), run_id="run-1", by="grace", reason="window closed")

@@ -12,6 +12,7 @@ from tests.resilience.faults.conftest import Content, StartWriter
 from tests.resilience.faults.evidence import assert_invariants, commit_mixed, list_crash_outcomes
 from tests.resilience.faults.writer_process import WAITING
 from tests.support.harness.real_writer import RealWriter
+from tests.support.ledgers.store import expire_lease
 from tests.support.waiting import until_true
 
 pytestmark = [pytest.mark.faults, pytest.mark.integration]
@@ -43,11 +44,17 @@ CASES = [pytest.param(*point, marks=() if point == FAST_POINT else pytest.mark.s
 @pytest.mark.rules("G3", "G4", "G5", "G6", "G7", "P124")
 @pytest.mark.parametrize(("point", "occurrence"), CASES, ids=str)
 async def test_g04_successor_recovers_after_kill_at_failpoint(
-    disturbed: RealWriter, undisturbed: Content, start_writer: StartWriter, point: Failpoint, occurrence: int
+    disturbed: RealWriter,
+    undisturbed: Content,
+    start_writer: StartWriter,
+    administrator: Any,
+    point: Failpoint,
+    occurrence: int,
 ) -> None:
     operations = await commit_mixed(disturbed, "run-1")
     killed = start_writer("run-1", point=point, occurrence=occurrence)
     assert await killed.wait_for_exit() == (-signal.SIGKILL, "")
+    await expire_lease(administrator, await disturbed.binding_id())
 
     if (await disturbed.kinds("run-1"))[-1] != "run.applied":
         assert await start_writer("run-1").wait_for_exit() == (0, "run.applied")
@@ -63,20 +70,19 @@ async def test_g04_successor_recovers_after_kill_at_failpoint(
 )
 @pytest.mark.slow
 async def test_g04_successor_recovers_after_kill_during_takeover(
-    disturbed: RealWriter, undisturbed: Content, start_writer: StartWriter, point: Failpoint
+    disturbed: RealWriter, undisturbed: Content, start_writer: StartWriter, administrator: Any, point: Failpoint
 ) -> None:
     operations = await commit_mixed(disturbed, "run-1")
     first = start_writer("run-1", point=Failpoint.AFTER_WRITE_BEFORE_APPEND, occurrence=2)
     assert (await first.wait_for_exit())[0] == -signal.SIGKILL
+    await expire_lease(administrator, await disturbed.binding_id())
     second = start_writer("run-1", point=point)
     assert (await second.wait_for_exit())[0] == -signal.SIGKILL
+    await expire_lease(administrator, await disturbed.binding_id())
     assert await start_writer("run-1").wait_for_exit() == (0, "run.applied")
     await assert_invariants(disturbed, "run-1", operations)
     assert disturbed.content() == undisturbed
     assert len(list_crash_outcomes(await disturbed.events("run-1"))) == 1
-
-
-_END_THE_LEASE = "update ledger.binding set lease_expires_at = clock_timestamp() where lease_owner is not null"
 
 
 async def _is_recorded(real: RealWriter, operation_id: str) -> bool:
@@ -101,14 +107,9 @@ async def _until_an_append_waits(administrator: Any) -> None:
 async def test_g04_append_committed_after_kill_is_not_duplicated(
     disturbed: RealWriter, undisturbed: Content, start_writer: StartWriter, administrator: Any
 ) -> None:
-    """The append commits after the writer's death, and nothing is recorded twice.
-
-    A long lease prevents renewals from interfering. The test expires it once the writer is dead.
-    """
+    """The append commits after the writer's death, and nothing is recorded twice."""
     operations = await commit_mixed(disturbed, "run-1")
-    writer = start_writer(
-        "run-1", point=Failpoint.AFTER_WRITE_BEFORE_APPEND, occurrence=2, action="wait", lease_ttl=90.0
-    )
+    writer = start_writer("run-1", point=Failpoint.AFTER_WRITE_BEFORE_APPEND, occurrence=2, action="wait")
     await writer.expect_message(WAITING)
     async with administrator.transaction():
         await administrator.execute("select from ledger.binding for update")
@@ -117,7 +118,7 @@ async def test_g04_append_committed_after_kill_is_not_duplicated(
         writer.send_signal(signal.SIGKILL)
         assert await writer.wait_for_exit() == (-signal.SIGKILL, "")
     await until_true(lambda: _is_recorded(disturbed, operations[1].operation_id))
-    await administrator.execute(_END_THE_LEASE)
+    await expire_lease(administrator, await disturbed.binding_id())
     assert await start_writer("run-1").wait_for_exit() == (0, "run.applied")
     await assert_invariants(disturbed, "run-1", operations)
     assert disturbed.content() == undisturbed

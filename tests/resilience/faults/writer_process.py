@@ -22,7 +22,7 @@ from consumers.writer.state.ports import postgres_connector
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.store.db.errors import FencedWriterError, LeaseHeldError
-from tests.support.harness.real_writer import opener_for, short_times
+from tests.support.harness.real_writer import SHORT_LEASE, build_writer_settings, opener_for
 
 Action = Literal["kill", "freeze", "wait"]
 WAITING = "waiting"
@@ -43,7 +43,6 @@ class Task:
     occurrence: int = 1
     action: Action = "kill"
     retake: bool = True
-    lease_ttl: float | None = None
 
 
 class FaultHook:
@@ -89,8 +88,8 @@ def run(task: Task, connection: Connection) -> None:
 
 async def _work(task: Task, connection: Connection) -> str:
     """Drain until the run has ended, waiting for the lease and reclaiming it if the task allows."""
-    longer = {} if task.lease_ttl is None else {"lease_ttl": task.lease_ttl}
-    settings = short_times(Path(task.root), **longer)
+    # A frozen writer must find its own deadline passed when it wakes, so its lease expires in real time.
+    settings = build_writer_settings(Path(task.root), **(SHORT_LEASE if task.action == "freeze" else {}))
     writer = BindingWriter(
         task.dsn,
         DestinationBinding(url=task.url, branch=task.branch),

@@ -19,7 +19,7 @@ from ledger.store.db.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
 from ledger.store.writer import WriterStore
 from tests.support.harness.memory_writer import ScriptedFailpoints
-from tests.support.harness.real_writer import RealWriter
+from tests.support.harness.real_writer import SHORT_LEASE, RealWriter
 from tests.support.ledgers.store import claim, connection_to
 from tests.support.plans.inventory_operations import manufacturer
 from tests.support.servers.database_faults import refusing
@@ -43,7 +43,9 @@ async def small(
     database: SmallDatabase, sandbox: RunningSandbox, branch: str, tmp_path: Path
 ) -> AsyncIterator[RealWriter]:
     async with await Ledger.open(database.writer) as ledger:
-        yield RealWriter(dsn=database.writer, ledger=ledger, sandbox=sandbox, branch=branch, root=tmp_path)
+        yield RealWriter(
+            dsn=database.writer, ledger=ledger, sandbox=sandbox, branch=branch, root=tmp_path, changes=dict(SHORT_LEASE)
+        )
 
 
 async def _is_applied(real: RealWriter) -> bool:

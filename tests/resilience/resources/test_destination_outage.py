@@ -22,7 +22,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.destination import DestinationOpener, DestinationUnavailableError, DispatchGuard, OpenDestination
 from tests.resilience.resources.program import call, plan
 from tests.support.harness.cli import CommandLine
-from tests.support.harness.real_writer import TOKEN, RealWriter, settings_for
+from tests.support.harness.real_writer import SHORT_LEASE, TOKEN, RealWriter, settings_for
 from tests.support.plans.inventory_operations import manufacturer
 from tests.support.servers.raw_http import Behaviour, hang, raw_server, respond, respond_slowly
 from tests.support.waiting import until, until_true
@@ -108,7 +108,7 @@ Outage = Callable[[], AbstractAsyncContextManager[str]]
     ids=lambda f: f.__name__[1:].replace("_", " "),
 )
 async def test_g10_commands_wait_until_destination_is_back(real: RealWriter, outage: Outage) -> None:
-    real.changes |= {"open_attempts": 1}
+    real.changes |= {**SHORT_LEASE, "open_attempts": 1}
     await real.commit("run-1", [manufacturer("first")])
     stop = asyncio.Event()
     async with outage() as url:

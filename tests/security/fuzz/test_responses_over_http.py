@@ -24,6 +24,7 @@ from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, lab_settings
 from tests.support.plans.lab_schema import lab_document
 from tests.support.servers.raw_http import Behaviour, RawServer, disconnect, hang, raw_server, respond
 from tests.support.servers.sandbox import build_settings_lookup
+from tests.support.waiting import skip_time
 
 UPDATE, OPERATION = FORMS[0]
 CONFIRMED = json.dumps({"data": {UPDATE.field: {"ok": True, "object": {"id": UPDATE.node_id}}}}).encode()
@@ -72,11 +73,11 @@ Apply = Callable[[], Any]
 
 
 @asynccontextmanager
-async def destination(deadline: float = 5) -> AsyncIterator[tuple[RawServer, Apply]]:
+async def destination() -> AsyncIterator[tuple[RawServer, Apply]]:
     """Yield a server that has already served its schema, and a function that writes one update."""
     async with raw_server() as server:
         server.behaviours.append(SCHEMA)
-        settings = lab_settings(url=server.url, token=TOKEN, attempts=1, request_timeout=deadline)
+        settings = lab_settings(url=server.url, token=TOKEN, attempts=1, request_timeout=60)
         binding = DestinationBinding(url=server.url, branch="lab1")
         async with InfrahubOpener(build_settings_lookup(settings))(binding, run_id=RUN_ID, guard=Guard()) as opened:
 
@@ -196,7 +197,7 @@ async def test_g06_unsolicited_confirmation_is_ignored(first: bytes) -> None:
 @pytest.mark.rules("G5", "P128")
 @pytest.mark.parametrize("begun", [b"", OK, framed(CONFIRMED)[:-1]], ids=["nothing", "a head", "all but a byte"])
 async def test_g05_late_response_is_unknown_and_discarded(begun: bytes) -> None:
-    async with destination(deadline=0.3) as (server, apply):
+    async with destination() as (server, apply):
 
         async def late(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             writer.write(begun)
@@ -204,7 +205,8 @@ async def test_g05_late_response_is_unknown_and_discarded(begun: bytes) -> None:
             await hang(server.ended)(reader, writer)
 
         server.behaviours.extend([late, sends(COMPLETE["length"])])
-        assert [await apply(), await apply()] == ["unknown", "applied"]
+        first, _ = await asyncio.gather(apply(), skip_time(60, when=lambda: len(server.requests) == 2))
+        assert [first, await apply()] == ["unknown", "applied"]
         assert server.connections == 2, "a connection with a pending response is not reused"
 
 

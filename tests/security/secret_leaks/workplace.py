@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.security.secret_leaks import canaries
+from tests.support.harness.cli import SHORT_LEASE_VARIABLES
 from tests.support.harness.fork_server import get_fork_server
 
 PROGRAM = (sys.executable, "-X", "faulthandler", "-m", "ledger.cli.main")
@@ -67,8 +68,7 @@ class Workplace:
             "ALL_PROXY": proxy,
             "INFRAHUB_SYNC_CACHE_DIR": str(self.runs),
             "APPLY_LEDGER_DATA_DIR": str(self.data_dir),
-            "APPLY_LEDGER_WRITER__LEASE_TTL": "6",
-            "APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "2",
+            **SHORT_LEASE_VARIABLES,
             "APPLY_LEDGER_WRITER__MARGIN": "1",
             "APPLY_LEDGER_WRITER__SETTLE_SECONDS": "0.2",
             "XDG_CONFIG_HOME": str(self.folder / "config"),

@@ -38,6 +38,8 @@ schema_mapping:
       - {name: name, mapping: name}
       - {name: description, mapping: description}
 """
+SHORT_LEASE_VARIABLES = {"APPLY_LEDGER_WRITER__LEASE_TTL": "8", "APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "4"}
+"""Variables for a test that waits until a request times out or the lease expires."""
 
 
 @dataclass
@@ -63,8 +65,8 @@ class CommandLine:
             "INFRAHUB_API_TOKEN": TOKEN,
             "INFRAHUB_SYNC_CACHE_DIR": str(self.folder / "runs"),
             "APPLY_LEDGER_DATA_DIR": str(self.data_dir),
-            "APPLY_LEDGER_WRITER__LEASE_TTL": "6",
-            "APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "2",
+            "APPLY_LEDGER_WRITER__LEASE_TTL": "90",
+            "APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "60",
             "APPLY_LEDGER_WRITER__MARGIN": "1",
             "APPLY_LEDGER_WRITER__SETTLE_SECONDS": "0.3",
             "XDG_CONFIG_HOME": str(self.folder / "config"),

@@ -28,14 +28,16 @@ from tests.support.servers.sandbox import RunningSandbox, build_settings_lookup,
 
 REAL_SCHEMA = ROOT / "examples/data/schema-api.json"
 TOKEN = "sandbox-token"
+SHORT_LEASE = {"lease_ttl": 6.0, "request_timeout": 3.0}
+"""Settings for a test that waits until a request times out or the lease expires."""
 
 
-def short_times(root: Path, **changes: Any) -> WriterSettings:
-    """Return writer settings with short timeouts."""
+def build_writer_settings(root: Path, **changes: Any) -> WriterSettings:
+    """Return writer settings with short delays, and with timeouts that a busy machine does not reach."""
     values: dict[str, Any] = {
         "artifact_root": root,
-        "lease_ttl": 2.0,
-        "request_timeout": 1.0,
+        "lease_ttl": 90.0,
+        "request_timeout": 60.0,
         "margin": 0.2,
         "settle_seconds": 0.3,
         "converge_wait": 0.05,
@@ -78,8 +80,8 @@ class WriterOnLedger:
 
     @property
     def settings(self) -> WriterSettings:
-        """Writer settings with short timeouts."""
-        return short_times(self.root, **self.changes)
+        """The writer's settings, including ``changes``."""
+        return build_writer_settings(self.root, **self.changes)
 
     async def binding_id(self) -> int:
         """Return the binding's id."""

@@ -201,7 +201,9 @@ async def claim(store: WriterStore, binding_id: int, owner: str = "writer-1", *,
 async def expire_lease(admin: Any, binding_id: int) -> None:
     """Move the end of the lease into the past, instead of waiting for it."""
     await admin.execute(
-        "update ledger.binding set lease_expires_at = clock_timestamp() - interval '1 ms' where id = $1", binding_id
+        "update ledger.binding set lease_expires_at = clock_timestamp() - interval '1 ms'"
+        " where id = $1 and lease_owner is not null",
+        binding_id,
     )
 
 

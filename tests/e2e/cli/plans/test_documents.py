@@ -27,7 +27,6 @@ SOURCE = ("--document", "sites.ndjson", "--name", "sites")
 
 @pytest.fixture(autouse=True)
 def _write_document(cli: CommandLine) -> None:
-    cli.variables |= {"APPLY_LEDGER_WRITER__LEASE_TTL": "90", "APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "30"}
     (cli.folder / "sites.ndjson").write_text(DOCUMENT)
 
 

@@ -22,7 +22,6 @@ def approver(cli: CommandLine, here: InProcessCli) -> dict[str, str]:
     """Require approval for a source, and return the environment of an approver."""
     declare(cli, '"always"')
     cli.source({"name": "edge", "description": "a"})
-    cli.variables |= {"APPLY_LEDGER_WRITER__LEASE_TTL": "120", "APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "30"}
     path = cli.folder / "token"
     path.touch(0o600)
     path.write_text(here.run("token", "create", cli.branch, "--role", "approver").stdout, encoding="utf-8")

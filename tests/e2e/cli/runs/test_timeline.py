@@ -10,7 +10,7 @@ import pytest
 
 from consumers.sandbox.faults import FaultAnswer, FaultRule
 from ledger.store.embedded.server import EmbeddedPostgres
-from tests.support.harness.cli import CommandLine, InProcessCli
+from tests.support.harness.cli import SHORT_LEASE_VARIABLES, CommandLine, InProcessCli
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
@@ -66,8 +66,6 @@ def test_g03_run_shows_actors_timeline_and_attempts(cli: CommandLine, here: InPr
 def test_stopped_run_shows_actor_and_reason(cli: CommandLine, here: InProcessCli) -> None:
     cli.source(*TAGS)
     planned, other = cli.plan(), cli.plan()
-    timeouts = {"APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "60", "APPLY_LEDGER_WRITER__LEASE_TTL": "120"}
-    cli.variables.update(timeouts)  # The response is held until all checks are done.
     held = cli.sandbox.faults.add(FaultRule(kind="BuiltinTag", branch=cli.branch, hold="before-answer"))
     applying = cli.start("apply", planned["run"], "--expected-checksum", planned["plan_checksum"])
     assert held.wait_reached(60)
@@ -133,6 +131,7 @@ def test_queued_command_is_shown_until_executed(cli: CommandLine, here: InProces
 @pytest.mark.rules("G4", "G5")
 @pytest.mark.slow
 def test_g04_killed_writer_leaves_operation_in_flight(cli: CommandLine, here: InProcessCli) -> None:
+    cli.variables |= SHORT_LEASE_VARIABLES
     cli.source(*TAGS)
     planned = cli.plan()
     held = cli.sandbox.faults.add(FaultRule(kind="BuiltinTag", branch=cli.branch, nth=2, hold="before-answer"))

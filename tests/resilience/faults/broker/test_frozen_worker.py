@@ -16,7 +16,7 @@ import pytest
 from consumers.sandbox.faults import FaultRule
 from scripts.servers.kafka_broker import KafkaCluster, free_ports
 from tests.e2e.cli.conftest import cli, cli_database, cli_sandbox
-from tests.support.harness.cli import CommandLine
+from tests.support.harness.cli import SHORT_LEASE_VARIABLES, CommandLine
 from tests.support.kafka.topics import new_topics
 
 __all__ = ["cli", "cli_database", "cli_sandbox"]
@@ -32,6 +32,7 @@ Workers = dict[int, subprocess.Popen[str]]
 async def workers(cli: CommandLine, kafka: KafkaCluster) -> Any:
     topics = await new_topics(kafka.bootstrap())
     cli.variables |= {
+        **SHORT_LEASE_VARIABLES,
         "APPLY_LEDGER_KAFKA__BROKERS": kafka.bootstrap(),
         "APPLY_LEDGER_KAFKA__COMMITS_TOPIC": topics.commits_topic,
         "APPLY_LEDGER_KAFKA__EVENTS_TOPIC": topics.events_topic,

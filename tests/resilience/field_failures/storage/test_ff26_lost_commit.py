@@ -13,7 +13,7 @@ from consumers.writer.worker import Worker
 from ledger.core.exit_codes import ExitCode
 from ledger.store.db.errors import AlarmError, DuplicateFactError, EventConflictError, LedgerUnavailableError
 from ledger.store.writer import WriterStore
-from tests.support.harness.real_writer import RealWriter
+from tests.support.harness.real_writer import SHORT_LEASE, RealWriter
 from tests.support.ledgers.store import applied, assert_chain_intact, claim, connection_to, open_writer
 from tests.support.plans.inventory_operations import deleted_manufacturer, manufacturer
 from tests.support.proxies.postgres import PostgresProxy, postgres_proxy
@@ -41,7 +41,7 @@ async def assert_recorded_once(real: RealWriter, run_id: str) -> None:
 @pytest.mark.parametrize("fault", ["lose response", "lose request"])
 async def test_ff26_run_survives_lost_database_message(real: RealWriter, fault: Any) -> None:
     """Each run loses a different message between the writer and the database."""
-    real.changes.update(settle_seconds=0.0, lease_ttl=20.0)
+    real.changes.update(settle_seconds=0.0)
     triggered = 0
     async with postgres_proxy(real.dsn) as (relay, dsn):
         for number in range(3, 40, 6):
@@ -62,7 +62,6 @@ async def test_ff26_run_survives_lost_database_message(real: RealWriter, fault: 
 async def test_ff26_run_survives_backend_termination_during_commit(
     real: RealWriter, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
-    real.changes.update(lease_ttl=20.0)
     await commit_plan(real, "run-1")
     async with held_commits(postgres18_ledger_dsns["admin"], "new.kind = 'operation.applied'") as held:
         draining = asyncio.create_task(real.writer().drain("run-1", by="ada"))
@@ -129,6 +128,7 @@ async def test_ff26_worker_recovers_from_outage_longer_than_lease(
     real: RealWriter, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
     """The worker resumes without intervention, with at most one unknown outcome."""
+    real.changes |= SHORT_LEASE
     await commit_plan(real, "run-1")
     stop, outage = asyncio.Event(), None
     async with postgres_proxy(real.dsn) as (relay, dsn), connection_to(postgres18_ledger_dsns["admin"]) as admin:

@@ -24,9 +24,9 @@ from ledger.store.db.pool import Session
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore
 from ledger.store.writer import WriterStore
-from tests.support.harness.cli import CommandLine
+from tests.support.harness.cli import SHORT_LEASE_VARIABLES, CommandLine
 from tests.support.harness.memory_writer import ScriptedFailpoints
-from tests.support.harness.real_writer import RealWriter
+from tests.support.harness.real_writer import SHORT_LEASE, RealWriter
 from tests.support.ledgers.store import connection_to
 from tests.support.plans.inventory_operations import manufacturer
 from tests.support.proxies.postgres import PostgresProxy, postgres_proxy
@@ -37,6 +37,7 @@ HANG_TIMEOUT = 30.0
 """Seconds after which a wait counts as a hang."""
 
 SHORT_TIMEOUTS = Timeouts(open=0.2, connect=0.5, acquire=0.1, lock=0.2, statement=0.4, grace=0.1)
+SHORT_ACQUIRE = Timeouts(acquire=3.0)
 
 
 @pytest.mark.rules("G4", "G11")
@@ -44,7 +45,7 @@ async def test_ff33_nested_use_of_single_connection_pool_does_not_hang(real: Rea
     """Paged reads release the connection between pages, and a truly nested call times out."""
     await real.commit("run-1", [manufacturer("first")])
     async with await Ledger.open(
-        real.dsn, connections=1, timeouts=SHORT_TIMEOUTS, retry_for=0.2, allow_unsafe_fsync=True
+        real.dsn, connections=1, timeouts=SHORT_ACQUIRE, retry_for=0.2, allow_unsafe_fsync=True
     ) as ledger:
         binding_id = await real.binding_id()
         async with asyncio.timeout(HANG_TIMEOUT):
@@ -52,7 +53,7 @@ async def test_ff33_nested_use_of_single_connection_pool_does_not_hang(real: Rea
     session = await Session.open(
         real.dsn,
         application_name="a pool of one",
-        timeouts=SHORT_TIMEOUTS,
+        timeouts=SHORT_ACQUIRE,
         connections=1,
         retry_for=0.2,
         allow_unsafe_fsync=True,
@@ -126,6 +127,7 @@ async def _drop_requests(relay: PostgresProxy) -> None:
 @pytest.mark.rules("G4", "G5")
 @pytest.mark.parametrize("point", [Failpoint.AFTER_RUN_STARTED, Failpoint.BEFORE_ADMISSION], ids=str)
 async def test_ff33_nothing_is_sent_during_ledger_outage(real: RealWriter, point: Failpoint) -> None:
+    real.changes |= SHORT_LEASE
     await real.commit("run-1", [manufacturer("first"), manufacturer("second")])
     failpoints, outage = ScriptedFailpoints(), []
     async with postgres_proxy(real.dsn) as (relay, dsn):
@@ -175,7 +177,7 @@ async def test_ff33_cancelled_queries_release_connections(
 async def test_ff33_lock_wait_times_out(real: RealWriter, postgres18_ledger_dsns: dict[str, str]) -> None:
     binding_id = await real.binding_id()
     async with (
-        await WriterStore.open(real.dsn, timeouts=SHORT_TIMEOUTS, retry_for=0.2, allow_unsafe_fsync=True) as writer,
+        await WriterStore.open(real.dsn, timeouts=Timeouts(lock=0.2), retry_for=0.2, allow_unsafe_fsync=True) as writer,
         connection_to(postgres18_ledger_dsns["admin"]) as holder,
         holder.transaction(),
     ):
@@ -191,6 +193,7 @@ async def test_ff33_lock_wait_times_out(real: RealWriter, postgres18_ledger_dsns
 @pytest.mark.rules("G3", "G4")
 async def test_ff33_worker_stops_during_ledger_outage(real: RealWriter) -> None:
     """The in-flight marker remains for the next writer to resolve."""
+    real.changes |= SHORT_LEASE
     await real.commit("run-1", [manufacturer("first"), manufacturer("second")])
     stop = asyncio.Event()
     held = real.sandbox.faults.add(FaultRule(branch=real.branch, hold="before-answer"))
@@ -206,7 +209,13 @@ async def test_ff33_worker_stops_during_ledger_outage(real: RealWriter) -> None:
     assert len(real.sent()) == 1
 
 
+@pytest.fixture
+def short_lease(cli: CommandLine) -> None:
+    cli.variables |= SHORT_LEASE_VARIABLES
+
+
 @pytest.mark.rules("G3", "G4", "P143")
+@pytest.mark.usefixtures("short_lease")
 def test_ff33_sigterm_records_outcome_of_hung_request(cli: CommandLine, service: subprocess.Popen[str]) -> None:
     """The service waits for the request timeout, records the outcome and exits."""
     cli.source(*({"name": name} for name in ("first", "second", "third")))

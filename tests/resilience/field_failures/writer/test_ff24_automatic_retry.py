@@ -15,7 +15,7 @@ from ledger.events.commit import Policy
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, ScriptedResponse, applied, graphql, text
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.memory_writer import ScriptedFailpoints
-from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN, RealWriter
+from tests.support.harness.real_writer import REAL_SCHEMA, SHORT_LEASE, TOKEN, RealWriter
 from tests.support.plans.inventory_operations import interface_template, manufacturer
 from tests.support.servers.raw_http import raw_server, respond
 from tests.support.servers.sandbox import RunningSandbox, build_settings_lookup
@@ -123,6 +123,7 @@ async def test_ff24_unexecuted_request_is_retried_up_to_limit(real: RealWriter) 
 @pytest.mark.rules("G4", "G5", "G7")
 @pytest.mark.usefixtures("retry_environment")
 async def test_ff24_timeout_after_write_sends_one_request(real: RealWriter) -> None:
+    real.changes |= SHORT_LEASE
     await real.commit("run-1", [manufacturer("Juniper")])
     held = real.sandbox.faults.add(FaultRule(branch=real.branch, hold="before-answer", count=None))
     outcome = await real.writer().drain("run-1", by="ada")

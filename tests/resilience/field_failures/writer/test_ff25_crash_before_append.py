@@ -23,6 +23,7 @@ from tests.resilience.faults.writer_process import WAITING, Action, Task, run
 from tests.support.harness.memory_writer import ScriptedFailpoints
 from tests.support.harness.processes import RealProcess
 from tests.support.harness.real_writer import TOKEN, RealWriter
+from tests.support.ledgers.store import connection_to, expire_lease
 from tests.support.plans.inventory_operations import deleted_manufacturer, manufacturer
 from tests.support.servers.database_faults import refusing
 from tests.support.servers.postgres import run_in_thread
@@ -97,13 +98,17 @@ async def assert_converged(real: RealWriter) -> None:
 
 
 @pytest.mark.rules("G3", "G4", "P124")
-async def test_ff25_sigkill_between_write_and_append_converges(real: RealWriter, start: ProcessFactory) -> None:
+async def test_ff25_sigkill_between_write_and_append_converges(
+    real: RealWriter, start: ProcessFactory, postgres18_admin_dsn: str
+) -> None:
     await commit_plan(real)
     assert await start(Failpoint.AFTER_WRITE_BEFORE_APPEND).wait_for_exit() == (-signal.SIGKILL, "")
     assert len(real.sent()) == 2
     assert await real.outcomes("run-1") == [(0, "applied", 1)]
     assert await get_in_flight(real) == InFlight("run-1", 1, 1)
     await assert_verifies(real)
+    async with connection_to(postgres18_admin_dsn) as admin:
+        await expire_lease(admin, await real.binding_id())
     assert await start().wait_for_exit() == (0, "run.applied")
     assert (await real.body("run-1", "operation.unknown"))["error"] == "WriterDiedError"
     await assert_converged(real)

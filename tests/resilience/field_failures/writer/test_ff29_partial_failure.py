@@ -15,7 +15,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.plan.format.layout import OPERATIONS_FILE
 from ledger.plan.format.model import PlannedOperation
 from producers.planning.sync import PlannedRun
-from tests.support.harness.cli import CommandLine
+from tests.support.harness.cli import SHORT_LEASE_VARIABLES, CommandLine
 from tests.support.harness.real_writer import RealWriter
 from tests.support.harness.sync import SyncHarness
 from tests.support.plans.planning import Rows, entry, mapped, operations
@@ -159,11 +159,7 @@ def counts(summary: dict[str, Any]) -> dict[str, int]:
 
 @pytest.mark.rules("G3", "G4", "P124", "P138")
 def test_ff29_counts_add_up_after_kill_and_apply_resumes(cli: CommandLine) -> None:
-    cli.variables = {
-        "APPLY_LEDGER_WRITER__LEASE_TTL": "2.5",
-        "APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "1.5",
-        "APPLY_LEDGER_WRITER__MARGIN": "0.5",
-    }
+    cli.variables |= SHORT_LEASE_VARIABLES
     cli.source(*({"name": name} for name in NAMES))
     planned = cli.plan()
     held = cli.sandbox.faults.add(FaultRule(branch=cli.branch, nth=3, hold="before-answer"))

@@ -62,7 +62,6 @@ async def count_claims(real: RealWriter) -> int:
 
 @pytest.mark.rules("G2", "G11")
 async def test_ff32_second_writer_error_names_lease_holder(real: RealWriter) -> None:
-    real.changes.update(lease_ttl=30.0, request_timeout=20.0)
     await commit_plan(real)
     held = real.sandbox.faults.add(FaultRule(branch=real.branch, hold="before-answer"))
     first = asyncio.create_task(real.writer().drain("run-1", by="ada"))
@@ -76,7 +75,7 @@ async def test_ff32_second_writer_error_names_lease_holder(real: RealWriter) -> 
     assert caught.value.facts["owner"] == row.lease_owner
     assert caught.value.facts["host"] == row.lease_host
     assert str(row.lease_host) in str(caught.value)
-    assert 0 < caught.value.facts["seconds"] <= 30.0
+    assert 0 < caught.value.facts["seconds"] <= real.settings.lease_ttl
     assert (await real.head(), opener.opened, len(real.sent())) == (position, 0, 1)
     held.release()
     assert (await first).ending == "run.applied"
@@ -88,7 +87,6 @@ async def test_ff32_lease_survives_session_termination(
     real: RealWriter, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
     """The writer's backends are terminated before each request, and it continues in the same epoch."""
-    real.changes.update(lease_ttl=20.0)
     await commit_plan(real)
     failpoints = ScriptedFailpoints()
 
@@ -181,7 +179,6 @@ async def test_ff32_locking_works_behind_transaction_pooler(
     real: RealWriter, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
     dsns = postgres18_ledger_dsns
-    real.changes.update(lease_ttl=30.0, request_timeout=20.0)
     await commit_plan(real)
     held = real.sandbox.faults.add(FaultRule(branch=real.branch, hold="before-answer"))
     async with transaction_pooler(real.dsn, keeps_statements=True) as (pooler, dsn):

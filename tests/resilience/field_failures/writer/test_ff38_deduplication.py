@@ -76,7 +76,6 @@ async def test_ff38_identical_plan_runs_again_after_manual_edit(real: RealWriter
 @pytest.mark.rules("G7")
 async def test_ff38_redelivered_commit_runs_once(real: RealWriter) -> None:
     """The commit is redelivered before, during and after the run."""
-    real.changes.update(lease_ttl=30.0, request_timeout=20.0)
     await real.commit("run-1", [manufacturer("Juniper"), manufacturer("Cisco")])
     commit = await real.ledger.get_run_commit(await real.binding_id(), "run-1")
     assert commit is not None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 
 import httpx
@@ -27,6 +28,7 @@ from tests.support.fakes.scripted_infrahub import (
 )
 from tests.support.plans.operations import create, one
 from tests.support.servers.raw_http import hang, raw_server
+from tests.support.waiting import skip_time
 
 SHED_BODY = {
     "data": None,
@@ -143,16 +145,19 @@ async def test_g05_lookup_retries_are_limited() -> None:
     assert (caught.value.sent, len(server.sent)) == (False, 3)
 
 
-@pytest.mark.parametrize(("retry_timeout", "requests"), [(0.2, 1), (math.inf, 2)])
+@pytest.mark.parametrize(("retry_timeout", "requests"), [(0.0, 1), (math.inf, 2)])
 async def test_retry_timeout_stops_retries_against_hung_server(retry_timeout: float, requests: int) -> None:
     """Planning can afford to retry a slow server, but an apply waits for one timeout only."""
     async with raw_server() as server:
         server.behaviours.extend([hang(server.ended)] * 3)
         settings = lab_settings(url=server.url, attempts=2)
-        transport = PooledTransport(settings, guard=Guard(), deadline=0.2)
+        transport = PooledTransport(settings, guard=Guard(), deadline=60)
         gateway = InfrahubGateway(create_client(settings, transport), settings, retry_timeout=retry_timeout)
+        reading = asyncio.create_task(gateway.read("query Q { x }", {}))
+        await skip_time(60, when=lambda: len(server.requests) == 1)
+        await skip_time(60, when=lambda: len(server.requests) == 2 or reading.done())
         with pytest.raises(FailedExchange) as caught:
-            await gateway.read("query Q { x }", {})
+            await reading
         await transport.aclose()
     assert (caught.value.exchange.event, len(server.requests)) == (Event.TIMED_OUT, requests)
 

@@ -31,6 +31,7 @@ from tests.support.servers.raw_http import (
     respond_partially,
     respond_slowly,
 )
+from tests.support.waiting import skip_time
 
 CLEAN = b'{"data": {"LabSite": {"count": 0}}}'
 
@@ -93,9 +94,11 @@ async def test_g05_connection_lost_after_sending_counts_as_sent(behaviour: Behav
 async def test_g05_response_timeout_counts_as_sent(
     behaviour: Callable[[asyncio.Event], Behaviour],
 ) -> None:
-    async with raw_server() as server, open_transport(server.url, deadline=0.3) as transport:
+    async with raw_server() as server, open_transport(server.url, deadline=60) as transport:
         server.behaviours.append(behaviour(server.ended))
-        exchange = await post_expecting_failure(transport, server.url)
+        exchange, _ = await asyncio.gather(
+            post_expecting_failure(transport, server.url), skip_time(60, when=lambda: bool(server.requests))
+        )
     assert (exchange.event, exchange.sent) == (Event.TIMED_OUT, True)
 
 
@@ -106,7 +109,7 @@ async def test_g05_timeout_before_sending_is_unsent() -> None:
             await request.extensions["trace"]("connection.connect_tcp.started", {})
             raise TimeoutError
 
-    transport = PooledTransport(lab_settings(), guard=Guard(), deadline=1, factory=StuckConnect)
+    transport = PooledTransport(lab_settings(), guard=Guard(), deadline=60, factory=StuckConnect)
     exchange = await post_expecting_failure(transport, "http://infrahub.test")
     await transport.aclose()
     assert (exchange.event, exchange.sent) == (Event.DEADLINE_UNSENT, False)
@@ -116,7 +119,7 @@ async def test_g05_timeout_before_sending_is_unsent() -> None:
 async def test_g05_timeout_without_trace_counts_as_sent() -> None:
     server = ScriptedInfrahub()
     server.enqueue(TimeoutError())
-    transport = PooledTransport(lab_settings(), guard=Guard(), deadline=1, factory=server.new_transport)
+    transport = PooledTransport(lab_settings(), guard=Guard(), deadline=60, factory=server.new_transport)
     exchange = await post_expecting_failure(transport, "http://infrahub.test")
     await transport.aclose()
     assert (exchange.event, exchange.sent) == (Event.TIMED_OUT, True)
@@ -240,7 +243,7 @@ def test_idle_connections_are_dropped_before_the_server_does() -> None:
 async def test_only_successful_responses_reach_sdk(response: httpx.Response) -> None:
     server = ScriptedInfrahub()
     server.enqueue(response)
-    transport = PooledTransport(lab_settings(), guard=Guard(), deadline=1, factory=server.new_transport)
+    transport = PooledTransport(lab_settings(), guard=Guard(), deadline=60, factory=server.new_transport)
     exchange = await post_expecting_failure(transport, "http://infrahub.test")
     await transport.aclose()
     assert (exchange.event, exchange.status) == (Event.RESPONDED, response.status_code)
@@ -269,7 +272,7 @@ class _BreakingBody(httpx.AsyncByteStream):
 async def test_interrupted_body_is_closed_immediately() -> None:
     body = _BreakingBody()
     layer = httpx.MockTransport(lambda _request: httpx.Response(200, stream=body))
-    transport = PooledTransport(lab_settings(), guard=Guard(), deadline=1, factory=lambda: layer)
+    transport = PooledTransport(lab_settings(), guard=Guard(), deadline=60, factory=lambda: layer)
     assert (await post_expecting_failure(transport, "http://infrahub.test")).event is Event.CONNECTION_LOST
     assert body.closed, "the connection would leak until garbage collection"
     await transport.aclose()
@@ -282,7 +285,7 @@ def test_sniffio_is_installed() -> None:
 async def test_every_connection_is_closed_with_the_transport() -> None:
     server = ScriptedInfrahub()
     server.enqueue(text("broken", 500), graphql({"data": {}}))
-    transport = PooledTransport(lab_settings(), guard=Guard(), deadline=1, factory=server.new_transport)
+    transport = PooledTransport(lab_settings(), guard=Guard(), deadline=60, factory=server.new_transport)
     await post_expecting_failure(transport, "http://infrahub.test")
     await post(transport, "http://infrahub.test")
     await transport.aclose()
@@ -325,7 +328,7 @@ async def test_g05_guard_learns_whether_request_may_write(
 ) -> None:
     server, guard = ScriptedInfrahub(), Guard()
     server.enqueue(graphql({"data": {}}))
-    transport = PooledTransport(lab_settings(), guard=guard, deadline=1, factory=server.new_transport)
+    transport = PooledTransport(lab_settings(), guard=guard, deadline=60, factory=server.new_transport)
     await transport("http://infrahub.test/graphql/main", method, {}, 10, payload)
     assert guard.writes == [may_write]
     await transport.aclose()
