@@ -69,12 +69,24 @@ class Outbox(BaseModel):
                         subject="approval_needed",
                         about=approval.request.source,
                         text=f"Run {approval.run_id} on {row.binding} is waiting for approval: {reasons}.",
-                        path=f"/bindings/{row.id}/runs/{approval.run_id}/review",
+                        path=_build_review_path(row.id, approval.run_id),
                     )
             if conflicts := await self._check_conflicts(ledger, row):
                 yield conflicts
         for outage in self._check_syncs(await ledger.list_syncs()):
             yield outage
+
+    async def drop_settled_requests(self, ledger: Ledger) -> None:
+        """Remove the unsent approval requests of plans that are no longer waiting."""
+        if not any(message.subject == "approval_needed" for message in self.pending):
+            return
+        waiting = {
+            _build_review_path(row.id, approval.run_id)
+            for row in await ledger.list_bindings()
+            for approval in await ledger.list_pending_approvals(row.id)
+            if approval.state == "waiting"
+        }
+        self.pending = [item for item in self.pending if item.subject != "approval_needed" or item.path in waiting]
 
     async def _check_run(self, ledger: Ledger, row: BindingRow, event: StoredEvent) -> Message | None:
         """Report a failed run, unless the previous run of its source failed in the same way."""
@@ -123,3 +135,7 @@ class Outbox(BaseModel):
                 last = f"{sync.last_success:%Y-%m-%d %H:%M %Z}" if sync.last_success else "never"
                 text = f"The sync {key} is failing. Last success: {last}."
                 yield Message(subject="sync_failing", about=sync.name, text=text, path="/")
+
+
+def _build_review_path(binding_id: int, run_id: str) -> str:
+    return f"/bindings/{binding_id}/runs/{run_id}/review"

@@ -79,6 +79,22 @@ async def test_waiting_plan_is_reported_once(app: Application, webhook: Webhook)
     assert sent["message"].endswith(f"{DASHBOARD}/bindings/1/runs/{run.run_id}/review")
 
 
+async def test_backlog_leaves_out_superseded_request(app: Application, webhook: Webhook) -> None:
+    destination = DestinationSettings(url=app.settings.destination[0].url, require_approval="always")
+    webhook.status = 503
+    async with Application.open(app.settings.model_copy(update={"destination": (destination,)})) as strict:
+        for description in ("first", "second"):
+            run = (await strict.syncs.run(write_source(red=description))).run
+            assert not await poll(app)
+    webhook.drain()
+    webhook.status = 200
+    assert await poll(app)
+    assert run is not None
+    assert [sent["message"].split()[-1] for sent in webhook.drain()] == [
+        f"{DASHBOARD}/bindings/1/runs/{run.run_id}/review"
+    ]
+
+
 async def test_old_and_repeated_run_failures_are_not_reported(app: Application, webhook: Webhook) -> None:
     await fail_run(app)
     await poll(app)
