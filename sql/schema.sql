@@ -1382,17 +1382,21 @@ $$;
 
 ALTER FUNCTION ledger.pool_coverage_v1(p_prefixes text[], p_sort_keys text[]) OWNER TO ledger_owner;
 
--- Name: record_pass_v1(text, text, text, boolean, text, integer, integer); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+-- Name: record_pass_v1(text, text, text, boolean, text, integer, integer, text[]); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
-CREATE FUNCTION ledger.record_pass_v1(p_source text, p_url text, p_branch text, p_succeeded boolean, p_error text, p_conflicts integer, p_skipped integer) RETURNS void
+CREATE FUNCTION ledger.record_pass_v1(p_source text, p_url text, p_branch text, p_succeeded boolean, p_error text, p_conflicts integer, p_skipped integer, p_warnings text[]) RETURNS void
     LANGUAGE plpgsql SECURITY DEFINER
     SET search_path TO 'pg_catalog', 'pg_temp'
     AS $$
+declare
+    -- Any committer can call this, so the stored array is made flat, short and free of nulls.
+    v_warnings text[] := array(select left(item, 2000) from unnest(p_warnings) item where item is not null limit 20);
 begin
-    perform ledger.check_no_nulls(num_nulls(p_source, p_url, p_branch, p_succeeded, p_error, p_conflicts, p_skipped));
+    perform ledger.check_no_nulls(
+        num_nulls(p_source, p_url, p_branch, p_succeeded, p_error, p_conflicts, p_skipped, p_warnings));
     perform pg_advisory_xact_lock(hashtextextended('last_pass ' || p_source, 0));
     update ledger.last_pass
-    set checked_at = clock_timestamp(), error = left(p_error, 2000), forgotten = false,
+    set checked_at = clock_timestamp(), error = left(p_error, 2000), forgotten = false, warnings = v_warnings,
         conflicts = case when p_error = '' then p_conflicts else conflicts end,
         skipped = case when p_error = '' then p_skipped else skipped end,
         succeeded_at = case when p_succeeded then clock_timestamp() else succeeded_at end
@@ -1400,12 +1404,12 @@ begin
     if not found then
         insert into ledger.last_pass
         values (p_source, p_url, p_branch, clock_timestamp(), case when p_succeeded then clock_timestamp() end,
-                left(p_error, 2000), p_conflicts, p_skipped);
+                left(p_error, 2000), p_conflicts, p_skipped, false, v_warnings);
     end if;
 end
 $$;
 
-ALTER FUNCTION ledger.record_pass_v1(p_source text, p_url text, p_branch text, p_succeeded boolean, p_error text, p_conflicts integer, p_skipped integer) OWNER TO ledger_owner;
+ALTER FUNCTION ledger.record_pass_v1(p_source text, p_url text, p_branch text, p_succeeded boolean, p_error text, p_conflicts integer, p_skipped integer, p_warnings text[]) OWNER TO ledger_owner;
 
 -- Name: refuse_binding_change(); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
@@ -2219,6 +2223,7 @@ CREATE TABLE ledger.last_pass (
     conflicts integer NOT NULL,
     skipped integer NOT NULL,
     forgotten boolean DEFAULT false NOT NULL,
+    warnings text[] DEFAULT '{}'::text[] NOT NULL,
     CONSTRAINT last_pass_conflicts_check CHECK ((conflicts >= 0)),
     CONSTRAINT last_pass_error_check CHECK ((length(error) <= 2000)),
     CONSTRAINT last_pass_skipped_check CHECK ((skipped >= 0)),
@@ -3141,11 +3146,11 @@ GRANT ALL ON FUNCTION ledger.pause_source_v1(p_binding_id bigint, p_run_id text,
 REVOKE ALL ON FUNCTION ledger.pool_coverage_v1(p_prefixes text[], p_sort_keys text[]) FROM PUBLIC;
 GRANT ALL ON FUNCTION ledger.pool_coverage_v1(p_prefixes text[], p_sort_keys text[]) TO ledger_writer;
 
--- Name: FUNCTION record_pass_v1(p_source text, p_url text, p_branch text, p_succeeded boolean, p_error text, p_conflicts integer, p_skipped integer); Type: ACL; Schema: ledger; Owner: ledger_owner
+-- Name: FUNCTION record_pass_v1(p_source text, p_url text, p_branch text, p_succeeded boolean, p_error text, p_conflicts integer, p_skipped integer, p_warnings text[]); Type: ACL; Schema: ledger; Owner: ledger_owner
 
-REVOKE ALL ON FUNCTION ledger.record_pass_v1(p_source text, p_url text, p_branch text, p_succeeded boolean, p_error text, p_conflicts integer, p_skipped integer) FROM PUBLIC;
-GRANT ALL ON FUNCTION ledger.record_pass_v1(p_source text, p_url text, p_branch text, p_succeeded boolean, p_error text, p_conflicts integer, p_skipped integer) TO ledger_writer;
-GRANT ALL ON FUNCTION ledger.record_pass_v1(p_source text, p_url text, p_branch text, p_succeeded boolean, p_error text, p_conflicts integer, p_skipped integer) TO ledger_committer;
+REVOKE ALL ON FUNCTION ledger.record_pass_v1(p_source text, p_url text, p_branch text, p_succeeded boolean, p_error text, p_conflicts integer, p_skipped integer, p_warnings text[]) FROM PUBLIC;
+GRANT ALL ON FUNCTION ledger.record_pass_v1(p_source text, p_url text, p_branch text, p_succeeded boolean, p_error text, p_conflicts integer, p_skipped integer, p_warnings text[]) TO ledger_writer;
+GRANT ALL ON FUNCTION ledger.record_pass_v1(p_source text, p_url text, p_branch text, p_succeeded boolean, p_error text, p_conflicts integer, p_skipped integer, p_warnings text[]) TO ledger_committer;
 
 -- Name: FUNCTION refuse_binding_change(); Type: ACL; Schema: ledger; Owner: ledger_owner
 

@@ -22,6 +22,7 @@ from ledger.app.context import (
     require_ledger,
 )
 from ledger.app.notifications.notifier import create_client
+from ledger.app.queries.errors import build_not_found_error
 from ledger.approvals.rules import validate_approval_kinds
 from ledger.core.diagnostics import Check, CheckResult, Diagnosis, failure, good, run_checks, skipped, warning
 from ledger.core.errors import ApplyLedgerError, UsageError
@@ -67,7 +68,10 @@ class Doctor:
 
         Raises:
             ConfigurationError: ``config_file`` is invalid. Any other problem is a failed check.
+            NotFoundError: The settings have no such ``sync``.
         """
+        if sync is not None and all(entry.name != sync for entry in self._settings.sync):
+            raise build_not_found_error(f"sync '{sync}'", "use the name of a [[sync]] in apply-ledger.toml")
         loaded = None if config_file is None else load_configuration(config_file)
         try:
             destinations = self._select_destinations(loaded, branch)

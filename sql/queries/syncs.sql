@@ -24,7 +24,7 @@ select ledger.pause_source_v1($1, $2, $3, $4);
 
 -- name: record_pass
 -- Store the result of a source's latest pass.
-select ledger.record_pass_v1($1, $2, $3, $4, $5, $6, $7);
+select ledger.record_pass_v1($1, $2, $3, $4, $5, $6, $7, $8);
 
 -- name: sync_states
 -- Every source that has a schedule, a pass or a commit, unless it was forgotten since. $1 selects a name.
@@ -36,6 +36,7 @@ select coalesce(s.name, source) as name, source, url, branch, b.id as binding_id
        case when not p.forgotten then p.checked_at end as last_check,
        greatest(p.succeeded_at, success.received_at) as last_success,
        nullif(p.error, '') as error, coalesce(p.conflicts, 0) as conflicts, coalesce(p.skipped, 0) as skipped,
+       case when not p.forgotten then p.warnings else '{}' end as warnings,
        change.recorded_at as last_change, change.run_id as last_change_run, latest.run_id as last_run,
        case when (latest.recorded_at < p.succeeded_at) is not true then latest.kind end as last_event, latest.refusal,
        exists (select from ledger.inbox o where o.binding_id = b.id and o.state = 'open' and o.kind <> 'stop'

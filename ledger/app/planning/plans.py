@@ -45,7 +45,7 @@ from ledger.app.planning.documents import DocumentSource, plan_document, validat
 from ledger.app.planning.policy import describe_approval, predict_policy, read_rejection_notes
 from ledger.approvals.rules import list_approval_reasons, validate_approval_kinds
 from ledger.core.binding import DestinationBinding, normalise_url
-from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, SafeText
 from ledger.core.text import format_count
 from ledger.destination import DestinationReader, IncompleteExtractionError
 from ledger.events.commit import Policy
@@ -90,6 +90,7 @@ class Plan(BaseModel):
         findings: The errors of rows that ``continue_on_error`` skipped.
         approval_reasons: Why the destination's ``require_approval`` will make the plan wait, if it will.
         skipped_count: The number of objects that are left out for another reason than a conflict.
+        warnings: Probable mistakes that did not prevent the plan, such as a column that no row has.
     """
 
     model_config = ConfigDict(frozen=True)
@@ -109,6 +110,7 @@ class Plan(BaseModel):
     findings: tuple[Finding, ...]
     approval_reasons: tuple[str, ...] = ()
     skipped_count: int = 0
+    warnings: tuple[SafeText, ...] = ()
 
     @property
     def has_changes(self) -> bool:
@@ -513,6 +515,7 @@ def _build_plan(planned: PlannedRun) -> Plan:
         source_rows=dict(planned.source_rows),
         destination_read=planned.destination_read,
         findings=planned.findings,
+        warnings=tuple(planned.warnings),
         skipped_count=planned.skipped_count,
     )
 

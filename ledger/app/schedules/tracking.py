@@ -55,7 +55,9 @@ class PassTracker:
         conflicts, skipped = plan.conflicts.get("open", 0), plan.skipped_count
         with suppress(StoreError):  # The pass does not depend on its status, and the login may be read-only.
             ledger = await self.context.get_ledger()
-            await ledger.record_pass(self.target, succeeded=succeeded, conflicts=conflicts, skipped=skipped)
+            await ledger.record_pass(
+                self.target, succeeded=succeeded, conflicts=conflicts, skipped=skipped, warnings=plan.warnings
+            )
             await remove_old_runs(self.context, self.target.source)
 
     async def record_error(self, message: str) -> None:

@@ -49,6 +49,8 @@ def list_syncs(context: typer.Context, output: OutputOption = OutputFormat.TABLE
             print_line(f"{status.name}: Review {settings.build_review_url(status.binding_id, status.waiting_run)}")
         if status.skipped:
             print_line(f"{status.name}: The last pass skipped {status.skipped:,} of its objects.")
+        for warning in status.warnings:
+            print_line(f"{status.name}: Warning: {warning}")
         if status.schedule and not status.served:
             print_line(f"{status.name}: {_describe_unserved(status.name)}")
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime
 from typing import Any, Literal, NamedTuple, Self
@@ -60,10 +61,12 @@ class SyncStatus(BaseModel):
     error: SafeText | None = None
     conflicts: int = Field(default=0, description="The open conflicts in the last pass.")
     skipped: int = Field(default=0, description="The objects that the last pass left out, apart from conflicts.")
+    warnings: tuple[SafeText, ...] = Field(default=(), description="The first 20 warnings of the last pass.")
 
     def redact(self) -> Self:
-        """Return a copy without the text of the error, which may quote a server's response."""
-        return self.model_copy(update={"error": self.error and "The last pass failed."})
+        """Return a copy without the texts of the error and warnings, which may quote a server's response."""
+        warnings = ("The last pass had warnings.",) if self.warnings else ()
+        return self.model_copy(update={"error": self.error and "The last pass failed.", "warnings": warnings})
 
 
 class SyncQueries(ApprovalQueries):
@@ -124,10 +127,17 @@ class SyncQueries(ApprovalQueries):
         await self._session.fetch_value("pause_source", binding_id, run_id, by, reason)
 
     async def record_pass(
-        self, target: SyncTarget, *, succeeded: bool = False, error: str = "", conflicts: int = 0, skipped: int = 0
+        self,
+        target: SyncTarget,
+        *,
+        succeeded: bool = False,
+        error: str = "",
+        conflicts: int = 0,
+        skipped: int = 0,
+        warnings: Sequence[str] = (),
     ) -> None:
         """Store the result of a pass. With neither ``succeeded`` nor ``error``, the source's last run decides."""
-        await self._session.fetch_value("record_pass", *target, succeeded, error, conflicts, skipped)
+        await self._session.fetch_value("record_pass", *target, succeeded, error, conflicts, skipped, list(warnings))
 
     async def count_plan_failures(self, name: str, checksum: str) -> tuple[int, float]:
         """Return how often a sync's recent runs of one plan have failed, and the time since the last of them."""

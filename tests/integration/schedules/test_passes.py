@@ -272,6 +272,11 @@ async def test_doctor_checks_mapping_source_and_file_of_scheduled_sync(site: Ins
     assert list(await find_failures()) == ["files"]
 
 
+async def test_doctor_rejects_unknown_sync(site: Installation) -> None:
+    with pytest.raises(ApplyLedgerError, match="sync 'daily'"):
+        await anext(site.app.doctor.check(sync="daily"))
+
+
 async def test_sync_without_url_uses_the_only_destination(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("INFRAHUB_ADDRESS")
     monkeypatch.delenv("INFRAHUB_DEFAULT_BRANCH")
@@ -300,6 +305,22 @@ async def test_home_links_to_the_plan_that_skipped_objects(
         await site.sync(continue_on_error=True)
         attention = (await user.get("/")).text.partition('id="attention-title"')[2]
     assert ('href="/plans"' in attention, "category=skip" in attention) == (True, False)
+
+
+async def test_status_shows_warnings_until_they_are_fixed(
+    site: Installation, postgres18_ledger_dsns: dict[str, str]
+) -> None:
+    warning = "schema_mapping.0 (BuiltinTag).description: no row of tags has description"
+    site.cli.source({"name": "a", "descripton": "misspelt"})
+    for _ in range(2):  # The second pass commits nothing.
+        status = await site.sync()
+        assert (status.state, status.warnings) == ("in_sync", (warning,))
+    async with served(postgres18_ledger_dsns) as server:
+        for role, text in ((Role.OPERATOR, warning), (Role.READER, "The last pass had warnings.")):
+            async with visitor(server, role) as user:
+                assert text in (await user.get("/")).text
+    site.write()
+    assert (await site.sync()).warnings == ()
 
 
 async def test_manual_sync_has_status(site: Installation) -> None:
