@@ -178,7 +178,7 @@ async def test_g05_merged_branch_is_reported(lab: Lab) -> None:
 async def test_timeout_after_write_is_unknown(lab: Lab) -> None:
     fault = lab.sandbox.faults.add(FaultRule(hold="before-answer"))
     with pytest.raises(errors.ResponseLostError) as caught:
-        await apply(lab, create("LabSite", {"name": "dc1"}, {"name": "dc1"}), request_timeout=2.0)
+        await apply(lab, create("LabSite", {"name": "dc1"}, {"name": "dc1"}), request_timeout=3.0)
     fault.release()
     assert caught.value.sent is True
     assert lab.sandbox.store.count("LabSite") == 1

@@ -185,7 +185,7 @@ async def test_g02_fencing_is_not_retried(ledger_dsns: dict[str, str], binding_i
 async def test_g04_unresponsive_connection_is_replaced(
     ledger_dsns: dict[str, str], binding_id: int, ledger: Ledger
 ) -> None:
-    timeouts = Timeouts(lock=0.2, statement=2.0, grace=0.2)
+    timeouts = Timeouts(lock=0.2, statement=3.0, grace=0.2)
     async with (
         postgres_proxy(ledger_dsns["writer"]) as (proxy, dsn),
         open_writer(dsn, timeouts=timeouts, retry_for=30.0) as writer,

@@ -39,7 +39,7 @@ schema_mapping:
       - {name: description, mapping: description}
 """
 SHORT_LEASE_VARIABLES = {"APPLY_LEDGER_WRITER__LEASE_TTL": "8", "APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "4"}
-"""Variables for a test that waits until a request times out or the lease expires."""
+"""Variables for a test that waits until a request times out or the lease expires. They allow for the margin of 1 s."""
 
 
 @dataclass

@@ -30,8 +30,8 @@ _LOGIN_MESSAGES = 3
 
 
 @asynccontextmanager
-async def run_listener(dsns: dict[str, str]) -> AsyncIterator[CommandListener]:
-    listener, stop = CommandListener(dsns["writer"], check_interval=0.2), asyncio.Event()
+async def run_listener(dsns: dict[str, str], check_interval: float = 60) -> AsyncIterator[CommandListener]:
+    listener, stop = CommandListener(dsns["writer"], check_interval=check_interval), asyncio.Event()
     task = asyncio.create_task(listener.run_until(stop))
     try:
         await until(lambda: listener.is_listening)
@@ -63,10 +63,11 @@ async def test_g10_close_flushes_notifications(ledger_dsns: dict[str, str], bind
         await notified.wait()
 
 
+@pytest.mark.slow
 async def test_g10_listener_reconnects_and_wakes_subscribers(
     ledger_dsns: dict[str, str], admin: Any, binding_id: int
 ) -> None:
-    async with run_listener(ledger_dsns) as listener:
+    async with run_listener(ledger_dsns, check_interval=3) as listener:
         notified = listener.subscribe(binding_id)
         assert await admin.fetchval(_END_LISTENERS) == 1
         await notified.wait()

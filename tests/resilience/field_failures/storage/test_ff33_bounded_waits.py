@@ -38,6 +38,7 @@ HANG_TIMEOUT = 30.0
 
 SHORT_TIMEOUTS = Timeouts(open=0.2, connect=0.5, acquire=0.1, lock=0.2, statement=0.4, grace=0.1)
 SHORT_ACQUIRE = Timeouts(acquire=3.0)
+"""Only the wait for a pooled connection is short, so that the other calls of a test succeed."""
 
 
 @pytest.mark.rules("G4", "G11")
