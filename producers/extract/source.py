@@ -71,12 +71,19 @@ class SourceSide:
             and mapped.path[:1] not in {(transform.field,) for transform in entry.transforms}
         ]
         filter_warnings = [
-            f"schema_mapping.{entry.index} ({entry.kind}).filters: no row of {entry.endpoint} has {'.'.join(path)}"
+            f"schema_mapping.{entry.index} ({entry.kind}).filters: no row of {entry.endpoint} has {path}"
+            for entry, path in self.list_missing_filter_paths(mapping)
+        ]
+        return field_warnings + filter_warnings + self._warn_about_patterns()
+
+    def list_missing_filter_paths(self, mapping: CompiledMapping) -> list[tuple[EntryMapping, str]]:
+        """Return the dotted paths that an entry filters on and that no row of its endpoint has."""
+        return [
+            (entry, ".".join(path))
             for entry in mapping.entries
             for path in sorted({condition.path for condition in entry.filters})
             if self.rows[entry.endpoint].read and (entry.endpoint, path) not in self.seen_filter_paths
         ]
-        return field_warnings + filter_warnings + self._warn_about_patterns()
 
     def _warn_about_patterns(self) -> list[str]:
         counts = Counter(

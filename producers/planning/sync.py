@@ -112,7 +112,7 @@ async def _plan_source(
         )
         run.details["filtered_rows"] = {entry.label: desired.filtered[entry.index] for entry in mapping.entries}
         run.details["source_rows"] = desired.rows
-        _check_row_counts(run, desired.count_rows(mapping.kinds))
+        _check_row_counts(run, desired, mapping)
         computed = await run.reporter.run_in_thread(_compute, run, config, mapping, desired, observed, pruning)
         if pruning and not run.options.allow_rowcount_drop:
             _check_pruned_counts(run, desired.count_rows(mapping.kinds), computed)
@@ -131,11 +131,16 @@ async def _plan_source(
     )
 
 
-def _check_row_counts(run: Run, rows: Mapping[str, int]) -> None:
+def _check_row_counts(run: Run, desired: SourceSide, mapping: CompiledMapping) -> None:
     options = run.options
     if not options.allow_rowcount_drop:
         baseline = read_rowcounts(run.directory.parent) if options.baseline is None else options.baseline
-        require_no_rowcount_drop(rows, baseline, allowed=options.allow_rowcount_drop_of)
+        causes = {
+            entry.kind: f"Its filter uses '{path}', which no row of {entry.endpoint} has."
+            for entry, path in desired.list_missing_filter_paths(mapping)
+        }
+        rows = desired.count_rows(mapping.kinds)
+        require_no_rowcount_drop(rows, baseline, allowed=options.allow_rowcount_drop_of, causes=causes)
 
 
 def _check_pruned_counts(run: Run, rows: Mapping[str, int], computed: ComputedPlan) -> None:

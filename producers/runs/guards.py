@@ -20,7 +20,12 @@ _NEXT_ACTION = (
 
 
 def require_no_rowcount_drop(
-    rows: Mapping[str, int], baseline: Mapping[str, int] | None, *, allowed: Container[str] = (), since: str = "apply"
+    rows: Mapping[str, int],
+    baseline: Mapping[str, int] | None,
+    *,
+    allowed: Container[str] = (),
+    since: str = "apply",
+    causes: Mapping[str, str] | None = None,
 ) -> None:
     """Compare the row counts with those of the source's last applied plan (C55).
 
@@ -29,12 +34,13 @@ def require_no_rowcount_drop(
         baseline: Rows per kind in the last applied plan, or None if there is none.
         allowed: Kinds that are exempt.
         since: The event that the baseline is from, for messages.
+        causes: A sentence about the probable cause of a drop, by kind.
 
     Raises:
         PlanRefusedError: A kind has fewer than half of its previous rows.
     """
     findings = [
-        _build_finding(kind, rows[kind], before, since)
+        _build_finding(kind, rows[kind], before, since, (causes or {}).get(kind, ""))
         for kind, before in sorted((baseline or {}).items())
         if kind in rows and rows[kind] < before * MINIMUM_SHARE and kind not in allowed
     ]
@@ -47,10 +53,10 @@ def require_no_rowcount_drop(
         )
 
 
-def _build_finding(kind: str, current: int, before: int, since: str) -> Finding:
+def _build_finding(kind: str, current: int, before: int, since: str, cause: str) -> Finding:
     return Finding(
         name=RowCountDropError.code,
-        message=f"{kind} dropped from {before:,} to {current:,} rows since the last {since}.",
+        message=f"{kind} dropped from {before:,} to {current:,} rows since the last {since}. {cause}".rstrip(),
         checked=f"the rows of {kind}",
         expected=f"at least half of {before:,}",
         found=f"{current:,}",
