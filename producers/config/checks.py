@@ -10,7 +10,7 @@ from diffsync.enum import DiffSyncFlags
 from pydantic import BaseModel
 
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding
-from ledger.core.text import with_close_match
+from ledger.core.text import sanitize_message, with_close_match
 from producers.config.binding import TOKEN_VARIABLE
 from producers.config.filters import compile_filter
 from producers.config.model import (
@@ -201,7 +201,7 @@ def _key_error(key: str, problem: str, expected: str, found: str) -> Configurati
 def collect_warnings(document: Mapping[str, Any], config: SyncConfiguration) -> list[str]:
     """Return the warnings for a valid configuration. They never contain a credential."""
     return [
-        *(f"unknown key {key}: ignored" for key in find_unknown_keys(document)),
+        *(sanitize_message(f"unknown key {key}: ignored") for key in find_unknown_keys(document)),
         *_warn_about_credentials(config),
         *_warn_about_ignored_settings(config),
         *_warn_about_mapping(config),

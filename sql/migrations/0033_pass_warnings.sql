@@ -1,6 +1,7 @@
 -- migrate:up
 --
--- The warnings of the last pass, which nobody sees in a terminal if a worker runs it.
+-- The warnings of the last pass, which nobody sees in a terminal if a worker runs it. A failed pass has none,
+-- because the earlier ones may describe a configuration that has changed since.
 
 set local role ledger_owner;
 

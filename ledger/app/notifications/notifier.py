@@ -62,7 +62,7 @@ class Notifier:
         if locked:
             return
         outbox = Outbox.model_validate_json(stored) if version else Outbox(since=self._started)
-        await outbox.drop_settled_requests(ledger)
+        await outbox.drop_obsolete_requests(ledger)
         outbox.pending += [item async for item in outbox.collect(ledger) if item.subject in self._receiver.subjects]
         if not version or outbox != Outbox.model_validate_json(stored):
             await ledger.save_outbox(self._receiver.name, version + 1, outbox.model_dump_json())

@@ -76,11 +76,11 @@ class Outbox(BaseModel):
         for outage in self._check_syncs(await ledger.list_syncs()):
             yield outage
 
-    async def drop_settled_requests(self, ledger: Ledger) -> None:
+    async def drop_obsolete_requests(self, ledger: Ledger) -> None:
         """Remove the unsent approval requests of plans that are no longer waiting."""
         if not any(message.subject == "approval_needed" for message in self.pending):
             return
-        waiting = {
+        waiting = {  # A message names its run only in its path.
             _build_review_path(row.id, approval.run_id)
             for row in await ledger.list_bindings()
             for approval in await ledger.list_pending_approvals(row.id)

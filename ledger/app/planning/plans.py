@@ -90,7 +90,7 @@ class Plan(BaseModel):
         findings: The errors of rows that ``continue_on_error`` skipped.
         approval_reasons: Why the destination's ``require_approval`` will make the plan wait, if it will.
         skipped_count: The number of objects that are left out for another reason than a conflict.
-        warnings: Probable mistakes that did not prevent the plan, such as a column that no row has.
+        warnings: Problems that did not prevent the plan, such as a column that no row has.
     """
 
     model_config = ConfigDict(frozen=True)

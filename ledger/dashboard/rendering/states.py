@@ -35,7 +35,7 @@ STATES: Mapping[str, State] = {
     "conflicts": State("warn", "conflicts", "Another source owns a field and has a different value"),
     "failing": State("bad", "failing", "The last pass or run did not succeed"),
     "pending": State("quiet", "not synced yet", "No pass has succeeded yet, or since a plan was rejected or reopened"),
-    "warning": State("warn", "warning", "The last pass found a probable mistake that did not stop it"),
+    "warning": State("warn", "warning", "The last pass succeeded in planning, but had warnings"),
     # Changes
     "create": State("good", "create", "A new object"),
     "update": State("busy", "update", "An object with changed fields"),

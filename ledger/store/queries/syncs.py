@@ -16,6 +16,7 @@ from ledger.store.queries.approvals import ApprovalQueries
 SyncState = Literal["paused", "failing", "syncing", "waiting", "conflicts", "pending", "in_sync"]
 SyncAction = Literal["trigger", "retry", "pause", "unpause", "forget"]
 
+_MAX_WARNINGS = 20
 _FAILURES = {
     "plan.refused": "was refused",
     "run.failed": "failed",
@@ -61,10 +62,12 @@ class SyncStatus(BaseModel):
     error: SafeText | None = None
     conflicts: int = Field(default=0, description="The open conflicts in the last pass.")
     skipped: int = Field(default=0, description="The objects that the last pass left out, apart from conflicts.")
-    warnings: tuple[SafeText, ...] = Field(default=(), description="The first 20 warnings of the last pass.")
+    warnings: tuple[SafeText, ...] = Field(
+        default=(), description="The warnings of the last pass, unless it failed. At most 20."
+    )
 
     def redact(self) -> Self:
-        """Return a copy without the texts of the error and warnings, which may quote a server's response."""
+        """Return a copy without the texts of the error and warnings, which may quote a server or a source."""
         warnings = ("The last pass had warnings.",) if self.warnings else ()
         return self.model_copy(update={"error": self.error and "The last pass failed.", "warnings": warnings})
 
@@ -137,6 +140,12 @@ class SyncQueries(ApprovalQueries):
         warnings: Sequence[str] = (),
     ) -> None:
         """Store the result of a pass. With neither ``succeeded`` nor ``error``, the source's last run decides."""
+        if len(warnings) > _MAX_WARNINGS:
+            shown = warnings[: _MAX_WARNINGS - 1]
+            warnings = [
+                *shown,
+                f"{len(warnings) - len(shown):,} more warnings. Run `apply-ledger plan` to see them all.",
+            ]
         await self._session.fetch_value("record_pass", *target, succeeded, error, conflicts, skipped, list(warnings))
 
     async def count_plan_failures(self, name: str, checksum: str) -> tuple[int, float]:

@@ -247,6 +247,20 @@ async def test_guard_names_the_command_that_passes_it(site: Installation) -> Non
     assert "config.yml --prune --allow-deletes`" in str((await site.sync()).error)
 
 
+async def test_guard_names_misspelt_filter(site: Installation) -> None:
+    await site.sync()
+    config = site.cli.folder / "config.yml"
+    config.write_text(config.read_text() + '    filters: [{field: nmae, operation: "==", value: a}]\n')
+    assert "Its filter uses 'nmae', which no row of tags has." in str((await site.sync(prune=False)).error)
+
+
+async def test_status_counts_the_warnings_that_it_omits(site: Installation) -> None:
+    config = site.cli.folder / "config.yml"
+    config.write_text(config.read_text() + "".join(f"key{number}: 1\n" for number in range(25)))
+    warnings = (await site.sync()).warnings
+    assert (len(warnings), warnings[-1].split(".")[0]) == (20, "6 more warnings")
+
+
 async def test_conflict_is_not_counted_as_skipped(site: Installation) -> None:
     other = site.cli.folder / "other.yml"
     other.write_text((site.cli.folder / "config.yml").read_text().replace("name: tags", "name: other"))
@@ -307,7 +321,7 @@ async def test_home_links_to_the_plan_that_skipped_objects(
     assert ('href="/plans"' in attention, "category=skip" in attention) == (True, False)
 
 
-async def test_status_shows_warnings_until_they_are_fixed(
+async def test_operator_sees_warnings_until_they_are_fixed(
     site: Installation, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
     warning = "schema_mapping.0 (BuiltinTag).description: no row of tags has description"

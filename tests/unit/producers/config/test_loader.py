@@ -87,6 +87,11 @@ def test_harmless_forms_of_unsupported_keys_are_accepted(tmp_path: Path) -> None
     assert load_configuration(_write(tmp_path, document)).config.name == "from-test"
 
 
+def test_warning_hides_credentials_in_unknown_key(tmp_path: Path) -> None:
+    loaded = load_configuration(_write(tmp_path, {**_make_document(), "https://ada:canary@host/": 1}))
+    assert "unknown key https://…@host/: ignored" in loaded.warnings
+
+
 def test_unknown_keys_warn_at_every_level(tmp_path: Path) -> None:
     document = _make_document(description="a file", dyffsync_flags=["SKIP_UNMATCHED_DST"])
     document["destination"]["colour"] = "green"
