@@ -41,8 +41,8 @@ class DoctorInfrahub:
     branches: dict[str, str] = field(default_factory=lambda: {"main": "OPEN", "lab1": "OPEN"})
     knows_accounts: bool = True
     sends_date: bool = True
-    idle: float | None = None
-    """Seconds after which an idle connection is closed."""
+    keeps_alive: bool = True
+    """Whether a connection stays open after a response."""
     schema_document: dict[str, Any] = field(default_factory=lab_document)
     headers: str = ""
     requests: list[bytes] = field(default_factory=list)
@@ -58,13 +58,15 @@ class DoctorInfrahub:
         return [body["query"] for body in bodies if not body["query"].startswith("query ")]
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with suppress(asyncio.IncompleteReadError, ConnectionError, asyncio.CancelledError, TimeoutError):
+        with suppress(asyncio.IncompleteReadError, ConnectionError, asyncio.CancelledError):
             while not writer.is_closing():
-                request = await asyncio.wait_for(_request(reader), self.idle)
+                request = await _request(reader)
                 self.requests.append(request)
                 status, document = self._route(request)
                 writer.write(self._response(status, document))
                 await writer.drain()
+                if not self.keeps_alive:
+                    break
         writer.close()
 
     def _response(self, status: int, document: Any) -> bytes:

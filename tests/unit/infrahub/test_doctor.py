@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
+import math
 import socket
 from collections.abc import Mapping, Sequence
 from datetime import timedelta
@@ -11,7 +13,7 @@ from typing import Any
 import pytest
 
 from consumers.infrahub.client.settings import InfrahubSettings
-from consumers.infrahub.doctor import Identities, open_destination_checks
+from consumers.infrahub.doctor import Identities, open_destination_checks, reachability
 from consumers.infrahub.doctor.kinds import analyze_key
 from ledger.core.diagnostics import CheckResult, Diagnosis, Verdict, run_checks
 from ledger.core.schema import DestinationSchema, parse_schema
@@ -127,8 +129,12 @@ async def test_untrusted_certificate_needs_ca_file() -> None:
 
 
 async def test_https_on_plain_http_port_fails() -> None:
-    async with serve_doctor_infrahub() as server:
-        report = await _run_checks(server.url.replace("http:", "https:"), connect_timeout=0.3)
+    def refuse(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+        writer.close()
+
+    async with await asyncio.start_server(refuse, "127.0.0.1", 0) as server:
+        report = await _run_checks(f"https://127.0.0.1:{server.sockets[0].getsockname()[1]}")
     assert report["TLS"][0].verdict is Verdict.FAILURE
     assert "http://" in report["TLS"][0].next_action
 
@@ -169,17 +175,18 @@ async def test_clock_check_is_skipped_without_date_header() -> None:
 
 @pytest.mark.rules("G5")
 @pytest.mark.parametrize(
-    ("options", "verdict"),
-    [
-        ({"idle": 0.04}, Verdict.WARNING),
-        ({"headers": "connection: close\r\n"}, Verdict.WARNING),
-        ({"idle": 0.2}, Verdict.GOOD),
-    ],
+    ("headers", "keepalive", "verdict"),
+    [("", 60, Verdict.WARNING), ("connection: close\r\n", 60, Verdict.WARNING), ("", 1e-9, Verdict.GOOD)],
     ids=["closed before ours", "no keep-alive", "closed after ours"],
 )
-async def test_server_keepalive_must_exceed_client_keepalive(options: dict[str, Any], verdict: Verdict) -> None:
-    async with serve_doctor_infrahub(**options) as server:
-        assert (await _run_checks(server, identities=None))["keep-alive"][0].verdict is verdict
+async def test_server_keepalive_must_exceed_client_keepalive(
+    headers: str, keepalive: float, verdict: Verdict, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(reachability, "_WATCH_FACTOR", math.inf)  # Wait until the server has closed the connection.
+    async with serve_doctor_infrahub(keeps_alive=False, headers=headers) as server:
+        settings = InfrahubSettings.model_validate({"url": server.url, "branch": "main", "token": TOKEN})
+        diagnosis = await reachability.ReachabilityChecks(settings, keepalive).check_keepalive()
+    assert diagnosis.verdict is verdict
 
 
 @pytest.mark.rules("G12")

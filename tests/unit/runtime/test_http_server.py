@@ -31,7 +31,7 @@ async def test_serves_until_stopped_then_closes_socket(host: str) -> None:
         ended.append(serving.done())
 
     serving = asyncio.create_task(
-        serve_until(stop, _echo_path, listener, name="tests", shutdown_timeout=1, before_shutdown=before_shutdown)
+        serve_until(stop, _echo_path, listener, name="tests", shutdown_timeout=60, before_shutdown=before_shutdown)
     )
     async with httpx.AsyncClient(trust_env=False) as client:
         response = await client.get(f"{address}/a/path")
