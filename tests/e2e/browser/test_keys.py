@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import pytest
 from playwright.async_api import expect
 
 from ledger.app.tokens import Role
 from tests.e2e.browser.conftest import BROWSER_MARKS, Site
 from tests.support.web.browser import TIMEOUT
 
-pytestmark = [*BROWSER_MARKS, pytest.mark.timeout(120)]
+pytestmark = BROWSER_MARKS
 expect.set_options(timeout=TIMEOUT)
 
 

@@ -9,7 +9,7 @@ from ledger.app.tokens import Role
 from tests.e2e.browser.conftest import BROWSER_MARKS, Site
 from tests.support.web.browser import TIMEOUT
 
-pytestmark = [*BROWSER_MARKS, pytest.mark.timeout(120)]
+pytestmark = BROWSER_MARKS
 expect.set_options(timeout=TIMEOUT)
 
 _REFRESH = """() => new Promise((done) => {

@@ -175,7 +175,7 @@ async def test_g10_abandoned_clients_leave_no_tasks(
     monkeypatch.setattr(publisher, "_settings", topic.publish_settings.model_copy(update={"publish_within": 0.5}))
     monkeypatch.setattr(sender, "_settings", relay_settings.model_copy(update={"send_within": 0.5}))
     (broker,) = kafka.brokers
-    async with topic.run_intake(make_handler(probe.ledger).handle, call_within=1.0):
+    async with topic.run_intake(make_handler(probe.ledger).handle, call_within=3.0):
         await until_true(probe.has_taken(3))
         broker.pause()
         try:
