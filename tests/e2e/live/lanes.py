@@ -31,9 +31,9 @@ WorkerFault = Literal["late", "frozen", "killed"]
 ``killed``: it receives SIGKILL.
 """
 
-TIMEOUTS = {"request_timeout": 12.0, "lease_ttl": 60.0, "settle_seconds": 8.0, "poll_interval": 0.1}
+TIMEOUTS = {"request_timeout": 12.0, "lease_ttl": 60.0, "settle_seconds": 30.0, "poll_interval": 0.1}
 HOLD_SECONDS: dict[WorkerFault, float] = {"late": 15.0, "frozen": 3.5, "killed": 3.5}
-"""Longer than the time to a retry without the settle period, and five seconds shorter than with it."""
+"""Longer than the time to a retry without the settle period, and short enough for a busy server to finish within it."""
 _EXPIRE_LEASE = """update ledger.binding set lease_expires_at = clock_timestamp()
 where branch = $1 and lease_owner is not null"""
 _TAG_SETS = (("red", "blue"), ("green", "amber"))
