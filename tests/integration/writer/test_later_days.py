@@ -31,10 +31,10 @@ SITE_A, SITE_B = one("site", "LabSite", **A), one("site", "LabSite", **B)
 
 @pytest.fixture
 async def real(postgres18_ledger_dsns: dict[str, str], tmp_path: Path) -> AsyncIterator[RealWriter]:
-    dsn, times = postgres18_ledger_dsns["writer"], {"lease_ttl": 60.0, "request_timeout": 20.0}
+    dsn = postgres18_ledger_dsns["writer"]
     with RunningSandbox(sandbox_schema(), token=TOKEN) as sandbox:
         async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
-            yield RealWriter(dsn=dsn, ledger=ledger, sandbox=sandbox, branch="main", root=tmp_path, changes=times)
+            yield RealWriter(dsn=dsn, ledger=ledger, sandbox=sandbox, branch="main", root=tmp_path)
 
 
 async def _apply(real: RealWriter, run_id: str, operations: list[PlannedOperation], changes: Any) -> list[str]:

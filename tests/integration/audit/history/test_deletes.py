@@ -99,9 +99,9 @@ async def scene(
     postgres18_ledger_dsns: dict[str, str], sandbox: RunningSandbox, tmp_path: Path
 ) -> AsyncIterator[Scene]:
     dsn, name = postgres18_ledger_dsns["writer"], f"branch-{len(sandbox.store.branches)}"
-    branch, times = sandbox.store.create_branch(name), {"lease_ttl": 120.0, "request_timeout": 60.0}
+    branch = sandbox.store.create_branch(name)
     async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
-        real = RealWriter(dsn=dsn, ledger=ledger, sandbox=sandbox, branch=name, root=tmp_path, changes=times)
+        real = RealWriter(dsn=dsn, ledger=ledger, sandbox=sandbox, branch=name, root=tmp_path)
         await real.commit("first", [*CREATES, add("LabCampus", "ams", 2, many("hosts", "LabHost", {"name": "sw1"}))])
         await real.writer().drain("first", by="ada")
         ids = {node.values["name"]: node.id for node in branch.nodes.values()}
