@@ -10,10 +10,10 @@ from multiprocessing.connection import Connection
 import httpx
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings
-from consumers.sandbox.faults import FaultRule
-from consumers.sandbox.server import serve
+from ledger.infrahub.connection import InfrahubOpener, InfrahubSettings
 from ledger.plan.format.model import PlannedOperation
+from scripts.servers.sandbox.faults import FaultRule
+from scripts.servers.sandbox.server import serve
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN
 from tests.support.plans.committed import in_order
 from tests.support.plans.inventory_operations import device_type, interface_template, manufacturer

@@ -8,7 +8,7 @@ from datetime import datetime
 from pathlib import Path
 
 from benchmarks.destination import BRANCH, REQUEST_TIMEOUT, build_opener, build_operations
-from consumers.writer.state.settings import WriterSettings
+from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.store.ledger import Ledger

@@ -63,8 +63,6 @@ class AmbiguousDestinationObjectError(PlanningError):
 class SkippedPeerError(PlanningError):
     """A row refers to an object that was skipped and does not exist at the destination."""
 
-    code = "PeerLeftOutError"
-
 
 class RowCountDropError(PlanningError):
     """A kind has fewer than half as many rows as in the last applied plan of this source."""

@@ -69,7 +69,7 @@ MUTANTS = (
     ),
     Mutant(
         "An object without a key is never upserted",
-        "consumers/infrahub/adapter/write_surface.py",
+        "ledger/infrahub/write_surface.py",
         " or is_placeholder(operation.identity)",
         "",
         "tests/integration/producers/test_snapshots.py::test_keyless_object_is_created_once_and_can_be_created_again",
@@ -111,7 +111,7 @@ MUTANTS = (
     ),
     Mutant(
         "a cascade stops at an object that the plan may not delete",
-        "ledger/deletes/schedule.py",
+        "producers/diff/delete_order.py",
         "or keep(member)",
         "or keep(root)",
         "tests/integration/producers/test_prune.py::test_foreign_child_blocks_its_parent_and_what_that_needs",
@@ -195,7 +195,7 @@ MUTANTS = (
     ),
     Mutant(
         "G1 kept links keep their owner",
-        "consumers/infrahub/adapter/lineage.py",
+        "ledger/infrahub/lineage.py",
         "kept = _find_kept_peers(operation, name, ids)",
         "kept = set()",
         "tests/unit/infrahub/adapter/test_lineage.py::test_update_attributes_only_new_values_and_links",
@@ -216,7 +216,7 @@ MUTANTS = (
     ),
     Mutant(
         "G3 a step finds its node after a takeover",
-        "consumers/writer/state/recorder.py",
+        "consumers/writer/recorder.py",
         "return self.history.node_ids.get(operation_id)",
         "return None",
         "tests/unit/consumers/writer/test_takeover.py::test_step_targets_the_created_node_after_takeover",
@@ -230,21 +230,21 @@ MUTANTS = (
     ),
     Mutant(
         "G6 success requires ok: true",
-        "consumers/infrahub/client/observation.py",
+        "ledger/infrahub/observation.py",
         'if result.get("ok") is not True:',
         "if False:",
         "tests/unit/infrahub/client/test_classification.py::test_g05_row_matches_its_samples",
     ),
     Mutant(
         "G5 stale id requires status 404",
-        "consumers/infrahub/client/observation.py",
+        "ledger/infrahub/observation.py",
         "and error.http_status == 404",
         "",
         "tests/unit/infrahub/client/test_classification.py::test_g05_stale_id_needs_complete_proof_in_one_error",
     ),
     Mutant(
         "G5 stale id must match the request",
-        "consumers/infrahub/client/observation.py",
+        "ledger/infrahub/observation.py",
         'and error.data.get("identifier") == expected.node_id',
         "",
         "tests/unit/infrahub/client/test_classification.py::test_g05_stale_id_needs_complete_proof_in_one_error",
@@ -307,7 +307,7 @@ MUTANTS = (
     ),
     Mutant(
         "G2 lease is checked before sending",
-        "consumers/infrahub/client/transport.py",
+        "ledger/infrahub/transport.py",
         "self._guard.before_send(write=_may_write(method, payload))",
         "pass",
         "tests/unit/infrahub/client/test_transport.py::test_g02_guard_error_prevents_sending",
@@ -321,7 +321,7 @@ MUTANTS = (
     ),
     Mutant(
         "G4 request waits for its marker",
-        "consumers/infrahub/client/transport.py",
+        "ledger/infrahub/transport.py",
         "await self._guard.ready()",
         "pass",
         "tests/unit/infrahub/client/test_transport.py::test_g04_request_waits_for_in_flight_marker",

@@ -25,7 +25,7 @@ from benchmarks.memory import do_nothing, run_in_subprocess
 from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio, run_interleaved
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema
-from ledger.destination import FieldSelection, ObservedObject, PeerPointer, Protection
+from ledger.infrahub.destination import FieldSelection, ObservedObject, PeerPointer, Protection
 from ledger.ownership.model import Ownership
 from ledger.plan.artifact.reader import load_plan_artifact
 from ledger.plan.format.model import Account

@@ -14,7 +14,7 @@ from pathlib import Path
 from benchmarks.cases.plan_rows import silence_logs
 from benchmarks.model import Case, Figure, RunOptions, Series, Target
 from benchmarks.server import ledger_server, open_connection
-from consumers.writer.state.settings import WriterSettings
+from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.events.commit import Policy
 from ledger.plan.artifact.reader import load_plan_artifact

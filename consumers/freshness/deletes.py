@@ -8,8 +8,8 @@ from collections.abc import Container, Iterator, Mapping, Sequence
 from consumers.freshness.errors import CascadeChangedError, DeleteRefusedError, ObjectDeletedError
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.schema import DestinationSchema
-from ledger.deletes.graph import DeleteGraph, Link, read_graph
-from ledger.destination import NodeReader, PeerPointer
+from ledger.infrahub.cascades import DeleteGraph, Link, read_graph
+from ledger.infrahub.destination import NodeReader, PeerPointer
 from ledger.plan.artifact.reader import PlanArtifact
 from ledger.plan.artifact.stored_operations import collect_removed, list_deletes
 from ledger.plan.format.canonical import same_bytes

@@ -27,11 +27,11 @@ from tenacity import AsyncRetrying, RetryError, retry_if_exception_type, stop_af
 from consumers.intake.errors import BrokerUnavailableError, IntakeStuckError, MissingTopicError, OffsetsDeletedError
 from consumers.intake.handler import ReceivedMessage
 from consumers.intake.settings import IntakeSettings
+from ledger.core.cancellation import wait_unless_stopped
 from ledger.kafka.broker import capture_client_log, describe_client_error
 from ledger.kafka.producer import CLIENT_ERRORS
 from ledger.kafka.topic_id import fetch_topic_id
-from ledger.runtime.cancellation import wait_unless_stopped
-from ledger.store.db.errors import TransientStoreError
+from ledger.store.errors import TransientStoreError
 from ledger.store.queries.records import MessageLocation
 
 _log = structlog.get_logger(__name__)

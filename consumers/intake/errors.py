@@ -16,8 +16,6 @@ class UndeclaredBindingError(MessageRefusedError):
 class IntakeInternalError(MessageRefusedError):
     """An internal error occurred while the message was being processed."""
 
-    code = "IntakeDefectError"
-
 
 class BrokerUnavailableError(ApplyLedgerError):
     """No Kafka broker responded in time."""
@@ -49,8 +47,6 @@ class MissingTopicError(ApplyLedgerError):
 
 class OffsetsDeletedError(ApplyLedgerError):
     """Messages were deleted from the topic before they were read."""
-
-    code = "VanishedOffsetsError"
 
 
 class IntakeStuckError(ApplyLedgerError):

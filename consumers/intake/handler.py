@@ -11,12 +11,12 @@ from typing import Protocol
 import structlog
 
 from consumers.intake.errors import IntakeInternalError, UndeclaredBindingError
+from ledger.core import spans
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.events.commit import PlanCommit
 from ledger.kafka.commit_message import Headers, decode_commit, encode_message_key
-from ledger.runtime import spans
-from ledger.store.db.errors import (
+from ledger.store.errors import (
     InvalidCallError,
     LedgerPermissionError,
     MigrationError,
@@ -170,7 +170,7 @@ class MessageHandler:
                 "message refused",
                 place=str(message.place),
                 digest=digest.hexdigest(),
-                refusals=[finding.name for finding in findings],
+                refusals=[finding.code for finding in findings],
             )
 
 

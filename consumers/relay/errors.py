@@ -17,5 +17,4 @@ class EventsNotSentError(ApplyLedgerError):
 class RelayDivergedError(ApplyLedgerError):
     """The ledger does not continue the events that were already published to Kafka."""
 
-    code = "RelayedElsewhereError"
     exit_code: ClassVar[ExitCode] = ExitCode.TAMPERED

@@ -18,9 +18,9 @@ import structlog
 
 from consumers.relay.errors import EventsNotSentError, RelayDivergedError
 from consumers.relay.settings import RelaySettings
+from ledger.core.cancellation import wait_unless_stopped
 from ledger.events.catalog import StoredEvent
-from ledger.runtime.cancellation import wait_unless_stopped
-from ledger.store.db.errors import AlarmError, RelayFencedError, RelayHeldError, StoreError, TransientStoreError
+from ledger.store.errors import AlarmError, RelayFencedError, RelayHeldError, StoreError, TransientStoreError
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
 from ledger.store.queries.relay import RelayClaim

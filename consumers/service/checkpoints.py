@@ -17,8 +17,8 @@ from ledger.audit.checkpoints.note_files import publish_and_save
 from ledger.audit.checkpoints.published import count_uncovered_events
 from ledger.audit.checkpoints.signed_note import SigningKey, VerifyingKey
 from ledger.core.binding import DestinationBinding
+from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError
-from ledger.runtime.cancellation import wait_unless_stopped
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from importlib.metadata import version
 
-from consumers.writer.state.progress import AppendObserver, WriterObserver, WriterProgress
+from consumers.writer.progress import AppendObserver, WriterObserver, WriterProgress
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent, OperationApplied
 from ledger.metrics import catalog as table

@@ -16,7 +16,7 @@ from starlette.routing import Route
 
 from consumers.service.metrics import ServiceMetrics
 from consumers.service.supervisor import Component
-from ledger.runtime.http_server import get_listener_url, open_listener, serve_until
+from ledger.core.http_server import get_listener_url, open_listener, serve_until
 
 HealthCheck = Callable[[], dict[str, str]]
 """Returns the current problems by component name."""

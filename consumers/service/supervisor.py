@@ -13,9 +13,9 @@ from dataclasses import dataclass
 import structlog
 
 from consumers.intake.errors import BrokerUnavailableError
+from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError
-from ledger.runtime.cancellation import wait_unless_stopped
-from ledger.store.db.errors import TransientStoreError
+from ledger.store.errors import TransientStoreError
 
 _log = structlog.get_logger(__name__)
 

@@ -41,7 +41,6 @@ class TopicNotCreatedError(ApplyLedgerError):
 class TopicMismatchError(ErrorGroup):
     """An existing Kafka topic does not have the required settings."""
 
-    code = "TopicDiffersError"
     exit_code: ClassVar[ExitCode] = ExitCode.ERROR
 
 
@@ -95,7 +94,7 @@ class BrokerCheck:
     def finding(self) -> Finding:
         """The failed check as a finding."""
         return Finding(
-            name="TopicSettingDiffers",
+            code="TopicSettingDiffers",
             message=f"The setting {self.checked} is {self.found}; expected {self.expected}.",
             checked=self.checked,
             expected=self.expected,

@@ -15,28 +15,28 @@ from typing import Any
 import httpx
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubOpener
-from consumers.infrahub.adapter.operation_checks import OperationRefusedError
-from consumers.infrahub.client.settings import InfrahubSettings
-from consumers.sandbox.app import create_app
-from consumers.sandbox.model.branch import BranchStore
-from consumers.sandbox.model.records import Node
-from consumers.sandbox.store.removal import collect_cascade
-from consumers.sandbox.store.seeding import Seeded, seed
-from consumers.sandbox.store.store import DEFAULT_BRANCH, SandboxStore
 from consumers.simulation.dry_run import Effect, EffectSink, FieldEffect
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema
-from ledger.destination import (
+from ledger.infrahub.connection import InfrahubOpener
+from ledger.infrahub.destination import (
     ObservedObject,
     OutcomeUnknownError,
     PeerResolver,
     PlannedWriteDestination,
     ProvenUnwrittenError,
 )
+from ledger.infrahub.operation_checks import OperationRefusedError
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.format.canonical import canonical_json_bytes, same_bytes
 from ledger.plan.format.describe import SENSITIVE
 from ledger.plan.format.model import PlannedOperation
+from scripts.servers.sandbox.app import create_app
+from scripts.servers.sandbox.model.branch import BranchStore
+from scripts.servers.sandbox.model.records import Node
+from scripts.servers.sandbox.store.removal import collect_cascade
+from scripts.servers.sandbox.store.seeding import Seeded, seed
+from scripts.servers.sandbox.store.store import DEFAULT_BRANCH, SandboxStore
 
 _SANDBOX_URL = "http://dry-run.invalid"
 """A reserved name that never resolves (RFC 2606)."""

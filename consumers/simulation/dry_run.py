@@ -13,16 +13,16 @@ from pathlib import Path
 from typing import Any, Literal, overload
 
 from consumers.writer.apply import ApplyLoop
-from consumers.writer.state.control import RunControl
-from consumers.writer.state.history import RunHistory
-from consumers.writer.state.lease import LeaseGuard, LeaseKeeper, suspend_clock
-from consumers.writer.state.recorder import RunRecorder
-from consumers.writer.state.settings import WriterSettings
+from consumers.writer.control import RunControl
+from consumers.writer.history import RunHistory
+from consumers.writer.lease import LeaseGuard, LeaseKeeper, suspend_clock
+from consumers.writer.recorder import RunRecorder
+from consumers.writer.settings import WriterSettings
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
-from ledger.destination import PlannedWriteDestination
 from ledger.events.catalog import NewEvent
 from ledger.events.commit import Policy
+from ledger.infrahub.destination import PlannedWriteDestination
 from ledger.plan.artifact.reader import ObservedValues
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.queries.records import AppendResult, CommandState, InFlight, Lease, RunCommand

@@ -11,9 +11,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from consumers.infrahub.adapter.reader import InfrahubReader
 from ledger.core.schema import NODE_SECTIONS, DestinationSchema, Kind
-from ledger.destination import FieldSelection, ObservedObject, PeerPointer
+from ledger.infrahub.destination import FieldSelection, ObservedObject, PeerPointer
+from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.format.describe import is_reference
 from ledger.plan.format.layout import DESTINATION_SIDE
 from ledger.plan.format.model import PlannedOperation, RemovedObject

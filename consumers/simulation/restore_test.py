@@ -13,8 +13,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, cast
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, open_reader
-from consumers.infrahub.client.settings import InfrahubSettings
 from consumers.simulation.destination import NullGuard
 from consumers.simulation.observed import select_fields
 from ledger.audit.history.outcomes import get_written_fields, iter_outcomes
@@ -23,13 +21,15 @@ from ledger.audit.history.state import iter_states
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.schema import DestinationSchema, Kind
-from ledger.destination import (
+from ledger.infrahub.connection import InfrahubOpener, open_reader
+from ledger.infrahub.destination import (
     DestinationReader,
     ObservedObject,
     PeerResolver,
     PlannedWriteDestination,
     ProvenUnwrittenError,
 )
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.format.canonical import canonical_json_bytes, object_key
 from ledger.plan.format.model import DECODED, PlannedOperation, get_node_id, is_placeholder
 from ledger.plan.validation.normal_form import normal_form

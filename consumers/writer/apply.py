@@ -23,24 +23,24 @@ from typing import Literal
 import structlog
 
 from consumers.freshness.monitor import FreshnessMonitor
+from consumers.writer.control import RunControl, StopRequest
 from consumers.writer.dispatch import Dispatcher
+from consumers.writer.errors import BatchRefusedError, LeaseLostError, OutcomeMismatchError
+from consumers.writer.failpoints import Failpoint, FailpointHook, NoFailpoints
+from consumers.writer.lease import Clock, LeaseGuard, run_to_completion, suspend_clock
 from consumers.writer.outcomes import AttemptOutcome, classify_cancellation, classify_exception, describe_exception
+from consumers.writer.progress import WriterObserver, WriterProgress, ignore_progress
 from consumers.writer.reading import TRANSIENT_ERRORS, ShutdownRequested, StopRequested
-from consumers.writer.state.control import RunControl, StopRequest
-from consumers.writer.state.errors import BatchRefusedError, LeaseLostError, OutcomeMismatchError
-from consumers.writer.state.failpoints import Failpoint, FailpointHook, NoFailpoints
-from consumers.writer.state.lease import Clock, LeaseGuard, run_to_completion, suspend_clock
-from consumers.writer.state.progress import WriterObserver, WriterProgress, ignore_progress
-from consumers.writer.state.recorder import RunRecorder
-from consumers.writer.state.settings import WriterSettings
+from consumers.writer.recorder import RunRecorder
+from consumers.writer.settings import WriterSettings
 from ledger.core.errors import ApplyLedgerError, Finding
-from ledger.destination import PlannedWriteDestination
 from ledger.events.catalog import BY_WRITER, MAX_EVENTS_PER_APPEND, NewEvent, RunStopped
 from ledger.events.commit import Policy
+from ledger.infrahub.destination import PlannedWriteDestination
 from ledger.plan.artifact.reader import ObservedValues
 from ledger.plan.artifact.stored_operations import iter_operation_ids
 from ledger.plan.format.model import PartialUpdate, PlannedOperation
-from ledger.store.db.errors import SettlePeriodError, StoreError
+from ledger.store.errors import SettlePeriodError, StoreError
 from ledger.store.queries.records import InFlight
 
 _log = structlog.get_logger(__name__)

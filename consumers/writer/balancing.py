@@ -20,8 +20,8 @@ import structlog
 from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.core.binding import DestinationBinding
-from ledger.runtime.cancellation import wait_unless_stopped
-from ledger.store.db.errors import StoreError
+from ledger.core.cancellation import wait_unless_stopped
+from ledger.store.errors import StoreError
 from ledger.store.queries.records import BindingRow
 from ledger.store.queries.workers import OtherWorker
 

@@ -5,6 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from consumers.writer.control import RunControl
+from consumers.writer.errors import DispatchRefusedError
+from consumers.writer.failpoints import Failpoint, FailpointHook
+from consumers.writer.lease import Clock, LeaseGuard, LeaseKeeper
 from consumers.writer.outcomes import (
     OPERATIONAL_FAILURES,
     AttemptOutcome,
@@ -12,13 +16,9 @@ from consumers.writer.outcomes import (
     classify_failure,
     classify_response,
 )
-from consumers.writer.state.control import RunControl
-from consumers.writer.state.errors import DispatchRefusedError
-from consumers.writer.state.failpoints import Failpoint, FailpointHook
-from consumers.writer.state.lease import Clock, LeaseGuard, LeaseKeeper
-from ledger.destination import PlannedWriteDestination
+from ledger.core import spans
+from ledger.infrahub.destination import PlannedWriteDestination
 from ledger.plan.format.model import PlannedOperation
-from ledger.runtime import spans
 
 _MAX_GUARD_TRIES = 3
 """Number of tries for an attempt that the lease guard blocks before it has written anything."""

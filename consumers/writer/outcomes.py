@@ -9,9 +9,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
-from consumers.writer.state.recorder import sanitize_event_text
+from consumers.writer.recorder import sanitize_event_text
 from ledger.core.errors import ApplyLedgerError, get_error_code
-from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
+from ledger.core.resources import find_resource_error
 from ledger.events.catalog import (
     WRITER_CANCELLED,
     WRITER_DIED,
@@ -20,8 +20,8 @@ from ledger.events.catalog import (
     OperationFailed,
     OperationUnknown,
 )
+from ledger.infrahub.destination import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.plan.format.model import PlannedOperation
-from ledger.runtime.resources import find_resource_error
 
 OPERATIONAL_FAILURES: tuple[type[ApplyLedgerError], ...] = (ProvenUnwrittenError, OutcomeUnknownError)
 """The expected failures of an operation. Any other exception is an internal error (P140)."""

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import structlog
 
-from consumers.writer.state.errors import WriterConfigurationError
-from consumers.writer.state.lease import LeaseKeeper, run_to_completion
-from consumers.writer.state.ports import LedgerPort
-from consumers.writer.state.settings import WriterSettings
+from consumers.writer.errors import WriterConfigurationError
+from consumers.writer.lease import LeaseKeeper, run_to_completion
+from consumers.writer.ports import LedgerPort
+from consumers.writer.settings import WriterSettings
 from ledger.approvals.rules import validate_approval_kinds
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import DestinationSchema

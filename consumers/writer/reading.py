@@ -12,11 +12,11 @@ from typing import Any, TypeVar
 
 from tenacity import AsyncRetrying, retry_if_exception_type, stop_after_attempt, wait_exponential
 
-from consumers.writer.state.control import RunControl, StopRequest
-from consumers.writer.state.errors import DispatchRefusedError
-from consumers.writer.state.lease import LeaseKeeper
-from consumers.writer.state.settings import WriterSettings
-from ledger.destination import DestinationUnavailableError, FieldSelection, NodeReader, ObservedObject
+from consumers.writer.control import RunControl, StopRequest
+from consumers.writer.errors import DispatchRefusedError
+from consumers.writer.lease import LeaseKeeper
+from consumers.writer.settings import WriterSettings
+from ledger.infrahub.destination import DestinationUnavailableError, FieldSelection, NodeReader, ObservedObject
 
 TRANSIENT_ERRORS = (DestinationUnavailableError, DispatchRefusedError)
 """Errors that are retried: the destination is unavailable, or the lease needs renewal."""
@@ -84,7 +84,7 @@ class ReadRetrier:
 
 @dataclass(frozen=True, slots=True)
 class RetryingReader:
-    """A :class:`~ledger.destination.NodeReader` that makes each read through :meth:`ReadRetrier.call`."""
+    """A :class:`~ledger.infrahub.destination.NodeReader` that makes each read through :meth:`ReadRetrier.call`."""
 
     reader: NodeReader
     retrier: ReadRetrier

@@ -17,10 +17,8 @@ from consumers.freshness.replan import Replanner
 from consumers.writer.admission.admit import Admission, AdmittedPlan, read_committed_plan, validate_location
 from consumers.writer.admission.approval import ApprovalGate, Verdict
 from consumers.writer.apply import ApplyLoop, Ending
-from consumers.writer.policy import record_policy
-from consumers.writer.reading import ReadRetrier, RetryingReader, ShutdownRequested, StopRequested
-from consumers.writer.state.control import RunControl, StopRequest
-from consumers.writer.state.errors import (
+from consumers.writer.control import RunControl, StopRequest
+from consumers.writer.errors import (
     AdmissionInternalError,
     BatchRefusedError,
     DispatchRefusedError,
@@ -30,20 +28,23 @@ from consumers.writer.state.errors import (
     WriterConfigurationError,
     get_refusal_exit_code,
 )
-from consumers.writer.state.failpoints import Failpoint, FailpointHook, NoFailpoints
-from consumers.writer.state.history import RunHistory, read_history
-from consumers.writer.state.inbox import build_command_error, is_executed, parse_commit, parse_policy
-from consumers.writer.state.lease import Clock, LeaseGuard, LeaseKeeper, run_to_completion, suspend_clock
-from consumers.writer.state.ports import LedgerPort
-from consumers.writer.state.progress import WriterObserver, WriterProgress, ignore_progress
-from consumers.writer.state.recorder import RunRecorder, sanitize_event_text, truncate_list
-from consumers.writer.state.settings import WriterSettings
+from consumers.writer.failpoints import Failpoint, FailpointHook, NoFailpoints
+from consumers.writer.history import RunHistory, read_history
+from consumers.writer.inbox import build_command_error, is_executed, parse_commit, parse_policy
+from consumers.writer.lease import Clock, LeaseGuard, LeaseKeeper, run_to_completion, suspend_clock
+from consumers.writer.policy import record_policy
+from consumers.writer.ports import LedgerPort
+from consumers.writer.progress import WriterObserver, WriterProgress, ignore_progress
+from consumers.writer.reading import ReadRetrier, RetryingReader, ShutdownRequested, StopRequested
+from consumers.writer.recorder import RunRecorder, sanitize_event_text, truncate_list
+from consumers.writer.settings import WriterSettings
 from ledger.approvals.model import Approval
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, get_error_code
 from ledger.core.exit_codes import ExitCode
+from ledger.core.resources import ResourceExhaustedError, find_resource_error
 from ledger.core.schema import DestinationSchema
-from ledger.destination import DestinationOpener, DestinationUnavailableError, OpenDestination
+from ledger.core.spans import Attributes, Span, span
 from ledger.events.catalog import (
     BY_WRITER,
     ApprovalRequested,
@@ -56,15 +57,14 @@ from ledger.events.catalog import (
     new_event,
 )
 from ledger.events.commit import PlanCommit, Policy
+from ledger.infrahub.destination import DestinationOpener, DestinationUnavailableError, OpenDestination
 from ledger.plan.artifact.checksum import encode_checksum_body
 from ledger.plan.artifact.object_store import fetch_run
 from ledger.plan.artifact.reader import RawPlanArtifact
 from ledger.plan.artifact.stored_operations import get_object_keys, iter_operation_ids
 from ledger.plan.format.errors import ArtifactStoreUnavailableError, PlanCopyFailedError
 from ledger.plan.storage.private_copy import get_temp_folder
-from ledger.runtime.resources import ResourceExhaustedError, find_resource_error
-from ledger.runtime.spans import Attributes, Span, span
-from ledger.store.db.errors import StoreError
+from ledger.store.errors import StoreError
 from ledger.store.queries.records import RunCommand
 
 _log = structlog.get_logger(__name__)

@@ -8,23 +8,21 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
+from consumers.writer.errors import InvalidCommandError
+from consumers.writer.history import read_history
+from consumers.writer.inbox import parse_policy
+from consumers.writer.lease import LeaseKeeper
 from consumers.writer.outcomes import classify_crash
-from consumers.writer.state.errors import InvalidCommandError
-from consumers.writer.state.history import read_history
-from consumers.writer.state.inbox import parse_policy
-from consumers.writer.state.lease import LeaseKeeper
-from consumers.writer.state.ports import LedgerPort
-from consumers.writer.state.recorder import RunRecorder
+from consumers.writer.ports import LedgerPort
+from consumers.writer.recorder import RunRecorder
 from ledger.events.commit import PlanCommit
 from ledger.plan.format.decode import decode_json
-from ledger.store.db.errors import AlarmError
+from ledger.store.errors import AlarmError
 from ledger.store.queries.records import CommandState, InFlight, RunCommand
 
 
 class UnknownMarkerError(AlarmError):
     """The in-flight marker refers to an operation that is not in the ledger."""
-
-    code = "UnknownMarkError"
 
 
 async def record_interrupted_operation(ledger: LedgerPort, keeper: LeaseKeeper, marker: InFlight) -> None:

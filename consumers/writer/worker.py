@@ -8,8 +8,8 @@ from collections.abc import Sequence
 import structlog
 
 from consumers.writer.writer import BindingWriter
-from ledger.runtime.cancellation import wait_unless_stopped
-from ledger.runtime.resources import find_resource_error
+from ledger.core.cancellation import wait_unless_stopped
+from ledger.core.resources import find_resource_error
 
 _log = structlog.get_logger(__name__)
 

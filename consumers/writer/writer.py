@@ -14,32 +14,21 @@ from pydantic import ValidationError
 
 from consumers.freshness.replan import Replanner
 from consumers.writer.balancing import LoadBalancer
+from consumers.writer.control import RunControl, StopRequest
+from consumers.writer.errors import AliasRecordedError, ArtifactNotLocalError, DispatchRefusedError, LeaseLostError
+from consumers.writer.failpoints import Failpoint, FailpointHook, NoFailpoints
+from consumers.writer.inbox import find_obsolete_stops, select_next_command
+from consumers.writer.lease import Clock, LeaseKeeper, suspend_clock
+from consumers.writer.ports import LedgerPort, StoreConnector, postgres_connector
+from consumers.writer.progress import AppendObserver, WriterObserver, WriterProgress, ignore_events, ignore_progress
 from consumers.writer.runs import RETRYABLE_ERRORS, CommandExecutor, RunOutcome
-from consumers.writer.state.control import RunControl, StopRequest
-from consumers.writer.state.errors import (
-    AliasRecordedError,
-    ArtifactNotLocalError,
-    DispatchRefusedError,
-    LeaseLostError,
-)
-from consumers.writer.state.failpoints import Failpoint, FailpointHook, NoFailpoints
-from consumers.writer.state.inbox import find_obsolete_stops, select_next_command
-from consumers.writer.state.lease import Clock, LeaseKeeper, suspend_clock
-from consumers.writer.state.ports import LedgerPort, StoreConnector, postgres_connector
-from consumers.writer.state.progress import (
-    AppendObserver,
-    WriterObserver,
-    WriterProgress,
-    ignore_events,
-    ignore_progress,
-)
-from consumers.writer.state.settings import WriterSettings
+from consumers.writer.settings import WriterSettings
 from consumers.writer.takeover import record_interrupted_operation
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
-from ledger.destination import DestinationOpener
-from ledger.store.db.errors import EpochMovedError, FencedWriterError, LeaseHeldError, TransientStoreError
+from ledger.infrahub.destination import DestinationOpener
 from ledger.store.db.notifications import CommandListener
+from ledger.store.errors import EpochMovedError, FencedWriterError, LeaseHeldError, TransientStoreError
 from ledger.store.queries.records import RunCommand
 
 _log = structlog.get_logger(__name__)
@@ -314,7 +303,7 @@ class BindingWriter:
 
     def _log_outcome(self, outcome: RunOutcome) -> None:
         """Log the end of a run, as a warning if it needs attention."""
-        findings = "; ".join(f"{finding.name}: {finding.found}" for finding in outcome.findings[:_MAX_LOGGED_FINDINGS])
+        findings = "; ".join(f"{finding.code}: {finding.found}" for finding in outcome.findings[:_MAX_LOGGED_FINDINGS])
         fields = {
             "url": self.binding.url,
             "branch": self.binding.branch,

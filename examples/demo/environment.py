@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 import hashlib
-import json
 import os
 import secrets
 import shutil
@@ -17,6 +16,8 @@ from typing import Any
 
 import httpx
 from rich.console import Console
+
+from scripts.paths import ROOT
 
 DATA = Path(__file__).resolve().parents[1] / "data"
 CONFIGS = DATA / "configs"
@@ -109,15 +110,23 @@ def start_installation(state: Path, branches: Sequence[str] = ("main",)) -> Iter
         shutil.rmtree(ledger)
     shutil.rmtree(state / "runs", ignore_errors=True)
 
-    command = [*CLI, "sandbox", "--schema", str(DATA / "schema-api.json"), "--port", "0", "--output", "ndjson"]
+    command = [
+        sys.executable,
+        "-m",
+        "scripts.servers.sandbox",
+        "--schema",
+        str(DATA / "schema-api.json"),
+        "--port",
+        "0",
+    ]
     with (
         (state / "sandbox.log").open("wb") as log,
-        subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True) as process,
+        subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True, cwd=ROOT) as process,
     ):
         try:
             first_line = process.stdout.readline() if process.stdout else ""
             require(first_line, f"the sandbox did not start. See {log.name}.")
-            sandbox = Sandbox(json.loads(first_line)["url"])
+            sandbox = Sandbox(first_line.strip())
             os.environ["INFRAHUB_ADDRESS"] = sandbox.url
             tables = [f'[[destination]]\nurl = "{sandbox.url}"\nbranch = "{branch}"\n' for branch in branches]
             settings_file.write_text("\n".join(tables), encoding="utf-8")

@@ -20,10 +20,10 @@ from ledger.app.planning.reviews import Reviews
 from ledger.app.queries.connections import Connections, open_audit_ledger, open_reader, open_token_verifier
 from ledger.app.submit import Submitter
 from ledger.audit.checkpoints.keys import KeyFolder
+from ledger.core.http_server import Certificate
+from ledger.core.http_server import serve_until as serve_application
 from ledger.plan.storage.private_copy import get_temp_folder
 from ledger.plan.storage.private_folder import remove_abandoned
-from ledger.runtime.http_server import Certificate
-from ledger.runtime.http_server import serve_until as serve_application
 from ledger.settings.api import ApiLimits
 from ledger.settings.installation import Settings
 

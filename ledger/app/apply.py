@@ -11,11 +11,10 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from consumers.freshness.replan import Replanner
-from consumers.infrahub.adapter.connection import InfrahubOpener
 from consumers.writer.balancing import LoadBalancer
-from consumers.writer.state.errors import DispatchRefusedError, LeaseLostError
-from consumers.writer.state.progress import AppendObserver, WriterObserver, WriterProgress, ignore_events
-from consumers.writer.state.settings import WriterSettings
+from consumers.writer.errors import DispatchRefusedError, LeaseLostError
+from consumers.writer.progress import AppendObserver, WriterObserver, WriterProgress, ignore_events
+from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.app.context import Context, ProgressCallback, Reporter, build_infrahub_settings, get_schema_cache
 from ledger.app.planning.replan import SourceReplanner
@@ -24,10 +23,11 @@ from ledger.app.queries.runs import build_open_command
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import shorten_text
+from ledger.infrahub.connection import InfrahubOpener
 from ledger.plan.format.layout import MANIFEST_FILE
 from ledger.plan.format.manifest import decode_manifest, parse_manifest
-from ledger.store.db.errors import EpochMovedError, FencedWriterError, LeaseHeldError
 from ledger.store.db.notifications import CommandListener
+from ledger.store.errors import EpochMovedError, FencedWriterError, LeaseHeldError
 from ledger.store.ledger import Ledger
 from producers.runs.guards import count_snapshot_rows
 from producers.runs.run_directory import finish_run, write_rowcounts

@@ -15,7 +15,7 @@ from ledger.app.submit import Submitter, parse_checksum
 from ledger.app.tokens import parse_token_id
 from ledger.approvals.model import Approval
 from ledger.core.errors import UsageError
-from ledger.store.db.errors import DecisionForbiddenError
+from ledger.store.errors import DecisionForbiddenError
 
 Action = Literal["approve", "reject", "reopen"]
 _EVENT_KINDS = {"approve": "plan.approved", "reject": "plan.rejected", "reopen": "plan.reopened"}

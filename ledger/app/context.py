@@ -14,16 +14,16 @@ from urllib.parse import parse_qsl, urlencode, urlsplit
 from platformdirs.unix import Unix
 from pydantic import SecretStr
 
-from consumers.infrahub.client.settings import InfrahubSettings
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
-from ledger.destination import DestinationReader
+from ledger.infrahub.destination import DestinationReader
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.settings.installation import DestinationSettings, ImplicitDestination, Settings
 from ledger.store.embedded.server import Dsns, EmbeddedPostgres, get_default_data_dir
 from ledger.store.ledger import ApiLedger
 
 if TYPE_CHECKING:
-    from consumers.infrahub.adapter.schema import SchemaCache
+    from ledger.infrahub.schema import SchemaCache
     from producers.config.model import SyncConfiguration
     from producers.sources.context import InfrahubConnector, InfrahubSourceSettings
 
@@ -277,7 +277,7 @@ def build_infrahub_settings(
 
 def get_schema_cache() -> SchemaCache:
     """Return the cache of destination schemas: in the XDG cache folder, or in ``/var/cache`` for root."""
-    from consumers.infrahub.adapter.schema import SchemaCache
+    from ledger.infrahub.schema import SchemaCache
 
     folders = Unix("apply-ledger")
     system_wide = os.geteuid() == 0 and not os.environ.get("XDG_CACHE_HOME")
@@ -288,7 +288,7 @@ def get_schema_cache() -> SchemaCache:
 async def open_infrahub_connector(destination: InfrahubSettings | None) -> AsyncIterator[InfrahubConnector]:
     """Yield the ``infrahub`` source's access to the Infrahub client, which producers cannot import."""
     # Most commands need neither the Infrahub SDK nor the sources, which are slow to import.
-    from consumers.infrahub.adapter.connection import open_reader
+    from ledger.infrahub.connection import open_reader
     from producers.sources.context import InfrahubConnector
 
     async with AsyncExitStack() as stack:

@@ -10,11 +10,11 @@ from contextlib import asynccontextmanager, suppress
 from ledger.app.context import Context, get_embedded_server
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.core.exit_codes import ExitCode
-from ledger.store.db.errors import StoreError
 from ledger.store.db.migrate import SchemaState, get_schema_state, migrate
 from ledger.store.db.sql_files import load_migrations
 from ledger.store.embedded.errors import EmbeddedServerError
 from ledger.store.embedded.server import EmbeddedPostgres, EmbeddedStatus
+from ledger.store.errors import StoreError
 from ledger.store.ledger import Ledger
 
 _SESSION_NAME = "apply-ledger down"

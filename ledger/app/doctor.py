@@ -10,7 +10,6 @@ from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
 
-from consumers.infrahub.doctor import Validator, open_destination_checks
 from consumers.service.topics import Verdict, check_topics
 from ledger.app.context import (
     Context,
@@ -29,6 +28,7 @@ from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count
 from ledger.events.approval_policy import ApprovalRules
+from ledger.infrahub.doctor import Validator, open_destination_checks
 from ledger.ownership.precedence import resolve_precedence
 from ledger.settings.installation import DestinationSettings
 from ledger.settings.syncs import SyncSettings
@@ -301,8 +301,8 @@ def _validate_document(files: list[DocumentFile], schema: DestinationSchema) -> 
     try:
         return [good(format_count(len(parse_document(files, schema).operations), "operation"))]
     except ApplyLedgerError as exc:
-        return [failure(finding.summary, finding.next_action) for finding in exc.findings[:_MAX_FINDINGS]]
+        return [failure(finding.message, finding.next_action) for finding in exc.findings[:_MAX_FINDINGS]]
 
 
 def _diagnose(error: ApplyLedgerError) -> Diagnosis:
-    return failure(error.findings[0].summary, error.findings[0].next_action)
+    return failure(error.findings[0].message, error.findings[0].next_action)

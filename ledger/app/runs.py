@@ -20,8 +20,8 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.store.db.errors import LedgerPermissionError
 from ledger.store.embedded.server import Dsns
+from ledger.store.errors import LedgerPermissionError
 from ledger.store.ledger import ApiLedger
 from ledger.store.projections import ProjectionStore
 from ledger.store.queries.records import BindingRow, MessageLocation
@@ -67,8 +67,6 @@ class WaitTimeoutError(ApplyLedgerError):
 
 class CommitNotConsumedError(WaitTimeoutError):
     """The commit was published, but no intake has consumed it yet."""
-
-    code = "CommitNotTakenError"
 
 
 class PublishedCommitRefusedError(ApplyLedgerError):

@@ -9,8 +9,6 @@ from pathlib import Path
 from typing import Any
 
 from consumers.freshness.monitor import FreshnessMonitor
-from consumers.infrahub.adapter.connection import open_reader
-from consumers.sandbox.server import load_schema_document
 from consumers.simulation.destination import open_dry_run
 from consumers.simulation.dry_run import DryRun, DryRunSummary, Effect
 from consumers.simulation.observed import (
@@ -24,7 +22,7 @@ from consumers.simulation.observed import (
 from consumers.simulation.restore_test import RestoreResult, run_restore_test
 from consumers.writer.admission.approval import check_rejections
 from consumers.writer.admission.plan_checks import PlanChecks
-from consumers.writer.state.errors import DryRunRefusedError, StaleDryRunError
+from consumers.writer.errors import DryRunRefusedError, StaleDryRunError
 from ledger.app.context import Context, build_infrahub_settings
 from ledger.app.lookup import find_run_directory, get_run_name, require_kind, select_binding
 from ledger.app.ownership.dry_run import predict_ownership_findings
@@ -36,12 +34,14 @@ from ledger.audit.history.window import Bound, resolve_upper_bound
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, Finding, UsageError
 from ledger.core.schema import DestinationSchema, parse_schema
-from ledger.destination import ObservedObject
 from ledger.events.commit import FreshnessMode, PlanCommit, Policy
+from ledger.infrahub.connection import open_reader
+from ledger.infrahub.destination import ObservedObject
 from ledger.plan.artifact.reader import PlanArtifact, parse_artifact, read_raw_artifact
 from ledger.plan.artifact.stored_operations import collect_removed, list_deletes
 from ledger.settings.installation import DestinationSettings, Settings
 from producers.runs.commit import build_commit
+from scripts.servers.sandbox.server import load_schema_document
 
 __all__ = ["Baseline", "DryRunResult", "Effect", "RestoreResult", "Simulation"]
 

@@ -14,8 +14,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from uuid import UUID
 
-from consumers.writer.state.errors import AliasRecordedError, DestinationBindingMismatchError
-from consumers.writer.state.history import read_history
+from consumers.writer.errors import AliasRecordedError, DestinationBindingMismatchError
+from consumers.writer.history import read_history
 from ledger.app.commands import validate_command
 from ledger.app.context import Context, LogReporter, ledger_exists
 from ledger.app.lookup import (
@@ -29,11 +29,11 @@ from ledger.app.lookup import (
 from ledger.app.queries.errors import IdempotencyConflictError, build_not_found_error
 from ledger.app.queries.models import Receipt
 from ledger.app.queries.runs import build_open_command, is_served
+from ledger.core import spans
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
 from ledger.plan.format.errors import DeletesNotAllowedError
-from ledger.runtime import spans
 from ledger.settings.installation import DestinationSettings
 from ledger.store.queries import records
 from producers.config.binding import ADDRESS_VARIABLES, BRANCH_VARIABLE, DEFAULT_BRANCH
@@ -337,7 +337,7 @@ class Submitter:
         """Return whether the writer refused the run because another client committed it without ``allow_deletes``."""
         ledger = await self._context.get_ledger()
         history = await read_history(commit.run_id, ledger.iter_events(row.id, run_id=commit.run_id))
-        return not history.open and any(finding.name == DeletesNotAllowedError.code for finding in history.refusal)
+        return not history.open and any(finding.code == DeletesNotAllowedError.code for finding in history.refusal)
 
     async def _upload(self, commit: PlanCommit) -> None:
         """Copy the plan to the artifact store, if one is configured."""

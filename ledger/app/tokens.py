@@ -18,9 +18,8 @@ from typing import TYPE_CHECKING, Literal
 
 from pydantic import SecretStr
 
-from ledger.app.queries.errors import NotFoundError
-from ledger.core.errors import UsageError
-from ledger.store.db.errors import LedgerPermissionError
+from ledger.core.errors import NotFoundError, UsageError
+from ledger.store.errors import LedgerPermissionError
 from ledger.store.ledger import ApiLedger
 
 if TYPE_CHECKING:

@@ -22,7 +22,7 @@ from ledger.cli.terminal.output import print_error, stderr
 from ledger.cli.terminal.streams import prepare_streams
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import EXIT_CODE_DESCRIPTIONS, ExitCode
-from ledger.runtime.resources import find_resource_error
+from ledger.core.resources import find_resource_error
 
 GC_THRESHOLDS = (100_000, 20, 50)
 """Thresholds of the garbage collector. With the defaults, rescanning a large plan takes most of the run time."""

@@ -1,12 +1,16 @@
-"""Base classes of all expected errors.
+"""The errors that apply-ledger raises on purpose.
 
-An error has a one-sentence ``message``, a ``next_action`` and three details: what was checked, what was expected and
-what was found (G11). None of them may contain a secret (G12): name a credential or a Password field, never its value.
+Every error has a one-sentence ``message`` and a ``next_action``. The refusal of a plan also says what was checked,
+what was expected and what was found (G11). None of these may contain a secret (G12): name a credential or a Password
+field, never its value.
+
+Add a subclass only if a caller catches it, or if a specification names it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from enum import StrEnum
 from typing import Annotated, ClassVar
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field
@@ -20,92 +24,128 @@ SafeText = Annotated[str, AfterValidator(sanitize_message)]
 MAX_LISTED_FINDINGS = 100
 """Number of findings that the text of an error group lists."""
 
-_DESCRIPTIONS: dict[str, str] = {}
-"""The first docstring line of each error class, by code."""
-
 
 def format_sentence(text: str) -> str:
     """Return ``text`` with a capital first letter and a full stop."""
     return text[:1].upper() + text[1:] + ("" if text.endswith((".", "?")) else ".")
 
 
-class Finding(BaseModel):
-    """One problem, as displayed and as stored in ``plan.refused``.
+class Remedy(StrEnum):
+    """What a front end should offer after a problem."""
 
-    ``name`` is the error's code. ``message`` is never serialized, because the keys of hashed events are fixed.
-    """
+    RETRY = "retry"
+    """Correct the cause, then repeat the command or resume the run."""
+    REPLAN = "replan"
+    """Make a new plan, because this one can never be applied."""
+
+
+class Finding(BaseModel):
+    """One problem, as it is displayed and as ``plan.refused`` stores it. ``code`` is the name of its error class."""
 
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
 
-    name: str
-    message: SafeText = Field(default="", exclude=True)
-    checked: SafeText
-    expected: SafeText
-    found: SafeText
+    code: str
+    message: SafeText
     next_action: SafeText
-
-    @property
-    def summary(self) -> str:
-        """The message or, for a finding read from the ledger, the general description of its code."""
-        return self.message or _DESCRIPTIONS.get(self.name) or f"The check of {self.checked} failed."
+    remedy: Remedy = Field(default=Remedy.RETRY, strict=False)
+    checked: SafeText = ""
+    expected: SafeText = ""
+    found: SafeText = ""
 
     def __str__(self) -> str:
-        details = f"{self.name}: {self.checked}: expected {self.expected}, found {self.found}"
-        return f"{self.summary} {format_sentence(self.next_action)} ({details})"
+        text = f"{self.message} {format_sentence(self.next_action)}"
+        if self.checked:
+            text += f" ({self.checked}: expected {self.expected}, found {self.found})"
+        return text
 
 
 class ApplyLedgerError(Exception):
     """Base class of all errors that apply-ledger raises on purpose.
 
     Attributes:
-        code: A stable identifier, stored in events and returned by the HTTP API. It defaults to the class name, so
-            a renamed class must set ``code`` to its previous name.
+        code: The name of the class. Events store it, and the HTTP API returns it.
         exit_code: The exit status of a command that fails with this error.
         message: One sentence that states the problem.
-        checked: What was checked.
-        expected: What the check expected.
-        found: What the check found.
         next_action: What the user should do.
+        remedy: What a front end should offer.
+        findings: The problems behind this error. Only a group has more than one.
     """
 
     code: ClassVar[str] = "ApplyLedgerError"
     exit_code: ClassVar[ExitCode] = ExitCode.ERROR
+    remedy: Remedy = Remedy.RETRY
 
     def __init_subclass__(cls) -> None:
-        cls.code = vars(cls).get("code", cls.__name__)
-        _DESCRIPTIONS[cls.code] = (cls.__doc__ or "").partition("\n")[0]
+        cls.code = cls.__name__
 
     def __init__(
         self,
         message: str,
         *,
-        checked: str,
-        expected: str,
-        found: str,
         next_action: str,
+        remedy: Remedy | None = None,
+        checked: str = "",
+        expected: str = "",
+        found: str = "",
         findings: Sequence[Finding] = (),
     ) -> None:
-        self._findings = tuple(findings)
-        self.message = sanitize_message(message)
-        self.checked = sanitize_message(checked)
-        self.expected = sanitize_message(expected)
-        self.found = sanitize_message(found)
-        self.next_action = sanitize_message(next_action)
-        details = f"{self.checked}: expected {self.expected}, found {self.found}"
-        super().__init__(f"{self.message} {format_sentence(self.next_action)} ({details})")
+        finding = Finding(
+            code=self.code,
+            message=message,
+            next_action=next_action,
+            remedy=remedy or self.remedy,
+            checked=checked,
+            expected=expected,
+            found=found,
+        )
+        super().__init__(str(finding))
+        self.message = finding.message
+        self.next_action = finding.next_action
+        self.remedy = finding.remedy
+        self.checked = finding.checked
+        self.expected = finding.expected
+        self.found = finding.found
+        self.findings = tuple(findings) or (finding,)
 
-    @property
-    def findings(self) -> tuple[Finding, ...]:
-        """The problems behind this error: the given ones, or else the error itself."""
-        return self._findings or (
-            Finding(
-                name=self.code,
-                message=self.message,
-                checked=self.checked,
-                expected=self.expected,
-                found=self.found,
-                next_action=self.next_action,
-            ),
+
+class UsageError(ApplyLedgerError):
+    """The options of a command or the parameters of a request are invalid."""
+
+    exit_code = ExitCode.USAGE
+
+
+class ConfigurationError(ApplyLedgerError):
+    """A settings file, a sync's configuration or an environment variable has an invalid value."""
+
+
+class NotFoundError(ApplyLedgerError):
+    """The requested run, object, token or other item does not exist."""
+
+
+class ConflictError(ApplyLedgerError):
+    """The request contradicts the current state, such as a file that exists or a run that has ended."""
+
+
+class ForbiddenError(ApplyLedgerError):
+    """The login or token is not allowed to do this."""
+
+
+class UnavailableError(ApplyLedgerError):
+    """A service is unreachable or busy, or a timeout expired. Trying again later can succeed."""
+
+    exit_code = ExitCode.BUSY
+
+
+class RefusalError(ApplyLedgerError):
+    """A plan or its commit was refused. All four parts of the explanation are required (G11)."""
+
+    exit_code = ExitCode.REFUSED
+
+    def __init__(
+        self, message: str, *, checked: str, expected: str, found: str, next_action: str, remedy: Remedy | None = None
+    ) -> None:
+        super().__init__(
+            message, checked=checked, expected=expected, found=found, next_action=next_action, remedy=remedy
         )
 
 
@@ -115,44 +155,26 @@ class ErrorGroup(ApplyLedgerError):
     A group reports every problem of one attempt together (G11).
     """
 
-    code = "RefusalGroup"
-    exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
+    exit_code = ExitCode.REFUSED
 
-    def __init__(self, message: str, *, checked: str, findings: Sequence[Finding], next_action: str) -> None:
+    def __init__(self, message: str, *, findings: Sequence[Finding], next_action: str, checked: str = "") -> None:
         if not findings:
             raise ValueError("an error group needs at least one finding")
-        super().__init__(
-            message,
-            checked=checked,
-            expected="no findings",
-            found=f"{len(findings)} finding{'s' if len(findings) != 1 else ''}",
-            next_action=next_action,
-            findings=findings,
-        )
+        super().__init__(message, checked=checked, next_action=next_action, findings=findings)
 
     def __str__(self) -> str:
-        lines = [f"{self.message} {format_sentence(self.next_action)} ({self.checked}: {self.found})"]
-        lines += [f"  - {finding}" for finding in self._findings[:MAX_LISTED_FINDINGS]]
-        omitted = len(self._findings) - MAX_LISTED_FINDINGS
-        return "\n".join([*lines, f"  and {omitted:,} more"] if omitted > 0 else lines)
-
-
-class UsageError(ApplyLedgerError):
-    """The options of a command conflict or are incomplete."""
-
-    exit_code: ClassVar[ExitCode] = ExitCode.USAGE
+        lines = [f"{self.message} {format_sentence(self.next_action)}"]
+        lines += [f"  - {finding}" for finding in self.findings[:MAX_LISTED_FINDINGS]]
+        omitted = len(self.findings) - MAX_LISTED_FINDINGS
+        if omitted > 0:
+            lines.append(f"  and {omitted:,} more")
+        return "\n".join(lines)
 
 
 class SecretInTextError(UsageError):
     """A reason or an actor contains a known token or password."""
 
-    code = "SecretInWordsError"
-
-
-class ConfigurationError(ApplyLedgerError):
-    """A configuration file, environment variable or option has an invalid value."""
-
 
 def get_error_code(error: BaseException) -> str:
-    """Return the stable code of an expected error, or the class name of any other exception."""
-    return error.code if isinstance(error, ApplyLedgerError) else type(error).__name__
+    """Return the code of an expected error, or the class name of any other exception."""
+    return type(error).__name__

@@ -18,8 +18,8 @@ import structlog
 
 from ledger.app.application import Application
 from ledger.app.schedules.retention import list_run_ages, remove_old_runs
-from ledger.runtime.cancellation import wait_unless_stopped
-from ledger.runtime.tracing import export_spans
+from ledger.core.cancellation import wait_unless_stopped
+from ledger.core.tracing import export_spans
 from ledger.settings.installation import Settings
 from ledger.settings.syncs import SyncSettings
 

@@ -32,7 +32,7 @@ from pydantic_settings import (
     TomlConfigSettingsSource,
 )
 
-from consumers.writer.state.settings import WriterTimes
+from consumers.writer.settings import WriterTimes
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ConfigurationError
 from ledger.core.text import with_close_match

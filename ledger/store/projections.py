@@ -22,9 +22,9 @@ from ledger.projections.fold import Fold, Key, Projection, State
 from ledger.projections.ownership.fold import OWNERSHIP
 from ledger.projections.registry import PROJECTIONS
 from ledger.store.db.connect import Timeouts
-from ledger.store.db.errors import UnreadableValueError
 from ledger.store.db.pool import Session, transaction
 from ledger.store.db.sql_files import get_query
+from ledger.store.errors import UnreadableValueError
 from ledger.store.ownership import advance_ownership
 from ledger.store.queries.bindings import parse_event
 

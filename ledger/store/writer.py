@@ -16,12 +16,12 @@ from typing import Any, Literal, Self, TypeVar
 
 from tenacity import AsyncRetrying, retry_if_exception_type, stop_after_attempt, wait_random_exponential
 
+from ledger.core.cancellation import run_shielded
 from ledger.events.catalog import SCHEMA_VERSION, NewEvent, WriterOpened, new_event
-from ledger.runtime.cancellation import run_shielded
 from ledger.store.db.connect import Timeouts, check_server, open_connection
-from ledger.store.db.errors import EpochMovedError, UnknownBindingError
 from ledger.store.db.pool import describe_query, retry_transient, translate_errors
 from ledger.store.db.sql_files import get_query
+from ledger.store.errors import EpochMovedError, UnknownBindingError
 from ledger.store.queries.bindings import parse_in_flight
 from ledger.store.queries.records import AppendResult, CommandState, InFlight, Lease
 

@@ -223,7 +223,7 @@ def _build_finding(location: Sequence[int | str], message: str, unknown: Sequenc
     table = ".".join(map(str, location[:-1]))
     key = ".".join(map(str, location))
     return Finding(
-        name=ConfigurationError.code,
+        code=ConfigurationError.code,
         message=f"The configuration key {key} is invalid: {message}.",
         checked=f"configuration key {key}",
         expected="a value of the infrahub-sync 2.0 format",

@@ -6,12 +6,12 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 
-from ledger.deletes.graph import DeleteGraph, Link
-from ledger.deletes.schedule import schedule_deletes
-from ledger.destination import PeerPointer
+from ledger.infrahub.cascades import DeleteGraph, Link
+from ledger.infrahub.destination import PeerPointer
 from ledger.plan.format.canonical import canonical_operation_id, identity_bytes
 from ledger.plan.format.coverage import DELETE_BLOCKED, CoverageLine, Providers
 from ledger.plan.format.model import NODE_ID, PlannedOperation, RemovedObject
+from producers.diff.delete_order import schedule_deletes
 from producers.diff.dependencies import is_inseparable
 from producers.diff.drafts import Draft
 from producers.diff.matching import Matches

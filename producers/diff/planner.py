@@ -14,8 +14,8 @@ from functools import partial
 from diffsync.enum import DiffSyncFlags
 
 from ledger.core.errors import Finding
-from ledger.deletes.graph import DeleteGraph
-from ledger.destination import PeerPointer
+from ledger.infrahub.cascades import DeleteGraph
+from ledger.infrahub.destination import PeerPointer
 from ledger.ownership.model import Ownership
 from ledger.plan.artifact.claims import encode_claims
 from ledger.plan.format.claims import ClaimChange

@@ -14,7 +14,13 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema, Kind, Relationship
-from ledger.destination import DestinationReader, FieldSelection, IncompleteExtractionError, ObservedObject, PeerPointer
+from ledger.infrahub.destination import (
+    DestinationReader,
+    FieldSelection,
+    IncompleteExtractionError,
+    ObservedObject,
+    PeerPointer,
+)
 from producers.documents.model import find_default_key
 
 _SERVER_KIND = re.compile(r"(?!CoreStandardGroup$)(Core|Internal)[A-Z]")

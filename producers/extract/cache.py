@@ -22,7 +22,7 @@ from pydantic import AwareDatetime, BaseModel
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import DestinationSchema, Kind
-from ledger.destination import (
+from ledger.infrahub.destination import (
     DestinationReader,
     DestinationUnavailableError,
     FieldSelection,

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 
-from ledger.deletes.graph import DeleteGraph
-from ledger.destination import PeerPointer
+from ledger.infrahub.cascades import DeleteGraph
+from ledger.infrahub.destination import PeerPointer
 from producers.ownership.index import OwnershipIndex
 
 

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from ledger.core.errors import Finding
-from ledger.destination import DestinationReader
+from ledger.infrahub.destination import DestinationReader
 from producers.diff.planner import ComputedPlan
 from producers.documents.compiler import Compiler, locate, select_fields
 from producers.documents.graph import Graph

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 
 from ledger.core.errors import ConfigurationError
-from ledger.destination import DestinationReader, Protection
+from ledger.infrahub.destination import DestinationReader, Protection
 from ledger.plan.format.coverage import CoverageLine
 from ledger.plan.format.model import Account, Lineage
 from producers.config.model import SyncConfiguration

@@ -17,7 +17,7 @@ import structlog
 
 from ledger.approvals.model import REJECTED_BY
 from ledger.core.errors import ApplyLedgerError, Finding
-from ledger.destination import DestinationReader
+from ledger.infrahub.destination import DestinationReader
 from ledger.ownership.model import Ownership
 from ledger.plan.artifact.stored_operations import collect_removed
 from ledger.plan.artifact.writer import write_plan_artifact

@@ -9,8 +9,8 @@ from typing import Any
 from diffsync.enum import DiffSyncFlags
 
 from ledger.core.errors import Finding
-from ledger.deletes.graph import DeleteGraph, read_graph_for_review
-from ledger.destination import PeerPointer
+from ledger.infrahub.cascades import DeleteGraph, read_graph_for_review
+from ledger.infrahub.destination import PeerPointer
 from ledger.plan.artifact.stored_operations import collect_removed
 from ledger.plan.format.canonical import canonical_operation_id
 from ledger.plan.format.coverage import Providers

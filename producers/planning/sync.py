@@ -17,8 +17,8 @@ from typing import NoReturn
 
 from diffsync.enum import DiffSyncFlags
 
-from ledger.deletes.graph import read_graph_for_review
-from ledger.destination import DestinationReader
+from ledger.infrahub.cascades import read_graph_for_review
+from ledger.infrahub.destination import DestinationReader
 from ledger.plan.format.coverage import Providers
 from producers.config.loader import LoadedConfiguration
 from producers.config.model import IncrementalTable, SyncConfiguration

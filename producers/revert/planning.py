@@ -6,15 +6,15 @@ from collections.abc import Iterator
 from functools import cached_property
 
 from ledger.core.schema import TEMPLATE_FIELD
-from ledger.deletes.graph import DeleteGraph, read_graph
-from ledger.deletes.schedule import schedule_deletes
-from ledger.destination import PeerPointer
+from ledger.infrahub.cascades import DeleteGraph, read_graph
+from ledger.infrahub.destination import PeerPointer
 from ledger.ownership.model import Ownership
 from ledger.plan.format.canonical import canonical_json_text
 from ledger.plan.format.claims import Claim, ClaimChange
 from ledger.plan.format.coverage import DELETE_BLOCKED, CoverageLine, FieldConflict, MappingEntry, Providers
 from ledger.plan.format.describe import format_object
 from ledger.plan.format.errors import DestinationIdentityCollisionError
+from producers.diff.delete_order import schedule_deletes
 from producers.diff.planner import ComputedPlan
 from producers.ownership.index import OwnershipIndex
 from producers.planning.run import PlannedRun, Run

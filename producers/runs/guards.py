@@ -55,7 +55,7 @@ def require_no_rowcount_drop(
 
 def _build_finding(kind: str, current: int, before: int, since: str, cause: str) -> Finding:
     return Finding(
-        name=RowCountDropError.code,
+        code=RowCountDropError.code,
         message=f"{kind} dropped from {before:,} to {current:,} rows since the last {since}. {cause}".rstrip(),
         checked=f"the rows of {kind}",
         expected=f"at least half of {before:,}",

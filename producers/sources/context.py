@@ -11,7 +11,7 @@ import httpx
 from pydantic import BaseModel, ConfigDict, Field, SecretStr, ValidationError, field_validator
 
 from ledger.core.errors import ConfigurationError
-from ledger.destination import DestinationReader
+from ledger.infrahub.destination import DestinationReader
 from producers.config.model import EntryTable
 from producers.config.transforms import find_transform_paths
 

@@ -11,7 +11,7 @@ from typing import Any, ClassVar, TypeVar
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import Kind
 from ledger.core.text import with_close_match
-from ledger.destination import DestinationReader, FieldSelection, PeerPointer
+from ledger.infrahub.destination import DestinationReader, FieldSelection, PeerPointer
 from producers.errors import SourceUnreadableError
 from producers.sources.context import InfrahubSourceSettings, SourceContext
 

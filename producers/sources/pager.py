@@ -12,7 +12,7 @@ from itertools import pairwise
 from typing import Any
 from urllib.parse import parse_qs, urljoin, urlsplit
 
-from ledger.destination import IncompleteExtractionError
+from ledger.infrahub.destination import IncompleteExtractionError
 from producers.sources.http import RestClient
 
 Row = dict[str, Any]

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
-from consumers.infrahub.client.bodies import MAX_BYTES, MAX_ITEMS
-from consumers.infrahub.client.classification import TABLE, Row, Verdict, classify
-from consumers.infrahub.client.errors import StaleDestinationIdError
-from consumers.infrahub.client.exchange import NEVER_SENT, Event
-from consumers.infrahub.client.observation import observe
-from consumers.infrahub.client.responses import MAX_NESTING, parse_body
+from ledger.infrahub.bodies import MAX_BYTES, MAX_ITEMS
+from ledger.infrahub.classification import TABLE, Row, Verdict, classify
+from ledger.infrahub.errors import StaleDestinationIdError
+from ledger.infrahub.exchange import NEVER_SENT, Event
+from ledger.infrahub.observation import observe
+from ledger.infrahub.responses import MAX_NESTING, parse_body
 from scripts.paths import ROOT
 from tests.support.fakes.response_matrix import cells
 

@@ -13,10 +13,9 @@ import asyncpg
 import pytest
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubOpener
 from consumers.intake.handler import MessageHandler, ReceivedMessage
-from consumers.writer.state.ports import postgres_connector
-from consumers.writer.state.settings import WriterSettings
+from consumers.writer.ports import postgres_connector
+from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.app.approvals import Approvals
 from ledger.app.context import Context
@@ -25,11 +24,12 @@ from ledger.app.tokens import Role, Tokens, generate_token, hash_token
 from ledger.core.errors import UsageError
 from ledger.events.catalog import PlanDecided
 from ledger.events.commit import PlanCommit, Policy
+from ledger.infrahub.connection import InfrahubOpener
 from ledger.kafka.commit_message import encode_commit
 from ledger.plan import read_saved_plan
 from ledger.review.changes import get_field_changes
 from ledger.settings.installation import Settings
-from ledger.store.db import errors
+from ledger.store import errors
 from ledger.store.ledger import ApiLedger
 from ledger.store.queries.records import MessageLocation
 from tests.integration.producers.test_later_days import open_branch

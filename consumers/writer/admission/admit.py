@@ -18,16 +18,16 @@ from consumers.writer.admission.ownership import OwnershipResult, check_ownershi
 from consumers.writer.admission.plan_checks import PlanChecks
 from consumers.writer.admission.renamed_peers import check_renamed_peers
 from consumers.writer.admission.staleness import check_staleness
-from consumers.writer.state.errors import ArtifactLocationError, RunRefusedError
-from consumers.writer.state.history import RunHistory
-from consumers.writer.state.ports import LedgerPort
+from consumers.writer.errors import ArtifactLocationError, RunRefusedError
+from consumers.writer.history import RunHistory
+from consumers.writer.ports import LedgerPort
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
 from ledger.core.schema import DestinationSchema
-from ledger.destination import OpenDestination, PlannedWriteDestination
 from ledger.events.catalog import DEFAULT_MAX_DELETES, ApprovalRequested
 from ledger.events.commit import PlanCommit, Policy
 from ledger.events.notes import add_omitted_fields
+from ledger.infrahub.destination import OpenDestination, PlannedWriteDestination
 from ledger.plan.artifact.reader import (
     ObservedValues,
     PlanArtifact,

@@ -9,19 +9,19 @@ from datetime import datetime
 
 from consumers.freshness.monitor import lacks_observed_values
 from consumers.freshness.objects import ObjectCheck
-from consumers.writer.state.errors import OperationRejectedError
-from consumers.writer.state.history import RunHistory
-from consumers.writer.state.ports import LedgerPort
+from consumers.writer.errors import OperationRejectedError
+from consumers.writer.history import RunHistory
+from consumers.writer.ports import LedgerPort
 from ledger.approvals.fingerprint import fingerprint_parts, fingerprint_plan, iter_changes
 from ledger.approvals.model import Approval
 from ledger.approvals.rules import has_changes, list_approval_reasons
 from ledger.core.errors import Finding
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import shorten_text
-from ledger.destination import NodeReader
 from ledger.events.approval_policy import ApprovalPolicy
 from ledger.events.catalog import ApprovalRequested, PlanSuperseded
 from ledger.events.commit import PlanCommit, Policy
+from ledger.infrahub.destination import NodeReader
 from ledger.plan.artifact.reader import PlanArtifact
 from ledger.plan.format.describe import SecretFields, format_object
 

@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import Any
 
-from consumers.writer.state.history import RunHistory
+from consumers.writer.history import RunHistory
 from ledger.core.schema import DestinationSchema
-from ledger.destination import NodeReader, PeerPointer
-from ledger.nodes import READ_BATCH_SIZE, NodeKey, NodeLookup, get_pointers, iter_batches, list_peers
+from ledger.infrahub.destination import NodeReader, PeerPointer
+from ledger.infrahub.nodes import READ_BATCH_SIZE, NodeKey, NodeLookup, get_pointers, iter_batches, list_peers
 from ledger.plan.artifact.reader import ObservedValues
 from ledger.plan.artifact.stored_operations import collect_removed
 from ledger.plan.format.canonical import Identity, object_key

@@ -9,11 +9,11 @@ from functools import cached_property, lru_cache
 from typing import Any
 
 from consumers.writer.admission.effects import End, LinkChange, PlanEffects
-from consumers.writer.state.errors import DuplicateCreateError, OwnershipChangedError, OwnershipConflictError
-from consumers.writer.state.history import RunHistory
+from consumers.writer.errors import DuplicateCreateError, OwnershipChangedError, OwnershipConflictError
+from consumers.writer.history import RunHistory
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.schema import DestinationSchema, Relationship
-from ledger.destination import NodeReader, PeerPointer
+from ledger.infrahub.destination import NodeReader, PeerPointer
 from ledger.ownership.model import ObjectOwnership, Ownership
 from ledger.plan.artifact.reader import PlanArtifact
 from ledger.plan.format.canonical import same_bytes

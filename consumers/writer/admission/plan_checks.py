@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from consumers.freshness.errors import DeleteRefusedError
-from consumers.writer.state.errors import (
+from consumers.writer.errors import (
     ArtifactDigestMismatchError,
     CommitContradictsManifestError,
     CommittedChecksumMismatchError,
@@ -67,8 +67,8 @@ class PlanChecks:
             artifact = parse_artifact(raw)
         except PlanArtifactError as exc:
             # Do not repeat what verification has already reported (P105).
-            known = {finding.name for finding in findings}
-            if not failures or any(finding.name not in known for finding in exc.findings):
+            known = {finding.code for finding in findings}
+            if not failures or any(finding.code not in known for finding in exc.findings):
                 findings += exc.findings
             return findings, None
         findings += collect_findings(self._check_artifact(artifact))

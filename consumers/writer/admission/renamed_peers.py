@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable
 
-from consumers.writer.state.errors import OwnershipChangedError
-from consumers.writer.state.history import RunHistory
-from consumers.writer.state.ports import LedgerPort
+from consumers.writer.errors import OwnershipChangedError
+from consumers.writer.history import RunHistory
+from consumers.writer.ports import LedgerPort
 from ledger.core.errors import Finding
-from ledger.destination import OpenDestination
-from ledger.nodes import NodeKey, NodeLookup
+from ledger.infrahub.destination import OpenDestination
+from ledger.infrahub.nodes import NodeKey, NodeLookup
 from ledger.ownership.model import ObjectOwnership
 from ledger.plan.format.canonical import object_key
 from ledger.plan.format.describe import SecretFields, format_object, is_reference

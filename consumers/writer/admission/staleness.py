@@ -8,8 +8,8 @@ from __future__ import annotations
 import json
 from datetime import datetime
 
-from consumers.writer.state.errors import StalePlanError
-from consumers.writer.state.ports import LedgerPort
+from consumers.writer.errors import StalePlanError
+from consumers.writer.ports import LedgerPort
 
 
 async def check_staleness(

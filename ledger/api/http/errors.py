@@ -83,14 +83,12 @@ class TooManyRequestsError(ApiError):
 class AuditTimeoutError(ApiError):
     """The audit exceeded the server's time limit."""
 
-    code = "AuditTooLongError"
     status: ClassVar[int] = 503
 
 
 class AuditCancelledError(ApiError):
     """The audit was cancelled because the client disconnected or the server is stopping."""
 
-    code = "AuditEndedError"
     status: ClassVar[int] = 503
 
 
@@ -103,8 +101,6 @@ class ExportTooLargeError(ApiError):
 class InvalidBoundError(ApiError):
     """The value is neither a position nor a timestamp."""
 
-    code = "InvalidPlaceError"
-
 
 class InvalidEvidenceError(ApiError):
     """The checkpoint or public key is malformed."""
@@ -113,12 +109,10 @@ class InvalidEvidenceError(ApiError):
 class ReadOnlyServerError(ApiError):
     """This server was started with --read-only."""
 
-    code = "OrdersNotTakenError"
     status: ClassVar[int] = 403
 
 
 class InternalError(ApiError):
     """An unexpected error occurred; the server log has the details."""
 
-    code = "DefectError"
     status: ClassVar[int] = 500

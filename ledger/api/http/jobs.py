@@ -19,7 +19,7 @@ from ledger.api.http.limits import AuditSlots
 from ledger.api.http.metrics import ApiMetrics
 from ledger.app.audit.binding import BindingAudit, LedgerOpener, Progress
 from ledger.core.errors import ApplyLedgerError, get_error_code
-from ledger.runtime.resources import find_resource_error
+from ledger.core.resources import find_resource_error
 from ledger.settings.api import ApiLimits
 
 T = TypeVar("T")

@@ -20,7 +20,7 @@ from ledger.app.queries.errors import (
     classify_error,
 )
 from ledger.app.tokens import redact_tokens
-from ledger.core.errors import MAX_LISTED_FINDINGS, ApplyLedgerError, format_sentence
+from ledger.core.errors import MAX_LISTED_FINDINGS, ApplyLedgerError, Finding, format_sentence
 
 MEDIA_TYPE = "application/problem+json"
 
@@ -37,17 +37,6 @@ _STATUSES = {
 _log = structlog.get_logger(__name__)
 
 
-class ProblemFinding(BaseModel):
-    """One of several problems that a request has."""
-
-    name: str
-    message: str
-    checked: str
-    expected: str
-    found: str
-    next_action: str
-
-
 class Problem(BaseModel):
     """An error response."""
 
@@ -56,13 +45,13 @@ class Problem(BaseModel):
     status: int = Field(ge=400, le=599)
     detail: str = Field(description="The message followed by the next action.")
     instance: str = Field(description="The requested path.")
-    code: str = Field(description="The error code, as listed in the error reference.", examples=["NotThereError"])
+    code: str = Field(description="The error code, as listed in the error reference.", examples=["NotFoundError"])
     message: str = Field(examples=["Binding 9 does not exist."])
     checked: str
     expected: str
     found: str
     next_action: str
-    findings: list[ProblemFinding] = Field(description="Up to 100 individual problems, if the error is a group.")
+    findings: list[Finding] = Field(description="Up to 100 individual problems, if the error is a group.")
 
 
 def get_http_status(error: ApplyLedgerError) -> int:
@@ -80,8 +69,8 @@ def get_error_headers(error: ApplyLedgerError) -> dict[str, str]:
 def build_problem(error: ApplyLedgerError, path: str) -> Problem:
     """Build the problem document for an error."""
     status, findings = get_http_status(error), error.findings
-    is_group = [finding.name for finding in findings] != [error.code]
-    message = error.message or findings[0].summary
+    is_group = [finding.code for finding in findings] != [error.code]
+    message = error.message or findings[0].message
     slug = re.sub(r"(?<!^)(?=[A-Z])", "-", error.code.removesuffix("Error")).lower()
     return Problem(
         type=f"urn:apply-ledger:problem:{slug}",
@@ -95,10 +84,7 @@ def build_problem(error: ApplyLedgerError, path: str) -> Problem:
         expected=error.expected,
         found=error.found,
         next_action=error.next_action,
-        findings=[
-            ProblemFinding(**finding.model_dump(), message=finding.summary)
-            for finding in (findings[:MAX_LISTED_FINDINGS] if is_group else ())
-        ],
+        findings=list(findings[:MAX_LISTED_FINDINGS]) if is_group else [],
     )
 
 

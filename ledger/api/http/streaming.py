@@ -19,9 +19,9 @@ from ledger.api.http.limits import StreamSlots
 from ledger.api.http.metrics import ApiMetrics
 from ledger.app.queries import views
 from ledger.app.queries.reader import LedgerReader
+from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.catalog import StoredEvent
-from ledger.runtime.cancellation import wait_unless_stopped
 
 PAGE = 100
 KEEP_ALIVE = 15.0

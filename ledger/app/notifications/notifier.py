@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 import structlog
 
 from ledger.app.notifications.outbox import Message, Outbox
+from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
-from ledger.runtime.cancellation import wait_unless_stopped
 from ledger.settings.notifications import NotificationSettings
 from ledger.store.ledger import Ledger
 

@@ -98,7 +98,7 @@ class Outbox(BaseModel):
         if event.kind not in _FAILURES:
             return None
         body, failure = json.loads(event.body), _FAILURES[event.kind]
-        if codes := {finding["name"] for finding in body.get("findings", ())}:
+        if codes := {finding["code"] for finding in body.get("findings", ())}:
             failure += f" with {', '.join(sorted(codes))}"
         elif operation := body.get("failed_operation"):
             failure += f" at operation {operation}"

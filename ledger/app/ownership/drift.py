@@ -12,8 +12,8 @@ from ledger.app.ownership.conflicts import name_nodes
 from ledger.app.ownership.convergence import MIN_REPEATS, describe_write
 from ledger.app.ownership.views import DriftView
 from ledger.core.schema import DestinationSchema
-from ledger.destination import NodeReader, ObservedObject
-from ledger.nodes import NodeLookup, get_pointers, is_readable, iter_batches, list_peers
+from ledger.infrahub.destination import NodeReader, ObservedObject
+from ledger.infrahub.nodes import NodeLookup, get_pointers, is_readable, iter_batches, list_peers
 from ledger.ownership.model import ObjectOwnership
 from ledger.plan.format.canonical import canonical_json_text
 from ledger.projections.ownership.documents import LastWrite, ObjectWrites

@@ -6,17 +6,17 @@ from collections.abc import Collection
 from dataclasses import replace
 
 from consumers.writer.admission.ownership import check_ownership
-from consumers.writer.state.history import RunHistory, read_history
+from consumers.writer.history import RunHistory, read_history
 from ledger.app.context import Context, ledger_exists
 from ledger.app.ownership.service import OwnershipService
 from ledger.core.errors import Finding
 from ledger.core.schema import DestinationSchema
-from ledger.destination import NodeReader
 from ledger.events.commit import PlanCommit
+from ledger.infrahub.destination import NodeReader
 from ledger.ownership.model import Ownership
 from ledger.ownership.precedence import resolve_precedence
 from ledger.plan.artifact.reader import PlanArtifact
-from ledger.store.db.errors import LedgerUnavailableError
+from ledger.store.errors import LedgerUnavailableError
 
 
 async def predict_ownership_findings(

@@ -7,12 +7,12 @@ from collections.abc import Sequence
 
 import structlog
 
-from consumers.writer.state.progress import AppendObserver
+from consumers.writer.progress import AppendObserver
 from ledger.app.context import Context
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.catalog import NewEvent
 from ledger.projections.ownership.fold import FOLDED_KINDS
-from ledger.store.db.errors import LedgerPermissionError
+from ledger.store.errors import LedgerPermissionError
 from ledger.store.ledger import ApiLedger
 from ledger.store.projections import ProjectionStore
 

@@ -10,11 +10,11 @@ import httpx
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
+from ledger.core.tls import create_tls_context
 from ledger.events.precedence import Precedence
 from ledger.ownership.model import ObjectOwnership, Ownership
-from ledger.runtime.tls import create_tls_context
 from ledger.settings.installation import Settings
-from ledger.store.db.errors import LedgerUnavailableError
+from ledger.store.errors import LedgerUnavailableError
 
 T = TypeVar("T")
 

@@ -11,7 +11,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.core.text import with_close_match
 from ledger.events.catalog import OwnershipTransferred, new_event
 from ledger.ownership.model import Ownership
-from ledger.store.db.errors import InvalidCallError
+from ledger.store.errors import InvalidCallError
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
 

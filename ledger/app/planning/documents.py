@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 from pydantic import TypeAdapter, ValidationError
 
 from ledger.core.errors import UsageError
-from ledger.destination import DestinationReader
 from ledger.events.commit import SourceName
+from ledger.infrahub.destination import DestinationReader
 from ledger.plan.storage.files import write_durably
 from producers.runs.run_directory import STDIN_COPY, read_run_record, write_run_record
 

@@ -14,9 +14,8 @@ from typing import TYPE_CHECKING, Literal, TypedDict, Unpack
 
 from pydantic import BaseModel, ConfigDict
 
-from consumers.infrahub.client.settings import InfrahubSettings
 from consumers.writer.admission.staleness import check_staleness
-from consumers.writer.state.history import read_history
+from consumers.writer.history import read_history
 from ledger.app.context import (
     Context,
     Reporter,
@@ -47,8 +46,9 @@ from ledger.approvals.rules import list_approval_reasons, validate_approval_kind
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, SafeText
 from ledger.core.text import format_count
-from ledger.destination import DestinationReader, IncompleteExtractionError
 from ledger.events.commit import Policy
+from ledger.infrahub.destination import DestinationReader, IncompleteExtractionError
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.ownership.model import Ownership
 from ledger.plan import SavedPlan, read_saved_plan
 from ledger.plan.artifact.reader import load_plan_artifact
@@ -57,7 +57,7 @@ from ledger.plan.format.manifest import decode_manifest, parse_manifest
 from ledger.plan.format.model import APPLICABLE_FORMATS, PlanManifest
 from ledger.review.context import ReviewContext
 from ledger.review.origin import PlanOrigin
-from ledger.store.db.errors import LedgerUnavailableError
+from ledger.store.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
 from producers.config.binding import resolve_binding, resolve_file_token
@@ -261,7 +261,7 @@ class Plans:
         reported: int = 0,
     ) -> Plan:
         """Read the ledger and call ``make``. The caller has already shown the first ``reported`` warnings."""
-        from consumers.infrahub.adapter.connection import open_reader
+        from ledger.infrahub.connection import open_reader
         from producers.planning.sync import PlanOptions
 
         async with open_reader(infrahub, schema_cache=get_schema_cache()) as reader:
@@ -325,7 +325,7 @@ class Plans:
             UsageError: A kind is unknown.
             ApplyLedgerError: The destination is not declared, or cannot be read completely.
         """
-        from consumers.infrahub.adapter.connection import open_reader
+        from ledger.infrahub.connection import open_reader
         from producers.documents.snapshot import take_snapshot
 
         infrahub = build_infrahub_settings(self._settings, self._context.select_destination(url, branch))
@@ -346,8 +346,8 @@ class Plans:
             RunNotFoundError, UsageError: The run was never committed, or never started.
             DestinationBusyError: The run is queued or in progress.
         """
-        from consumers.infrahub.adapter.connection import open_reader
         from ledger.app.planning.revert import plan_revert
+        from ledger.infrahub.connection import open_reader
 
         ledger, run_id, root = await self._context.get_existing_ledger(), parse_run_id(run), self._settings.cache_dir
         row = await select_binding(ledger, url, branch, run_id)

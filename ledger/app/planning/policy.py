@@ -9,7 +9,7 @@ from ledger.approvals.model import Approval
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import PolicyChanged
 from ledger.events.precedence import Precedence
-from ledger.store.db.errors import LedgerUnavailableError
+from ledger.store.errors import LedgerUnavailableError
 from ledger.store.queries.records import BindingRow
 
 

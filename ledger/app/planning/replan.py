@@ -18,20 +18,20 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from consumers.freshness.errors import FreshnessUnavailableError
-from consumers.infrahub.adapter.connection import open_reader
 from ledger.app.context import Context, build_infrahub_settings, get_schema_cache, open_infrahub_connector
 from ledger.app.ownership.service import OwnershipService
 from ledger.app.planning.documents import plan_document
 from ledger.app.planning.policy import read_rejection_notes
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
-from ledger.destination import DestinationUnavailableError
 from ledger.events.commit import PlanCommit
+from ledger.infrahub.connection import open_reader
+from ledger.infrahub.destination import DestinationUnavailableError
 from ledger.plan.artifact.reader import PlanArtifact, parse_artifact, read_raw_artifact
 from ledger.plan.format.model import PlannedOperation
 from ledger.plan.storage.files import resolve_inside
 from ledger.plan.storage.private_copy import get_temp_folder
-from ledger.store.db.errors import StoreError
+from ledger.store.errors import StoreError
 from producers.config.loader import LoadedConfiguration, load_configuration
 from producers.documents.reader import DocumentFile, compute_digest, read_files
 from producers.runs.run_directory import read_run_record

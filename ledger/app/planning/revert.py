@@ -5,12 +5,12 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from pathlib import Path
 
-from consumers.infrahub.adapter.mutations import derive_client_id
-from consumers.writer.state.history import read_history
+from consumers.writer.history import read_history
 from ledger.app.context import ProgressCallback
 from ledger.app.ownership.transfer import DestinationBusyError
 from ledger.core.errors import UsageError
-from ledger.destination import DestinationReader
+from ledger.infrahub.destination import DestinationReader
+from ledger.infrahub.mutations import derive_client_id
 from ledger.plan.format.manifest import decode_manifest, parse_manifest
 from ledger.store.ledger import Ledger
 from producers.planning.run import PlannedRun, PlanOptions, open_run

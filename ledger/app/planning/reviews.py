@@ -114,7 +114,7 @@ class Reviews:
             destination=binding,
             plan_checksum=checksum,
             reverts=manifest.reverts,
-            warnings=[*(f"This plan is stale. {item.summary}" for item in stale), *read_plan_origin(run_dir).warnings],
+            warnings=[*(f"This plan is stale. {item.message}" for item in stale), *read_plan_origin(run_dir).warnings],
             **await asyncio.to_thread(_select_page, index, filters),
         )
 

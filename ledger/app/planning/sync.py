@@ -9,7 +9,7 @@ from typing import Literal, Unpack
 
 from pydantic import BaseModel, ConfigDict
 
-from consumers.writer.state.history import read_history
+from consumers.writer.history import read_history
 from ledger.app.commands import validate_command
 from ledger.app.context import Context
 from ledger.app.ownership.service import OwnershipService

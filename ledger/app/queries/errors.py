@@ -5,18 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from enum import Enum, auto
 
-from consumers.infrahub.client.errors import DestinationReadError
 from ledger.audit.model import errors as audit
-from ledger.core.errors import ApplyLedgerError, ConfigurationError
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError
 from ledger.core.exit_codes import ExitCode
+from ledger.infrahub.errors import DestinationReadError
 from ledger.plan.format.errors import UnserializablePayloadValueError
-from ledger.store.db import errors as store
-
-
-class NotFoundError(ApplyLedgerError):
-    """The requested item does not exist."""
-
-    code = "NotThereError"
+from ledger.store import errors as store
 
 
 class InvalidCursorError(ApplyLedgerError):

@@ -9,13 +9,14 @@ from typing import Any
 
 from ledger.app.queries import object_models as models
 from ledger.app.queries.cursors import decode_cursor, encode_cursor
-from ledger.app.queries.errors import NotFoundError, build_not_found_error
+from ledger.app.queries.errors import build_not_found_error
 from ledger.app.queries.reader import LedgerReader
 from ledger.audit.history.lookup import find_objects
 from ledger.audit.history.nodes import Node, NodeFinder
 from ledger.audit.history.object_pages import load_blame_summary, load_history_page
 from ledger.audit.history.objects import get_outcome_name
 from ledger.audit.model.records import get_text, try_parse_object
+from ledger.core.errors import NotFoundError
 from ledger.events.commit import format_utc
 from ledger.plan.format.asserted import parse_cascade
 from ledger.plan.format.canonical import object_key

@@ -12,7 +12,7 @@ from typing import Annotated, Any, Literal
 
 from pydantic import Field, PlainSerializer
 
-from consumers.writer.state.errors import get_refusal_exit_code
+from consumers.writer.errors import get_refusal_exit_code
 from ledger.app.queries.models import InFlightView, Position, Sha256, View
 from ledger.approvals.model import Approval
 from ledger.core.errors import Finding

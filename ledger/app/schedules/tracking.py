@@ -12,7 +12,7 @@ from ledger.app.context import Context, ledger_exists
 from ledger.app.planning.documents import DocumentSource
 from ledger.app.schedules.retention import remove_old_runs
 from ledger.core.errors import ApplyLedgerError, UsageError, format_sentence
-from ledger.store.db.errors import StoreError
+from ledger.store.errors import StoreError
 from ledger.store.queries.syncs import SyncTarget
 from producers.config.loader import load_configuration
 from producers.errors import SyncBusyError
@@ -40,7 +40,7 @@ def resolve_target(
 def describe_error(error: ApplyLedgerError) -> str:
     """Return an error with its first finding and the next step, on one line."""
     first = error.findings[0]
-    return " ".join(dict.fromkeys([error.message, first.summary, format_sentence(first.next_action)]))
+    return " ".join(dict.fromkeys([error.message, first.message, format_sentence(first.next_action)]))
 
 
 @dataclass(frozen=True, slots=True)

@@ -145,7 +145,7 @@ class ProofReport:
         """Record a failed check."""
         self.findings.append(
             Finding(
-                name=name, message=message, checked=checked, expected=expected, found=found, next_action=_NEXT_ACTION
+                code=name, message=message, checked=checked, expected=expected, found=found, next_action=_NEXT_ACTION
             )
         )
 

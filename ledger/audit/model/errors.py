@@ -17,8 +17,6 @@ class LedgerTamperedError(ErrorGroup):
 class BindingNotFoundError(ApplyLedgerError):
     """The binding to verify does not exist in this ledger."""
 
-    code = "UnknownBindingToVerifyError"
-
 
 class NeverWrittenError(ApplyLedgerError):
     """The ledger has no outcome for the requested object or kind."""
@@ -27,7 +25,6 @@ class NeverWrittenError(ApplyLedgerError):
 class StoredPlanMissingError(ApplyLedgerError):
     """A run has outcomes, but its plan is missing from the ledger."""
 
-    code = "PlanOfRunMissingError"
     exit_code: ClassVar[ExitCode] = ExitCode.TAMPERED
 
 
@@ -64,7 +61,6 @@ class CheckpointRefusedError(ApplyLedgerError):
 class CheckpointBindingError(ApplyLedgerError):
     """A checkpoint belongs to none of the bindings being verified."""
 
-    code = "CheckpointOfNoBindingError"
     exit_code: ClassVar[ExitCode] = ExitCode.TAMPERED
 
 

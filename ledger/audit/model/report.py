@@ -186,7 +186,7 @@ class LevelReport:
         if len(self.findings) < MAX_FINDINGS:
             self.findings.append(
                 Finding(
-                    name=name, message=message, checked=checked, expected=expected, found=found, next_action=next_action
+                    code=name, message=message, checked=checked, expected=expected, found=found, next_action=next_action
                 )
             )
 

@@ -15,7 +15,7 @@ from ledger.audit.model.records import try_parse_json
 from ledger.audit.model.source import AuditSource
 from ledger.core.errors import get_error_code
 from ledger.events.catalog import StoredEvent
-from ledger.store.db.errors import UnreadableValueError
+from ledger.store.errors import UnreadableValueError
 from ledger.store.queries.records import BindingRow
 
 MAX_DIFFERENCES = 200

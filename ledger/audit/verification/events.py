@@ -20,7 +20,7 @@ from ledger.events.catalog import BODIES, SCHEMA_VERSION, PolicyChanged, StoredE
 from ledger.events.chain import GENESIS, BreakKind, ChainBreak, ChainVerifier
 from ledger.events.encoding import decode_event
 from ledger.projections.fold import AppliedBatch
-from ledger.store.db.errors import UnreadableValueError
+from ledger.store.errors import UnreadableValueError
 from ledger.store.queries.records import BindingRow
 
 _PAGE_SIZE = 5000

@@ -40,7 +40,7 @@ class TopicBreak:
     def finding(self) -> Finding:
         """The break as a finding."""
         return Finding(
-            name=f"Topic{self.kind.capitalize()}",
+            code=f"Topic{self.kind.capitalize()}",
             message=_MESSAGES[self.kind].format(position=self.position),
             checked=f"the {self.kind} of event {self.position}, message {self.location}",
             expected=self.expected,

@@ -58,7 +58,6 @@ SECTIONS = {
         ("rebuild", "audit.verify", "Rebuild the projections from the event log."),
         ("token", "api", "Create, list and revoke API tokens."),
         ("kafka", "service", "Create and check the Kafka topics."),
-        ("sandbox", "sandbox", "Serve an in-memory Infrahub for testing."),
     ),
 }
 """The name, module and summary of each command, by section of the help."""

@@ -48,7 +48,7 @@ def serve(
 
     The server queues commands but does not execute them. Run `work` for that.
     """
-    from ledger.runtime.http_server import listen
+    from ledger.core.http_server import listen
 
     if (certificate is None) != (key is None):
         raise UsageError(
@@ -81,8 +81,8 @@ async def run_server(
     from ledger.app.queries.connections import Connections
     from ledger.app.submit import Submitter
     from ledger.audit.checkpoints.keys import KeyFolder
+    from ledger.core.http_server import Certificate, get_listener_url, is_loopback
     from ledger.dashboard.application import Dashboard
-    from ledger.runtime.http_server import Certificate, get_listener_url, is_loopback
 
     settings, reporter = app.settings, app.context.reporter
     dsns = await app.context.get_dsns()

@@ -85,7 +85,7 @@ def up(
     metrics_host: HostOption = None,
 ) -> None:
     """Run the database, a worker and the dashboard until Ctrl-C."""
-    from ledger.runtime.http_server import get_listener_url, listen
+    from ledger.core.http_server import get_listener_url, listen
     from ledger.scheduler.scheduler import Scheduler
 
     if metrics_host is not None and metrics_port is None:

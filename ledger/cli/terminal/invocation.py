@@ -24,9 +24,9 @@ import typer
 
 import ledger.app
 from ledger.cli.terminal.progress import TerminalReporter
+from ledger.core.resources import find_resource_error
 from ledger.core.text import escape_text
-from ledger.runtime.resources import find_resource_error
-from ledger.runtime.tracing import export_spans
+from ledger.core.tracing import export_spans
 from ledger.settings.installation import LogLevel, Settings, load_settings
 
 T = TypeVar("T")

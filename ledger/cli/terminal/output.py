@@ -187,7 +187,7 @@ def print_error(error: ApplyLedgerError, *, console: Console = stderr) -> None:
     findings = error.findings
     print_findings(findings, console=console)
     closing = []
-    if isinstance(error, ErrorGroup) and error.message not in {"", *(finding.summary for finding in findings)}:
+    if isinstance(error, ErrorGroup) and error.message not in {"", *(finding.message for finding in findings)}:
         closing.append(error.message)
     if error.next_action not in {finding.next_action for finding in findings}:
         closing.append(format_sentence(error.next_action))
@@ -204,12 +204,16 @@ def print_findings(findings: Iterable[Finding], *, console: Console = stderr) ->
     """
     groups: dict[tuple[str, ...], list[Finding]] = {}
     for finding in findings:
-        groups.setdefault((finding.name, finding.expected, finding.found, finding.next_action), []).append(finding)
+        groups.setdefault(
+            (finding.code, finding.expected, finding.found or finding.message, finding.next_action), []
+        ).append(finding)
     for first, *similar in groups.values():
         count = f" ({len(similar):,} more like this)" if similar else ""
-        console.print(Text.assemble(("error: ", "bold red"), (first.summary, "bold"), count), soft_wrap=True)
+        console.print(Text.assemble(("error: ", "bold red"), (first.message, "bold"), count), soft_wrap=True)
         console.print(Text(f"  {format_sentence(first.next_action)}"), soft_wrap=True)
-        details = [("code", first.name), ("checked", first.checked), *(("", other.checked) for other in similar)]
+        if not first.checked:
+            continue
+        details = [("code", first.code), ("checked", first.checked), *(("", other.checked) for other in similar)]
         for label, text in [*details, ("expected", first.expected), ("found", first.found)]:
             console.print(Text(f"    {label:<9}{text}", style="dim"), soft_wrap=True)
 

@@ -198,7 +198,7 @@ def suggest_commands(run: Run, name: str, plan_command: str) -> list[str]:
     resume = f"apply-ledger resume {name} --reason TEXT"
     if run.state in ("interrupted", "stopped"):
         return [resume]
-    codes = {finding.name for finding in run.findings}
+    codes = {finding.code for finding in run.findings}
     if codes and codes <= OVERRIDE_OPTIONS.keys():
         options = " ".join(dict.fromkeys(OVERRIDE_OPTIONS[code] for code in sorted(codes)))
         return [f"{plan_command}   (to create a new plan)", f"{resume} {options}   (to apply this plan anyway)"]

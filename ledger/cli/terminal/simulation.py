@@ -151,7 +151,7 @@ def _print_effect(page: Page, effect: Effect, secrets: SecretFields) -> None:
             before = f"{_format_field(field.before)} → " if field.has_before else ""
             page.add_line(Text(f"{shorten_text(field.field)}: {before}{_format_field(field.after)}"), 4)
     if effect.refusal is not None:
-        page.add_line(Text(f"{effect.refusal.summary} ({effect.refusal.name})", style="red"), 4)
+        page.add_line(Text(f"{effect.refusal.message} ({effect.refusal.code})", style="red"), 4)
         hint = f"it depends on the refused operation {effect.follows}" if effect.follows else effect.refusal.next_action
         page.add_line(Text(format_sentence(hint)), 4)
 

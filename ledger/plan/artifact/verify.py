@@ -83,7 +83,7 @@ class VerificationFailure(BaseModel):
     def to_finding(self) -> Finding:
         """Convert the failure to a finding whose code is the name of the check."""
         return Finding(
-            name=self.name,
+            code=self.name,
             message=self.message,
             checked=f"{_CHECKED.get(self.name, self.name)} of run {self.run_id}",
             expected=self.expected,

@@ -57,19 +57,14 @@ class ArtifactStoreUnavailableError(PlanArtifactError):
     """The artifact store is unreachable or denies access."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.BUSY
-    code = "ArtifactStoreAwayError"
 
 
 class StoredArtifactConflictError(PlanArtifactError):
     """The artifact store already holds a different plan for this run."""
 
-    code = "ArtifactInStoreDiffersError"
-
 
 class TooManyFindingsError(PlanArtifactError):
     """The plan has more problems than can be listed."""
-
-    code = "FurtherFaultsError"
 
 
 class PlanFormatApplyUnsupportedError(PlanArtifactError):
@@ -186,8 +181,6 @@ class SchemaMismatchError(PlanArtifactError):
 
 class ReservedNameError(PlanArtifactError):
     """Infrahub cannot write this kind because of a name in its schema."""
-
-    code = "WriteNeverTakenError"
 
 
 class SecretValueRefusedError(PlanArtifactError):

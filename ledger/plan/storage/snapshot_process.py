@@ -19,9 +19,9 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
+from ledger.core.resources import ResourceExhaustedError, find_resource_error
 from ledger.plan.format.errors import PlanArtifactUnreadableError, SnapshotCorruptError
 from ledger.plan.storage.files import read_regular
-from ledger.runtime.resources import ResourceExhaustedError, find_resource_error
 
 MAX_MEMORY = 2 * 1024**3
 """The address space limit of the subprocess, in bytes."""

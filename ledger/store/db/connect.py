@@ -9,9 +9,9 @@ from urllib.parse import urlsplit
 import asyncpg
 
 from ledger.core.errors import ConfigurationError
-from ledger.store.db.errors import NewerDatabaseError, NotMigratedError, UnsafeServerError
 from ledger.store.db.sql_files import get_query, load_migrations
 from ledger.store.db.sqlstates import DRIVER_ERRORS, translate_error
+from ledger.store.errors import NewerDatabaseError, NotMigratedError, UnsafeServerError
 
 MIN_SERVER_VERSION = 150000
 

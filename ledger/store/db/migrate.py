@@ -17,13 +17,10 @@ from pathlib import Path
 from typing import Any
 
 from ledger.store.db.connect import LOCK_IDLE_TIMEOUT, Timeouts, connect
-from ledger.store.db.errors import (
-    MigrationError,
-    NewerDatabaseError,
-)
 from ledger.store.db.pool import transaction, translate_errors
 from ledger.store.db.sql_files import Migration, get_query, load_migrations
 from ledger.store.db.sqlstates import DRIVER_ERRORS
+from ledger.store.errors import MigrationError, NewerDatabaseError
 
 ROLES = ("ledger_owner", "ledger_writer", "ledger_projector", "ledger_reader", "ledger_committer")
 LOGIN_ROLES = ROLES[1:]

@@ -13,10 +13,10 @@ from typing import Any
 
 import structlog
 
-from ledger.runtime.cancellation import wait_unless_stopped
+from ledger.core.cancellation import wait_unless_stopped
 from ledger.store.db.connect import Timeouts, open_connection
-from ledger.store.db.errors import StoreError
 from ledger.store.db.sqlstates import DRIVER_ERRORS
+from ledger.store.errors import StoreError
 
 _log = structlog.get_logger(__name__)
 

@@ -16,10 +16,10 @@ import asyncpg
 from tenacity import AsyncRetrying, retry_if_exception, stop_after_delay, wait_random_exponential
 
 from ledger.store.db.connect import Timeouts, build_session_settings, check_server, validate_dsn
-from ledger.store.db.errors import UnreadableValueError
 from ledger.store.db.notifications import CommandNotifier
 from ledger.store.db.sql_files import get_query
 from ledger.store.db.sqlstates import DRIVER_ERRORS, is_transient, translate_error
+from ledger.store.errors import UnreadableValueError
 
 QUERY_ACTIONS: Mapping[str, str] = {
     "append": "append events",

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from ledger.store.db.errors import MigrationError
+from ledger.store.errors import MigrationError
 
 _NAME = re.compile(r"^[0-9]{4}_[a-z0-9_]+\.sql$")
 _HEADER = "-- migrate:up"

@@ -13,8 +13,8 @@ from typing import Any
 
 import asyncpg
 
-from ledger.store.db import errors
-from ledger.store.db.errors import StoreError
+from ledger.store import errors
+from ledger.store.errors import StoreError
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,8 +20,6 @@ class DataFolderError(EmbeddedServerError):
 class MajorVersionMismatchError(EmbeddedServerError):
     """The data folder was created by a different major version of PostgreSQL."""
 
-    code = "OtherMajorVersionError"
-
 
 class ServerStartError(EmbeddedServerError):
     """The server did not accept connections in time."""

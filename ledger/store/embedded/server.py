@@ -19,7 +19,7 @@ import structlog
 from platformdirs.unix import Unix
 from tenacity import AsyncRetrying, RetryError, retry_if_exception_type, stop_after_attempt, wait_exponential
 
-from ledger.runtime.cancellation import wait_unless_stopped
+from ledger.core.cancellation import wait_unless_stopped
 from ledger.store.db.migrate import migrate, set_role_passwords
 from ledger.store.embedded.binaries import PostgresBinaries, choose_binaries, ensure_runnable, find_binaries
 from ledger.store.embedded.cluster import SUPERUSER, Cluster, choose_socket_folder

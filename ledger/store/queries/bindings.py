@@ -12,8 +12,8 @@ from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import StoredEvent
 from ledger.events.encoding import decode_position
 from ledger.projections.registry import PROJECTIONS
-from ledger.store.db.errors import UnknownBindingError
 from ledger.store.db.pool import PAGE_SIZE, Session, read_ahead
+from ledger.store.errors import UnknownBindingError
 from ledger.store.queries.records import BindingRow, InFlight, OutcomeRow, build_record
 
 _COUNT_BATCH_SIZE = 1_000_000

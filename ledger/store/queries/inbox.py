@@ -15,7 +15,7 @@ from ledger.core.errors import Finding
 from ledger.events.catalog import SCHEMA_VERSION, PlanCommitted, PlanRefused, new_event
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, Policy
 from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.store.db.errors import BodyTooLargeError, InvalidCallError, UnknownPositionError, UnreadableValueError
+from ledger.store.errors import BodyTooLargeError, InvalidCallError, UnknownPositionError, UnreadableValueError
 from ledger.store.queries.bindings import BindingQueries
 from ledger.store.queries.records import (
     BindingRow,

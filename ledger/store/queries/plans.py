@@ -10,9 +10,9 @@ from itertools import islice
 from typing import Any
 
 from ledger.store.coverage import iter_coverage, store_coverage
-from ledger.store.db.errors import InvalidCallError, PlanNotStoredError
 from ledger.store.db.pool import PAGE_SIZE, Session, read_ahead, transaction
 from ledger.store.db.sql_files import get_query
+from ledger.store.errors import InvalidCallError, PlanNotStoredError
 from ledger.store.queries.records import PlanRows, StoredArtifact, StoredOperation, StoredPlan
 
 _CHUNK_LINES = 5000

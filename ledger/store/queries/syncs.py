@@ -88,7 +88,7 @@ class SyncQueries(ApprovalQueries):
             if row["refusal"]:
                 with suppress(ValidationError, IndexError):  # A damaged event must not hide the other syncs.
                     first = PlanRefused.model_validate_json(row["refusal"]).findings[0]
-                    row["error"] += f" {first.summary} {format_sentence(first.next_action)}"
+                    row["error"] += f" {first.message} {format_sentence(first.next_action)}"
         states: dict[SyncState, object] = {
             "paused": row["paused"],
             "failing": row["error"],

@@ -6,7 +6,7 @@ import uuid
 from collections.abc import Iterable
 from typing import Any
 
-from consumers.infrahub.adapter.pages import build_count_query, build_page_query
+from ledger.infrahub.pages import build_count_query, build_page_query
 from tests.contract.harness.case import case
 from tests.contract.harness.objects import create_site, create_tag
 from tests.contract.harness.session import Reply, Session, peer, peers, values

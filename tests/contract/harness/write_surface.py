@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings
-from consumers.infrahub.adapter.mutations import derive_client_id
-from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
+from ledger.infrahub.connection import InfrahubOpener, InfrahubSettings
+from ledger.infrahub.mutations import derive_client_id
+from ledger.infrahub.write_surface import InfrahubWriteSurface
 from ledger.plan.format.model import PlannedOperation
 from tests.contract.harness.session import Session, peer, values
 from tests.support.fakes.scripted_infrahub import Guard

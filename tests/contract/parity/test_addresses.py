@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings
-from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
-from consumers.infrahub.client.errors import StaleDestinationIdError
+from ledger.infrahub.connection import InfrahubOpener, InfrahubSettings
+from ledger.infrahub.errors import StaleDestinationIdError
+from ledger.infrahub.write_surface import InfrahubWriteSurface
 from ledger.plan.format.model import PlannedOperation
 from tests.contract.harness.session import Session, peer, values
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.client.errors import ClientIdConflictError, UniquenessConflictError
+from ledger.infrahub.errors import ClientIdConflictError, UniquenessConflictError
 from tests.contract.harness.session import Session, values
 from tests.contract.harness.write_surface import Surface, create_site_and_device, find_ids, port, stall
 

@@ -9,8 +9,8 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubSettings, open_gateway
-from consumers.infrahub.adapter.mutations import build_client_id_query, count_objects_with_id
+from ledger.infrahub.connection import InfrahubSettings, open_gateway
+from ledger.infrahub.mutations import build_client_id_query, count_objects_with_id
 from tests.contract.harness.default_branch import require_main_opt_in
 from tests.contract.harness.recording import open_target
 from tests.contract.harness.schema import ensure_probe_kinds

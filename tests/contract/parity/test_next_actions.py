@@ -4,11 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consumers.infrahub.client.errors import (
-    ClientIdConflictError,
-    DestinationRejectedError,
-    UniquenessConflictError,
-)
+from ledger.infrahub.errors import ClientIdConflictError, DestinationRejectedError, UniquenessConflictError
 from ledger.plan.format.model import PlannedOperation
 from tests.contract.harness.session import Session, peer, values
 from tests.contract.harness.write_surface import Surface, create_site_and_device, find_ids, port

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 import pytest
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubSettings, open_reader
-from consumers.infrahub.client.errors import DestinationReadError
-from ledger.destination import FieldSelection
+from ledger.infrahub.connection import InfrahubSettings, open_reader
+from ledger.infrahub.destination import FieldSelection
+from ledger.infrahub.errors import DestinationReadError
 from tests.contract.harness.recording import open_target
 from tests.contract.harness.session import Session, values
 

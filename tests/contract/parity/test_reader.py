@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubReader, InfrahubSettings, open_reader
-from ledger.destination import FieldSelection, ObservedObject
+from ledger.infrahub.connection import InfrahubReader, InfrahubSettings, open_reader
+from ledger.infrahub.destination import FieldSelection, ObservedObject
 from tests.contract.harness.session import Session, peer, peers, values
 
 pytestmark = pytest.mark.contract

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from consumers.sandbox import FaultRule
+from scripts.servers.sandbox import FaultRule
 from tests.support.harness.graphql_client import GraphQLClient, values
 from tests.support.servers.sandbox import RunningSandbox, dump_store
 

@@ -9,7 +9,7 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.sandbox import create_app
+from scripts.servers.sandbox import create_app
 from tests.contract.sandbox.conftest import REAL_SCHEMA
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
 

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubReader, InfrahubSettings, open_reader
-from ledger.destination import OpenDestination
+from ledger.infrahub.connection import InfrahubOpener, InfrahubReader, InfrahubSettings, open_reader
+from ledger.infrahub.destination import OpenDestination
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard
 from tests.support.plans.sandbox_schema import sandbox_schema
 from tests.support.servers.sandbox import RunningSandbox, build_settings_lookup

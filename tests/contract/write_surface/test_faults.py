@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from consumers.infrahub.adapter.mutations import derive_client_id
-from consumers.infrahub.client import errors
-from consumers.sandbox.faults import FaultAnswer, FaultRule
-from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
+from ledger.infrahub import errors
+from ledger.infrahub.destination import OutcomeUnknownError, ProvenUnwrittenError
+from ledger.infrahub.mutations import derive_client_id
 from ledger.plan.format.model import PlannedOperation
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.contract.write_surface.conftest import Lab
 from tests.contract.write_surface.lab import apply, open_surface
 from tests.support.fakes.scripted_infrahub import RUN_ID

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from consumers.infrahub.client import errors
-from consumers.sandbox.faults import FaultRule
-from ledger.destination import FieldSelection, IncompleteExtractionError
+from ledger.infrahub import errors
+from ledger.infrahub.destination import FieldSelection, IncompleteExtractionError
 from ledger.plan.format.model import PlannedOperation
+from scripts.servers.sandbox.faults import FaultRule
 from tests.contract.write_surface.conftest import Lab
 from tests.contract.write_surface.lab import apply, read_all
 from tests.support.plans.operations import create, many, update

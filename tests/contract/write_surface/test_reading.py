@@ -7,14 +7,14 @@ import json
 import pytest
 from graphql import GraphQLSchema, parse, validate
 
-from consumers.infrahub.adapter.mutations import build_mutation_document
-from consumers.infrahub.adapter.pages import build_count_query, build_page_query
-from consumers.infrahub.adapter.peer_query import Component, build_lookup_query
-from consumers.sandbox.graphql.schema import build_schema
-from consumers.sandbox.model.model import read_model
 from ledger.core.schema import DestinationSchema, parse_schema
-from ledger.destination import FieldSelection
+from ledger.infrahub.destination import FieldSelection
+from ledger.infrahub.mutations import build_mutation_document
+from ledger.infrahub.pages import build_count_query, build_page_query
+from ledger.infrahub.peer_query import Component, build_lookup_query
 from scripts.paths import ROOT
+from scripts.servers.sandbox.graphql.schema import build_schema
+from scripts.servers.sandbox.model.model import read_model
 from tests.contract.write_surface.conftest import Lab
 from tests.contract.write_surface.lab import read_all
 from tests.support.plans.sandbox_schema import sandbox_schema

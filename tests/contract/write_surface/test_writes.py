@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.client.errors import PeerAmbiguousError, PeerNotFoundError, StaleDestinationIdError
-from ledger.destination import FieldSelection, OutcomeUnknownError, PeerPointer
+from ledger.infrahub.destination import FieldSelection, OutcomeUnknownError, PeerPointer
+from ledger.infrahub.errors import PeerAmbiguousError, PeerNotFoundError, StaleDestinationIdError
 from ledger.plan.format.errors import UnkeyedCreateRefusedError
 from ledger.plan.format.model import PlannedOperation
 from tests.contract.write_surface.conftest import Lab

@@ -10,7 +10,7 @@ import pytest
 import pytest_asyncio
 from playwright.async_api import Browser, Locator, expect
 
-from consumers.sandbox.faults import FaultAnswer, FaultRule
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.e2e.browser.conftest import BROWSER_MARKS
 from tests.support.web.browser import TIMEOUT, MonitoredPage, open_window
 from tests.support.web.live_site import LiveSite, live_site

@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from consumers.sandbox.faults import FaultRule
 from ledger.store.embedded.cluster import find_processes
 from ledger.store.embedded.server import EmbeddedPostgres
+from scripts.servers.sandbox.faults import FaultRule
 from tests.support.harness.cli import CommandLine
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]

@@ -12,11 +12,11 @@ from pathlib import Path
 import asyncpg
 import pytest
 
-from consumers.sandbox.faults import FaultAnswer, FaultRule
 from ledger.core.binding import DestinationBinding
 from ledger.store.embedded.server import EmbeddedPostgres
 from ledger.store.ledger import Ledger
 from ledger.store.writer import WriterStore
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.cli import TOKEN, CommandLine
 
 pytestmark = pytest.mark.integration

@@ -10,10 +10,10 @@ from typing import Any
 
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings
-from consumers.infrahub.adapter.peers import InfrahubPeerResolver
-from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from ledger.core.schema import DestinationSchema
+from ledger.infrahub.connection import InfrahubOpener, InfrahubSettings
+from ledger.infrahub.peers import InfrahubPeerResolver
+from ledger.infrahub.write_surface import InfrahubWriteSurface
 from ledger.plan.format.model import PlannedOperation
 from tests.e2e.live.infrahub import LiveBranch
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard

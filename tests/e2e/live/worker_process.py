@@ -13,8 +13,8 @@ from pathlib import Path
 
 import structlog
 
-from consumers.writer.state.ports import postgres_connector
-from consumers.writer.state.progress import WriterProgress
+from consumers.writer.ports import postgres_connector
+from consumers.writer.progress import WriterProgress
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from tests.support.harness.real_writer import build_writer_settings, opener_for

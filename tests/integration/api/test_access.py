@@ -17,8 +17,8 @@ from ledger.app.tokens import TOKEN_PATTERN, Role, generate_token, hash_token, i
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.core.errors import ConfigurationError
+from ledger.core.http_server import listen
 from ledger.plan.format.canonical import object_key
-from ledger.runtime.http_server import listen
 from ledger.settings.api import ApiLimits
 from ledger.store.ledger import ApiLedger
 from tests.support.ledgers.recorded_runs import Recorder, make_plan
@@ -213,7 +213,7 @@ async def test_local_mode_rejects_foreign_host_and_origin(postgres18_ledger_dsns
             response = await client.post(path, json={}, headers={"Host": "localhost", **headers})
             assert response.json()["code"] == "ForeignOriginError", headers
         own = await client.post(path, json={}, headers={"Host": "localhost", "Origin": "http://localhost"})
-        assert own.json()["code"] == "OrdersNotTakenError"
+        assert own.json()["code"] == "ReadOnlyServerError"
         plain = await client.post(path, content=b"{}", headers={"Host": "localhost", "Content-Type": "text/plain"})
         assert plain.status_code == 415
 
@@ -341,7 +341,7 @@ async def test_internal_error_hides_exception_text(api: Served, monkeypatch: pyt
     monkeypatch.setattr(api.service.reader, "list_workers", broken)
     async with api.client() as client:
         response = await client.get(f"{BASE}/workers")
-    assert (response.status_code, response.json()["code"]) == (500, "DefectError")
+    assert (response.status_code, response.json()["code"]) == (500, "InternalError")
     assert "hunter2" not in response.text
     assert response.headers["x-content-type-options"] == "nosniff"
 

@@ -115,7 +115,7 @@ async def test_disconnect_cancels_job_and_frees_resources(
                 request.cancel()
                 await asyncio.gather(request, return_exceptions=True)
             await until(probe.is_idle)  # the table is still locked
-        ended = api.service.metrics.ended_audits.labels("AuditEndedError")
+        ended = api.service.metrics.ended_audits.labels("AuditCancelledError")
         assert ended._value.get() == 1.0
 
 
@@ -148,7 +148,7 @@ async def test_job_times_out(audit_dsns: dict[str, str], temporary: Path, method
         _lock_events(audit_dsns),
     ):
         response = await client.request(method, f"{url}{BINDING_URL}/{path}")
-        assert (response.status_code, response.json()["code"]) == (503, "AuditTooLongError")
+        assert (response.status_code, response.json()["code"]) == (503, "AuditTimeoutError")
         assert "audit_seconds" in response.json()["next_action"]
         await until(probe.is_idle)
 
@@ -183,10 +183,10 @@ async def test_shutdown_cancels_jobs(audit_dsns: dict[str, str], temporary: Path
         await until(lambda: probe.is_running(1))
         await api.service.audits.close()
         response = await request
-        assert (response.status_code, response.json()["code"]) == (503, "AuditEndedError")
+        assert (response.status_code, response.json()["code"]) == (503, "AuditCancelledError")
         await until(probe.is_idle)  # PostgreSQL briefly lists closed connections
         late = await client.post(f"{url}{BINDING_URL}/verify")
-        assert (late.status_code, late.json()["code"]) == (503, "AuditEndedError")
+        assert (late.status_code, late.json()["code"]) == (503, "AuditCancelledError")
 
 
 def _build_error() -> StoredPlanMissingError:
@@ -222,12 +222,12 @@ async def test_failed_stream_ends_with_problem(
         status, data, complete = await _read_all(client, f"{url}{BINDING_URL}/state")
         lines = [json.loads(line) for line in data.splitlines()]
         if not records:  # no chunk was sent, so the status reports the error
-            assert (status, complete, lines[0]["code"]) == (500, True, "PlanOfRunMissingError")
+            assert (status, complete, lines[0]["code"]) == (500, True, "StoredPlanMissingError")
         else:
             assert (status, complete) == (200, False)
             assert lines[1:-1] == [{"number": number} for number in range(records)]
             assert (lines[-1]["stream"], lines[-1]["complete"]) == ("state", False)
-            assert lines[-1]["problem"]["code"] == "PlanOfRunMissingError"
+            assert lines[-1]["problem"]["code"] == "StoredPlanMissingError"
         await until(probe.is_idle)
 
 

@@ -103,14 +103,14 @@ async def test_state_etag_depends_on_query(api: Served) -> None:
 async def test_invalid_requests_return_error_codes(api: Served) -> None:
     async with api.client(Role.AUDITOR) as client:
         for path, expected in {
-            f"{BINDING_URL}/state?at=yesterday": (400, "InvalidPlaceError"),
-            f"{BINDING_URL}/state?at=-1": (400, "InvalidPlaceError"),
+            f"{BINDING_URL}/state?at=yesterday": (400, "InvalidBoundError"),
+            f"{BINDING_URL}/state?at=-1": (400, "InvalidBoundError"),
             f"{BINDING_URL}/state/diff?from=1": (422, "InvalidRequestError"),
             f"{BINDING_URL}/state?until=1": (422, "InvalidRequestError"),
             f"{BINDING_URL}/export?row_group=0": (422, "InvalidRequestError"),
-            f"{BASE}/bindings/9/state": (404, "NotThereError"),
-            f"{BASE}/bindings/9/export": (404, "NotThereError"),
-            f"{BINDING_URL}/checkpoints/1": (404, "NotThereError"),
+            f"{BASE}/bindings/9/state": (404, "NotFoundError"),
+            f"{BASE}/bindings/9/export": (404, "NotFoundError"),
+            f"{BINDING_URL}/checkpoints/1": (404, "NotFoundError"),
             f"{BINDING_URL}/checkpoints?cursor=x": (400, "InvalidCursorError"),
             f"{BINDING_URL}/runs/run-update/proofs/op_{'0' * 16}": (404, "OperationNotProvableError"),
             f"{BINDING_URL}/runs/run-update/proofs/{RED}": (409, "NoCheckpointForProofError"),
@@ -187,7 +187,7 @@ async def test_g08_verify_finds_edited_event_and_rewritten_head(
 
 def _findings(response: httpx.Response) -> set[str]:
     assert response.json()["holds"] is False
-    return {finding["name"] for level in response.json()["levels"] for finding in level["findings"]}
+    return {finding["code"] for level in response.json()["levels"] for finding in level["findings"]}
 
 
 @pytest.mark.rules("G8")
@@ -203,8 +203,8 @@ async def test_g08_unusable_checkpoints_are_rejected(
     )
     async with api.client(Role.AUDITOR) as client:
         for body, expected in (
-            ({"checkpoints": [elsewhere]}, (409, "CheckpointOfNoBindingError")),
-            ({"resume_from": elsewhere}, (409, "CheckpointOfNoBindingError")),
+            ({"checkpoints": [elsewhere]}, (409, "CheckpointBindingError")),
+            ({"resume_from": elsewhere}, (409, "CheckpointBindingError")),
             ({"checkpoints": [note, "no note"]}, (400, "InvalidEvidenceError")),
             ({"resume_from": "\ud800\n\n"}, (422, "InvalidRequestError")),
             ({"checkpoints": [note], "keys": ["no key"]}, (400, "InvalidEvidenceError")),

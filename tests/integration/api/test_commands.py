@@ -70,9 +70,9 @@ async def test_g07_reused_idempotency_key_is_rejected(writable_api: Served) -> N
     await _post(writable_api, RESUME, {"reason": "one"}, key="a")
     other = await _post(writable_api, RESUME, {"reason": "two"}, key="a", status=409)
     assert other["code"] == "IdempotencyConflictError"
-    assert (await _post(writable_api, STOP, {}, key="a", status=409))["code"] == "OrderConflictError"
+    assert (await _post(writable_api, STOP, {}, key="a", status=409))["code"] == "CommandConflictError"
     policy = {"reason": "one", "policy": {"on_unknown": "converge"}}
-    assert (await _post(writable_api, RESUME, policy, key="a", status=409))["code"] == "OrderConflictError"
+    assert (await _post(writable_api, RESUME, policy, key="a", status=409))["code"] == "CommandConflictError"
 
 
 @pytest.mark.rules("G1")
@@ -124,15 +124,15 @@ async def test_stop_reaches_inbox(writable_api: Served, recording: Recorder) -> 
         (f"{BASE}/bindings/1/runs/run-1/stop", {}, 409, "RunFinishedError"),
         (f"{BASE}/bindings/1/runs/run-3/resume", {}, 409, "RunStillOpenError"),
         (f"{BASE}/bindings/1/runs/run-9/resume", {}, 404, "UnknownRunError"),
-        (f"{BASE}/bindings/9/runs/run-1/stop", {}, 404, "NotThereError"),
-        (RESUME, {"reason": f"with {SECRET}"}, 422, "SecretInWordsError"),
+        (f"{BASE}/bindings/9/runs/run-1/stop", {}, 404, "NotFoundError"),
+        (RESUME, {"reason": f"with {SECRET}"}, 422, "SecretInTextError"),
         (RESUME, {"reason": "a\0b"}, 422, "InvalidRequestError"),
         (RESUME, {"reason": "\ud800"}, 422, "InvalidRequestError"),
         (RESUME, {"reason": "☃" * 30_000}, 413, "BodyTooLargeError"),
         (RESUME, {"policy": {"on_unknown": "guess"}}, 422, "InvalidRequestError"),
         (RESUME, {"actor": "somebody else"}, 422, "InvalidRequestError"),
         (f"{BASE}/commits", {"run": "../run-1", "expected_checksum": "a" * 64}, 422, "InvalidRequestError"),
-        (f"{BASE}/commits", {"run": "a/b", "expected_checksum": "a" * 64}, 404, "NotThereError"),
+        (f"{BASE}/commits", {"run": "a/b", "expected_checksum": "a" * 64}, 404, "NotFoundError"),
         (f"{BASE}/commits", {"run": "a/b"}, 422, "InvalidRequestError"),
     ],
 )
@@ -150,7 +150,7 @@ async def test_invalid_command_returns_error_code(
 async def test_g12_api_token_in_reason_is_rejected(writable_api: Served, recording: Recorder) -> None:
     token = writable_api.tokens[Role.READER]
     problem = await _post(writable_api, RESUME, {"reason": f"use {token}"}, status=422)
-    assert problem["code"] == "SecretInWordsError"
+    assert problem["code"] == "SecretInTextError"
     assert token not in str(problem)
 
 
@@ -168,4 +168,4 @@ async def test_undeclared_destination_rejects_commands(
 async def test_read_only_server_rejects_commands(api: Served) -> None:
     for path in (RESUME, STOP, f"{BASE}/commits"):
         body = {"run": "a/b", "expected_checksum": "a" * 64} if path.endswith("commits") else {}
-        assert (await _post(api, path, body, status=403))["code"] == "OrdersNotTakenError"
+        assert (await _post(api, path, body, status=403))["code"] == "ReadOnlyServerError"

@@ -101,7 +101,7 @@ async def test_history_pages_add_up_to_full_history(api: Served, audit_dsns: dic
         unknown = f"/bindings/1/objects/{'0' * 64}"
         for part in ("history", "blame"):
             response = await client.get(f"{BASE}{unknown}/{part}")
-            assert (response.status_code, response.json()["code"]) == (404, "NotThereError")
+            assert (response.status_code, response.json()["code"]) == (404, "NotFoundError")
 
 
 @pytest.mark.rules("G5", "G6")

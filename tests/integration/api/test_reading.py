@@ -157,7 +157,14 @@ async def test_inbox_workers_and_refused_messages(api: Served, recording: Record
     from ledger.core.errors import Finding
     from ledger.store.queries.records import MessageLocation
 
-    finding = Finding(name="NoJson", checked="the body", expected="JSON", found="none", next_action="commit again")
+    finding = Finding(
+        code="NoJson",
+        message="It failed.",
+        checked="the body",
+        expected="JSON",
+        found="none",
+        next_action="commit again",
+    )
     for offset in range(5):
         index = MessageLocation("plan-commits", 0, offset)
         await recording.ledger.refuse_message(index, digest=bytes(32), findings=[finding], binding=None)

@@ -10,7 +10,7 @@ from ledger.app.tokens import Role
 from ledger.approvals.fingerprint import fingerprint_operation
 from ledger.core.errors import ConfigurationError
 from ledger.settings.installation import Settings
-from ledger.store.db.errors import LedgerUnavailableError
+from ledger.store.errors import LedgerUnavailableError
 from tests.support.ledgers.recorded_runs import Recorder, make_plan
 from tests.support.web.api import Served, listening
 

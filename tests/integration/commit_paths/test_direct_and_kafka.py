@@ -114,7 +114,7 @@ async def test_later_commit_cannot_overwrite_earlier_source(commit_path: CommitP
     outcome = await writer.writer().drain(OTHER, by="grace")
 
     assert [event.run_id for event in await writer.events() if event.kind == "run.started"] == [RUN]
-    assert [(finding.name, finding.checked) for finding in outcome.findings] == [
+    assert [(finding.code, finding.checked) for finding in outcome.findings] == [
         ("OwnershipConflictError", 'description of BuiltinTag(name="b")')
     ]
 

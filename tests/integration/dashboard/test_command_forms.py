@@ -16,7 +16,7 @@ from ledger.app.submit import Submitter
 from ledger.app.tokens import Role
 from ledger.events.commit import PlanCommit, Policy
 from ledger.settings.installation import DestinationSettings, Settings
-from ledger.store.db.errors import LedgerUnavailableError
+from ledger.store.errors import LedgerUnavailableError
 from ledger.store.ledger import ApiLedger
 from tests.integration.api.conftest import record_sample_runs
 from tests.support.ledgers.recorded_runs import BINDING, Recorder, make_commit, make_plan, recorder
@@ -230,8 +230,8 @@ async def test_g12_rejected_form_stores_nothing_and_hides_secrets(
         ("/bindings/1/runs/run-1/resume", {}, 409, "RunFinishedError"),
         ("/bindings/1/runs/run-1/stop", {}, 409, "RunFinishedError"),
         ("/bindings/1/runs/run-3/resume", {}, 409, "RunStillOpenError"),
-        (RESUME, {"reason": f"with {SECRET}"}, 422, "SecretInWordsError"),
-        (RESUME, {"reason": f"use {token}"}, 422, "SecretInWordsError"),
+        (RESUME, {"reason": f"with {SECRET}"}, 422, "SecretInTextError"),
+        (RESUME, {"reason": f"use {token}"}, 422, "SecretInTextError"),
         (RESUME, {"reason": "☃" * 30_000}, 413, "BodyTooLargeError"),
         (RESUME, {"on_unknown": "guess"}, 422, "InvalidRequestError"),
     ]

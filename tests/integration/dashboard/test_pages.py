@@ -15,7 +15,7 @@ from ledger.api.http.errors import TooManyRequestsError
 from ledger.api.http.middleware import HEADERS
 from ledger.app.tokens import Role
 from ledger.dashboard.application import ROUTERS
-from ledger.store.db.errors import LedgerUnavailableError
+from ledger.store.errors import LedgerUnavailableError
 from tests.support.ledgers.dashboard_scenario import ENDLESS, REVERSED
 from tests.support.ledgers.events import URL
 from tests.support.servers.postgres import ROLES, PostgresServer, migrate_fully
@@ -153,25 +153,25 @@ async def test_htmx_request_returns_fragment(site: Served) -> None:
             assert part.headers["vary"] == page.headers["vary"] == "HX-Request"
             assert _Page(part.text).problems == []
         gone = await user.get_fragment("/bindings/1/runs/never")
-        assert (gone.status_code, "<html" in gone.text, "NotThereError" in gone.text) == (404, False, True)
+        assert (gone.status_code, "<html" in gone.text, "NotFoundError" in gone.text) == (404, False, True)
 
 
 @pytest.mark.rules("G11")
 async def test_g11_errors_are_rendered_as_pages(site: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     failures = {
-        "/nothing": (404, "NotThereError"),
-        "/bindings/99": (404, "NotThereError"),
-        "/bindings/99/runs/x": (404, "NotThereError"),
-        "/bindings/1/runs/run-create/operations/99": (404, "NotThereError"),
+        "/nothing": (404, "NotFoundError"),
+        "/bindings/99": (404, "NotFoundError"),
+        "/bindings/99/runs/x": (404, "NotFoundError"),
+        "/bindings/1/runs/run-create/operations/99": (404, "NotFoundError"),
         "/bindings/0": (422, "InvalidRequestError"),
-        "/bindings/1/runs/..%2F": (404, "NotThereError"),
+        "/bindings/1/runs/..%2F": (404, "NotFoundError"),
         "/runs?state=wonderful": (422, "InvalidRequestError"),
         "/runs?colour=red": (422, "InvalidRequestError"),
         "/runs?since=yesterday": (422, "InvalidRequestError"),
         "/runs?since=0001-01-01T00:00:00%2B14:00": (422, "InvalidRequestError"),
         "/runs?until=9999-12-31T23:59:59-14:00": (422, "InvalidRequestError"),
         "/runs?cursor=AAAA": (400, "InvalidCursorError"),
-        "/bindings/1/runs/run-waits/stop": (403, "OrdersNotTakenError"),
+        "/bindings/1/runs/run-waits/stop": (403, "ReadOnlyServerError"),
     }
     async with visitor(site, Role.OPERATOR) as user:
         for path, (status, code) in failures.items():
@@ -203,7 +203,7 @@ async def test_g11_errors_are_rendered_as_pages(site: Served, monkeypatch: pytes
 
         monkeypatch.setattr(site.service.reader.ledger, "projections_are_behind", broken)
         response = await user.get("/")
-        assert (response.status_code, "DefectError" in response.text, "hunter2" in response.text) == (
+        assert (response.status_code, "InternalError" in response.text, "hunter2" in response.text) == (
             500,
             True,
             False,

@@ -12,10 +12,10 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from consumers.infrahub.adapter.reader import InfrahubReader
-from consumers.infrahub.client.errors import DestinationReadError
 from ledger.app.lookup import read_plan_origin
 from ledger.core.schema import parse_schema
+from ledger.infrahub.errors import DestinationReadError
+from ledger.infrahub.reader import InfrahubReader
 from producers.extract.cache import CACHE_FILE
 from producers.planning.run import PlannedRun
 from tests.support.harness.documents import DocumentLab, destroy, upsert

@@ -16,7 +16,7 @@ from consumers.relay.topic_reader import read_topic
 from ledger.audit.verification.topic import TopicAudit
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import StoredEvent
-from ledger.store.db.errors import AlarmError, RelayFencedError, RelayHeldError
+from ledger.store.errors import AlarmError, RelayFencedError, RelayHeldError
 from ledger.store.ledger import Ledger
 from tests.support.kafka.commit_topic import CommitTopic
 from tests.support.kafka.relay import list_relay_cursors

@@ -14,8 +14,8 @@ import httpx
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from consumers.sandbox.faults import FaultRule
 from scripts.servers.kafka_broker import KafkaCluster, free_ports
+from scripts.servers.sandbox.faults import FaultRule
 from tests.e2e.cli.conftest import cli, cli_database, cli_sandbox
 from tests.support.harness.cli import SHORT_LEASE_VARIABLES, CommandLine
 
@@ -166,7 +166,7 @@ def test_g11_apply_without_intake_leaves_commit_on_topic(through_kafka: CommandL
     cli.variables["APPLY_LEDGER_KAFKA__TAKEN_WITHIN"] = "0.3"
     waited = cli.apply(planned)
     assert waited.returncode == 8, waited.stderr
-    assert "CommitNotTakenError" in waited.stderr
+    assert "CommitNotConsumedError" in waited.stderr
     checksum = planned["plan_checksum"]
     committed = cli.run("commit", planned["run"], "--expected-checksum", checksum, "--output", "json")
     assert committed.returncode == 0, committed.stderr

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from consumers.writer.errors import ArtifactLocationError
 from consumers.writer.runs import RunOutcome
-from consumers.writer.state.errors import ArtifactLocationError
 from ledger.events.commit import PlanCommit
 from ledger.plan.artifact.object_store import ObjectStore, fetch_run
 from ledger.plan.format.errors import ArtifactStoreUnavailableError, StoredArtifactConflictError
@@ -46,7 +46,7 @@ async def apply(real: RealWriter, commit: PlanCommit) -> RunOutcome:
 
 def finding_codes(outcome: RunOutcome) -> set[str]:
     assert outcome.ending == "plan.refused"
-    return {finding.name for finding in outcome.findings}
+    return {finding.code for finding in outcome.findings}
 
 
 @pytest.mark.rules("G1", "G7")

@@ -62,10 +62,10 @@ async def test_partial_device_type_key_is_rejected(tmp_path: Path, identifiers: 
         entries(document, "DcimDeviceType")[0]["identifiers"] = identifiers
 
     error = await _plan_expecting_error(tmp_path, edit)
-    names = Counter(finding.name for finding in error.findings)
+    names = Counter(finding.code for finding in error.findings)
     assert names["UnkeyedCreateRefusedError"] >= 2880
     if identifiers == ["name"]:
-        assert "MPUIQ-VMCHS" in " ".join(f.checked for f in error.findings if "Collision" in f.name)
+        assert "MPUIQ-VMCHS" in " ".join(f.checked for f in error.findings if "Collision" in f.code)
 
 
 @pytest.mark.rules("G11")
@@ -77,7 +77,7 @@ async def test_only_fractional_heights_and_weights_are_reported(tmp_path: Path) 
     error = await _plan_expecting_error(tmp_path, edit)
     fields = Counter(finding.checked.split(" ")[1].strip('"') for finding in error.findings)
     assert fields == {"height": 2, "weight": 606}
-    assert {finding.name for finding in error.findings} == {"SchemaMismatchError"}
+    assert {finding.code for finding in error.findings} == {"SchemaMismatchError"}
 
 
 @pytest.mark.rules("P148", "C35")

@@ -194,7 +194,7 @@ async def test_ff07_panel_names_collide_without_transform(tmp_path: Path) -> Non
             next(field for field in item["fields"] if field["name"] == "name")["mapping"] = "name"
 
     error = await _plan_expecting_error(tmp_path, edit)
-    assert [finding.name for finding in error.findings] == ["DestinationIdentityCollisionError"] * 3
+    assert [finding.code for finding in error.findings] == ["DestinationIdentityCollisionError"] * 3
     assert all('DcimDevice(name="PP:MDF")' in finding.checked for finding in error.findings)
     assert all(node_id in str(error) for node_id in ("id 90", "id 91", "id 92"))
     run = await plan(edit_config(NETBOX, tmp_path, edit), FakeDestination(), tmp_path, continue_on_error=True)
@@ -211,7 +211,7 @@ async def test_missing_device_filter_reports_every_unresolved_row(
             item["filters"] = [rule for rule in item["filters"] if rule["field"] != "device.name"]
 
     error = await _plan_expecting_error(tmp_path, edit, day=day)
-    assert {finding.name for finding in error.findings} == {"UnresolvedReferenceError"}
+    assert {finding.code for finding in error.findings} == {"UnresolvedReferenceError"}
     unresolved = [
         finding for finding in error.findings if finding.checked.startswith(f"the reference device of {kind}")
     ]
@@ -232,7 +232,7 @@ async def test_two_tenants_are_invalid_without_transform(tmp_path: Path, express
             tenants["transforms"][0]["expression"] = expression
 
     error = await _plan_expecting_error(tmp_path, edit)
-    assert [finding.name for finding in error.findings] == ["SchemaMismatchError"] * 2
+    assert [finding.code for finding in error.findings] == ["SchemaMismatchError"] * 2
     for tenant in ("Jimbob's Banking & Trust", "NC State University"):
         assert any(tenant in finding.checked and "customer_id" in finding.checked for finding in error.findings)
 
@@ -262,7 +262,7 @@ async def test_keyless_kind_is_rejected(tmp_path: Path) -> None:
         )
 
     error = await _plan_expecting_error(tmp_path, edit)
-    assert "UnkeyedCreateRefusedError" in {finding.name for finding in error.findings}
+    assert "UnkeyedCreateRefusedError" in {finding.code for finding in error.findings}
     assert all("DcimCable" in finding.checked for finding in error.findings)
 
 

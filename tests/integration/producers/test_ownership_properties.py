@@ -16,8 +16,8 @@ from typing import Any
 
 import pytest
 
+from consumers.writer.errors import StoppedBeforeStartError
 from consumers.writer.runs import RunOutcome
-from consumers.writer.state.errors import StoppedBeforeStartError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.precedence import Precedence
 from ledger.projections.ownership.documents import MemoryStore
@@ -204,7 +204,7 @@ class History:
         outcome = await self.pipeline.writer().drain(run_id, by="ada")
         log.info("crashed: %s", self.ledger.kinds(run_id))
         if planned.is_stopped:
-            assert {finding.name for finding in outcome.findings} <= {StoppedBeforeStartError.code}
+            assert {finding.code for finding in outcome.findings} <= {StoppedBeforeStartError.code}
             await self.check_partial(planned)
             await self.postpone(planned)
         else:

@@ -10,16 +10,16 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.connection import open_reader
-from consumers.sandbox.faults import FaultAnswer, FaultRule
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
+from ledger.infrahub.connection import open_reader
 from producers.documents.parser import parse_document
 from producers.documents.reader import DocumentFile
 from producers.documents.snapshot import Snapshot, take_snapshot
 from producers.planning.document import make_document_plan
 from producers.planning.run import PlannedRun, PlanOptions
 from scripts.paths import ROOT
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.lab import Lab, is_settled
 from tests.support.harness.pipeline import Pipeline
 from tests.support.plans.planning import CLOCK

@@ -10,7 +10,7 @@ import pytest
 from ledger.core.binding import DestinationBinding
 from ledger.projections.errors import ProjectionDriftedError, UnreadableDocumentError
 from ledger.projections.registry import PROJECTIONS
-from ledger.store.db.errors import UnreadableValueError
+from ledger.store.errors import UnreadableValueError
 from ledger.store.ledger import ApiLedger
 from ledger.store.projections import ProjectionSlot, ProjectionStore
 from tests.support.ledgers.recorded_runs import Recorder, make_commit, make_plan, recorder

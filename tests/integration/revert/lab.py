@@ -6,14 +6,14 @@ import json
 from pathlib import Path
 from typing import Any, cast
 
-from consumers.infrahub.adapter.connection import open_reader
-from consumers.sandbox.faults import FaultAnswer, FaultRule
 from ledger.app.planning.revert import plan_revert
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
+from ledger.infrahub.connection import open_reader
 from ledger.plan import read_saved_plan
 from ledger.store.ledger import Ledger
 from producers.planning.run import PlannedRun
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.documents import DocumentLab
 from tests.support.harness.lab import Inventory
 

@@ -13,7 +13,6 @@ from typing import Any
 import pytest
 from pydantic import SecretStr
 
-from consumers.sandbox.faults import FaultAnswer, FaultRule
 from ledger.app import Application, ApplyLedgerError, Policy, load_settings
 from ledger.app.planning.reviews import Reviews
 from ledger.app.schedules import service
@@ -23,6 +22,7 @@ from ledger.app.tokens import Role
 from ledger.events.approval_policy import ApprovalRules
 from ledger.settings.installation import DestinationSettings
 from scripts.paths import ROOT
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.cli import TOKEN, CommandLine, _check_server
 from tests.support.servers.sandbox import RunningSandbox
 from tests.support.web.api import BASE, served
@@ -135,7 +135,7 @@ async def test_status_says_why_run_was_refused(site: Installation) -> None:
     queued = await site.plan()
     (site.cli.folder / f"runs/tags/{queued.last_run}/plan/operations.jsonl").write_text("")
     run = await site.app.runs.wait(str(queued.last_run))
-    assert f"was refused. {run.findings[0].summary}" in str((await site.get_status()).error)
+    assert f"was refused. {run.findings[0].message}" in str((await site.get_status()).error)
 
 
 async def test_rejected_or_reopened_plan_is_pending_until_next_pass(site: Installation) -> None:

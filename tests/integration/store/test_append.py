@@ -12,7 +12,8 @@ import asyncpg
 import pytest
 
 from ledger.events.catalog import NewEvent, StoredEvent
-from ledger.store.db.errors import (
+from ledger.store.db.sql_files import get_query
+from ledger.store.errors import (
     BodyRefusedError,
     BodyTooLargeError,
     ConstraintRefusedError,
@@ -21,7 +22,6 @@ from ledger.store.db.errors import (
     InvalidCallError,
     StoreError,
 )
-from ledger.store.db.sql_files import get_query
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import InFlight, Lease
 from ledger.store.writer import WriterStore

@@ -7,8 +7,8 @@ from typing import Any
 import asyncpg
 import pytest
 
-from ledger.store.db.errors import LedgerPermissionError
 from ledger.store.db.migrate import migrate
+from ledger.store.errors import LedgerPermissionError
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import Lease
 from ledger.store.writer import WriterStore

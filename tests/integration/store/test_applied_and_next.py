@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ledger.events.catalog import NewEvent
-from ledger.store.db.errors import (
+from ledger.store.errors import (
     BodyTooLargeError,
     DuplicateFactError,
     EventConflictError,

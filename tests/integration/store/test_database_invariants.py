@@ -12,7 +12,7 @@ import asyncpg
 import pytest
 
 from ledger.core.binding import DestinationBinding
-from ledger.store.db.errors import EventConflictError, InvalidCallError
+from ledger.store.errors import EventConflictError, InvalidCallError
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import InFlight, Lease
 from ledger.store.writer import WriterStore

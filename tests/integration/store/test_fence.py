@@ -10,7 +10,7 @@ import asyncpg
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.store.db.errors import (
+from ledger.store.errors import (
     FencedWriterError,
     InvalidCallError,
     LeaseHeldError,

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from ledger.store.db.connect import Timeouts
-from ledger.store.db.errors import FencedWriterError, LedgerBusyError, LedgerUnavailableError
+from ledger.store.errors import FencedWriterError, LedgerBusyError, LedgerUnavailableError
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import InFlight, Lease
 from ledger.store.writer import WriterStore

@@ -11,13 +11,13 @@ import pytest
 
 from consumers.freshness.errors import FieldChangedError
 from consumers.freshness.monitor import FreshnessMonitor
-from consumers.writer.state.errors import WriterConfigurationError
+from consumers.writer.errors import WriterConfigurationError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.approval_policy import ApprovalRules
 from ledger.events.commit import Policy
 from ledger.events.precedence import Precedence
 from ledger.projections.runs import replay_run
-from ledger.store.db.errors import LedgerUnavailableError
+from ledger.store.errors import LedgerUnavailableError
 from producers.planning.sync import PlannedRun
 from tests.integration.producers.test_later_days import open_branch
 from tests.support.harness.lab import SCHEMA, Inventory, Lab
@@ -210,7 +210,7 @@ async def test_rejected_change_is_refused_in_any_plan_until_reopened(lab: Lab) -
     lab.pipeline.require_approval = "never"
     again = await submit(lab, hosts(a="2", b="3"))
     findings = lab.pipeline.ledger.body("plan.refused")["findings"]
-    assert [finding["name"] for finding in findings] == ["OperationRejectedError"]
+    assert [finding["code"] for finding in findings] == ["OperationRejectedError"]
     lab.pipeline.ledger.decide("plan.reopened", run)
     assert (await resume(lab, run), get_note(lab)) == (ExitCode.REFUSED, "1")
     assert await resume(lab, again) is ExitCode.DONE

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from consumers.writer.balancing import BalancerSettings, LoadBalancer
-from consumers.writer.state.ports import postgres_connector
-from consumers.writer.state.settings import WriterSettings
+from consumers.writer.ports import postgres_connector
+from consumers.writer.settings import WriterSettings
 from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding

@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.client.errors import StaleDestinationIdError
-from consumers.sandbox import FaultAnswer, FaultRule
 from consumers.writer.runs import RunOutcome
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
+from ledger.infrahub.errors import StaleDestinationIdError
 from ledger.plan.format.model import PlannedOperation
+from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.integration.producers.test_later_days import open_branch
 from tests.integration.writer.test_freshness import edit, get_id
 from tests.support.harness.lab import BY_NAME, NAME, Lab
@@ -84,7 +84,7 @@ async def get_refusal(lab: Pipeline, run: Path, policy: Policy = ALLOW) -> list[
     sent = len(lab.mutations())
     outcome = await lab.apply(run, policy=policy)
     assert (outcome.ending, len(lab.mutations())) == ("plan.refused", sent)
-    return [finding.name for finding in outcome.findings]
+    return [finding.code for finding in outcome.findings]
 
 
 @pytest.mark.rules("G3")
@@ -107,7 +107,7 @@ async def test_max_deletes_counts_cascades_and_is_recorded(lab: Pipeline) -> Non
 
 
 @pytest.mark.parametrize(
-    ("name", "code"), [("LabPool", "DeleteRefusedError"), ("LabUpdateWindow", "WriteNeverTakenError")]
+    ("name", "code"), [("LabPool", "DeleteRefusedError"), ("LabUpdateWindow", "ReservedNameError")]
 )
 async def test_kind_that_cannot_be_deleted_here_is_refused(lab: Pipeline, name: str, code: str) -> None:
     lab.add(name, name=name)

@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 
 from consumers.freshness.monitor import MAX_AGE
-from consumers.sandbox import FaultAnswer, FaultRule
 from consumers.writer.runs import RunOutcome
 from ledger.core.exit_codes import ExitCode
-from ledger.destination import DestinationUnavailableError
 from ledger.events.commit import Policy
+from ledger.infrahub.destination import DestinationUnavailableError
 from ledger.plan.format.model import PlannedOperation
 from producers.planning.sync import PlannedRun
+from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.integration.producers.test_later_days import NODES, Inventory, host, open_branch, plan, ports, sync
 from tests.support.harness.pipeline import Pipeline, operations
 from tests.support.plans.committed import cover, save

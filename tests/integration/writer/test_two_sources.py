@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
+from consumers.writer.errors import WriterConfigurationError
 from consumers.writer.runs import RunOutcome
-from consumers.writer.state.errors import WriterConfigurationError
 from ledger.app.ownership.transfer import DestinationBusyError, build_transfer_event, transfer_ownership
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
@@ -68,7 +68,7 @@ def sources(real: RealWriter) -> Sources:
 
 
 def assert_refused(outcome: RunOutcome, code: str, *texts: str) -> None:
-    assert (outcome.exit_code, [finding.name for finding in outcome.findings]) == (ExitCode.STALE, [code])
+    assert (outcome.exit_code, [finding.code for finding in outcome.findings]) == (ExitCode.STALE, [code])
     recorded = " ".join(outcome.findings[0].model_dump().values())
     assert [text for text in texts if text not in recorded] == [], recorded
 

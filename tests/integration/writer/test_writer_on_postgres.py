@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from consumers.sandbox.faults import FaultAnswer, FaultRule
-from consumers.writer.state.failpoints import Failpoint
+from consumers.writer.failpoints import Failpoint
 from consumers.writer.worker import Worker
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.store.ledger import Ledger
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.resilience.faults.evidence import assert_invariants, mixed_operations
 from tests.support.harness.memory_writer import ScriptedFailpoints
 from tests.support.harness.real_writer import SHORT_LEASE, RealWriter
@@ -243,7 +243,7 @@ async def test_ff36_older_plan_requires_allow_stale(real: RealWriter) -> None:
     assert (await real.writer().drain("newer", by="ada")).ending == "run.applied"
     await real.ledger.submit_resume(binding_id, run_id="older", by="ada", reason="late", policy=Policy())
     outcome = await real.writer().drain("older", by="ada")
-    assert [finding.name for finding in outcome.findings] == ["StalePlanError"]
+    assert [finding.code for finding in outcome.findings] == ["StalePlanError"]
     assert outcome.exit_code is ExitCode.STALE
     await real.ledger.submit_resume(
         binding_id, run_id="older", by="ada", reason="on purpose", policy=Policy(allow_stale=True)

@@ -361,7 +361,7 @@ def at_rest(facts: Facts) -> Violations:
         ended = kind in ("run.failed", "run.interrupted")
         at_doomed = ended and run.doomed is not None and facts.body(ends[-1])["failed_operation"] == run.doomed
         stale = kind == "plan.refused" and all(
-            finding["name"] in ("StalePlanError", "OwnershipConflictError")
+            finding["code"] in ("StalePlanError", "OwnershipConflictError")
             for finding in facts.body(ends[-1])["findings"]
         )
         if not (kind == "run.applied" or at_doomed or stale):

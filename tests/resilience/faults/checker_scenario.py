@@ -167,7 +167,7 @@ def build_delete_scenario() -> Scenario:
     scenario.event("writer.opened", 1)
     scenario.event("run.started", 1)
     scenario.request(0, {"id": "type"}, 3.2, form="Delete")
-    scenario.event("operation.unknown", 1, 0, error="AnswerLostError", wrote=None, sent=True)
+    scenario.event("operation.unknown", 1, 0, error="ResponseLostError", wrote=None, sent=True)
     scenario.request(0, {"id": "type"}, 4.2, form="Delete", attempt=2, written=False)
     scenario.event("operation.applied", 1, 0, attempt=2, node_id="type")
     scenario.event("run.applied", 1, applied=1, skipped=0, not_attempted=0, failed_operation=None)

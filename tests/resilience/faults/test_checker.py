@@ -140,7 +140,7 @@ DOCTORED: list[tuple[str, str, Corruption]] = [
     ("G4", "2 requests in one attempt", _twice),
     ("G4", "2 requests in one attempt", _unrecorded_crash),
     ("G4", "has no outcome", _without(8)),
-    ("G4", "without a crash error", _body(5, error="AnswerLostError")),
+    ("G4", "without a crash error", _body(5, error="ResponseLostError")),
     ("G4", "left 2 operations in doubt", _two_in_doubt),
     ("G5", "recorded as unwritten", _failed_though_written),
     ("G5", "recorded as unsent", _body(5, sent=False)),
@@ -275,7 +275,7 @@ def test_operation_in_doubt_allows_both_states() -> None:
     scenario.requests = [
         replace(scenario.requests[2], attempt=2) if n == 2 else r for n, r in enumerate(scenario.requests[:3])
     ]
-    scenario.event("operation.unknown", 2, 1, attempt=2, error="AnswerLostError", wrote=None, sent=True)
+    scenario.event("operation.unknown", 2, 1, attempt=2, error="ResponseLostError", wrote=None, sent=True)
     ended: dict[str, Any] = {"applied": 1, "skipped": 0, "not_attempted": 2, "failed_operation": "op_1"}
     scenario.event("run.interrupted", 2, **ended)
     del scenario.after["port"]

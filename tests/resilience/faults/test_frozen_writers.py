@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from consumers.writer.state.failpoints import Failpoint
+from consumers.writer.failpoints import Failpoint
 from tests.resilience.faults.conftest import Content, StartWriter
 from tests.resilience.faults.evidence import assert_invariants, commit_mixed
 from tests.support.harness.real_writer import RealWriter

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from consumers.writer.state.failpoints import Failpoint
+from consumers.writer.failpoints import Failpoint
 from tests.resilience.faults.conftest import Content, StartWriter
 from tests.resilience.faults.evidence import assert_invariants, commit_mixed, list_crash_outcomes
 from tests.resilience.faults.writer_process import WAITING

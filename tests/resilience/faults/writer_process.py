@@ -16,12 +16,12 @@ from typing import Literal
 
 import structlog
 
-from consumers.writer.state.errors import LeaseLostError
-from consumers.writer.state.failpoints import Failpoint
-from consumers.writer.state.ports import postgres_connector
+from consumers.writer.errors import LeaseLostError
+from consumers.writer.failpoints import Failpoint
+from consumers.writer.ports import postgres_connector
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
-from ledger.store.db.errors import FencedWriterError, LeaseHeldError
+from ledger.store.errors import FencedWriterError, LeaseHeldError
 from tests.support.harness.real_writer import SHORT_LEASE, build_writer_settings, opener_for
 
 Action = Literal["kill", "freeze", "wait"]

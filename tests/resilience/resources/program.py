@@ -15,8 +15,6 @@ from dataclasses import dataclass, field
 from multiprocessing.connection import Connection
 from typing import Any
 
-from consumers.infrahub.adapter import connection as infrahub_connection  # noqa: F401
-
 # Preloaded for the fork server.
 from consumers.writer import (
     writer,  # noqa: F401

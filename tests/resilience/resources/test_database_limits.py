@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from consumers.writer.state.failpoints import Failpoint
+from consumers.writer.failpoints import Failpoint
 from ledger.audit.verification.verify import verify_binding
 from ledger.core.exit_codes import ExitCode
 from ledger.store import writer as store_writer
 from ledger.store.db.connect import Timeouts
-from ledger.store.db.errors import LedgerUnavailableError
+from ledger.store.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
 from ledger.store.writer import WriterStore
 from tests.support.harness.memory_writer import ScriptedFailpoints

@@ -12,14 +12,14 @@ from dataclasses import dataclass
 import pytest
 from structlog.testing import capture_logs
 
-from consumers.infrahub.adapter.connection import InfrahubOpener
-from consumers.infrahub.client.errors import TransientReadError
-from consumers.sandbox.faults import FaultAnswer, FaultRule
 from consumers.simulation.destination import NullGuard
 from consumers.writer.runs import RunOutcome
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
-from ledger.destination import DestinationOpener, DestinationUnavailableError, DispatchGuard, OpenDestination
+from ledger.infrahub.connection import InfrahubOpener
+from ledger.infrahub.destination import DestinationOpener, DestinationUnavailableError, DispatchGuard, OpenDestination
+from ledger.infrahub.errors import TransientReadError
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.resilience.resources.program import call, plan
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.real_writer import SHORT_LEASE, TOKEN, RealWriter, settings_for
@@ -143,11 +143,11 @@ async def test_g11_wrong_token_or_foreign_response_refuses_plan(
 ) -> None:
     await real.commit("run-1", [manufacturer("first")])
     refused = await real.writer(RedirectedOpener(real, real.sandbox.url, token="another")).drain("run-1", by="ada")
-    assert (refused.ending, refused.findings[0].name) == ("plan.refused", "DestinationReadError")
+    assert (refused.ending, refused.findings[0].code) == ("plan.refused", "DestinationReadError")
     async with _server(lambda _: respond(b"<html>welcome</html>")) as url:
         await real.resume("run-1")
         refused = await real.writer(RedirectedOpener(real, url)).drain("run-1", by="ada")
-    assert (refused.ending, refused.findings[0].name) == ("plan.refused", "DestinationReadError")
+    assert (refused.ending, refused.findings[0].code) == ("plan.refused", "DestinationReadError")
     assert real.sent() == []
 
 
@@ -187,7 +187,7 @@ async def test_g03_shutdown_does_not_wait_for_hanging_destination(real: RealWrit
     assert outcome.exit_code is ExitCode.INTERRUPTED
     assert outcome.ending == ("left_open" if ends == "shutdown" else "plan.refused")
     if ends == "interrupted":
-        assert [finding.name for finding in outcome.findings] == ["StoppedBeforeItsStartError"]
+        assert [finding.code for finding in outcome.findings] == ["StoppedBeforeStartError"]
         await real.resume("run-1")
     assert (await real.writer().drain("run-1", by="ada")).ending == "run.applied"
 

@@ -144,6 +144,6 @@ async def test_embedded_database_on_full_disk_leaves_no_data_folder(cli: Command
         limits = None if disk.mounted else Limits(file_size=65536)
         result = await call(cli, *apply, limits=limits, APPLY_LEDGER_DATA_DIR=str(folder))
         assert result.code == 1, result.stderr
-        assert any(code in result.stderr for code in ("ServerStartError", "MachineShortageError")), result.stderr
+        assert any(code in result.stderr for code in ("ServerStartError", "ResourceExhaustedError")), result.stderr
         assert not (folder / "data").exists()
     assert cli.mutations() == 0

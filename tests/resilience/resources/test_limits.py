@@ -13,15 +13,15 @@ import asyncpg
 import pytest
 from structlog.testing import capture_logs
 
+from consumers.writer.failpoints import Failpoint
 from consumers.writer.outcomes import classify_exception
-from consumers.writer.state.failpoints import Failpoint
 from consumers.writer.worker import Worker
 from ledger.cli.main import main
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.core.exit_codes import ExitCode
+from ledger.core.resources import ResourceExhaustedError, find_resource_error
 from ledger.plan.format.model import PlannedOperation
 from ledger.plan.storage.snapshot_process import digest_in_subprocess
-from ledger.runtime.resources import ResourceExhaustedError, find_resource_error
 from ledger.store.db.sqlstates import translate_error
 from tests.resilience.resources.program import CallResult, Limits, call, plan
 from tests.support.harness.cli import CommandLine

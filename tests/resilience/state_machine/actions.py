@@ -10,7 +10,7 @@ from hypothesis.stateful import RuleBasedStateMachine
 
 from ledger.events.catalog import NewEvent
 from ledger.events.commit import Policy
-from ledger.store.db.errors import InvalidCallError, StoreError
+from ledger.store.errors import InvalidCallError, StoreError
 from ledger.store.queries.records import CommandState, InFlight, Lease
 from tests.resilience.state_machine import builders
 from tests.resilience.state_machine.database import LONG, Database

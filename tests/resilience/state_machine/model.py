@@ -11,7 +11,7 @@ from typing import Literal
 
 from ledger.events.catalog import OUTCOME_KINDS, NewEvent
 from ledger.events.commit import PlanCommit
-from ledger.store.db import errors
+from ledger.store import errors
 from ledger.store.queries.records import CommandState, InFlight, Lease
 
 ExpectedError = type[errors.StoreError] | None

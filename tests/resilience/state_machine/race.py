@@ -10,7 +10,7 @@ from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import OUTCOME_KINDS, NewEvent
-from ledger.store.db.errors import EpochMovedError, FencedWriterError, LeaseHeldError, SettlePeriodError
+from ledger.store.errors import EpochMovedError, FencedWriterError, LeaseHeldError, SettlePeriodError
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import AppendResult, InFlight, Lease
 from ledger.store.writer import WriterStore

@@ -18,8 +18,8 @@ from typing import Any
 import pytest
 import yaml
 
-from consumers.infrahub.adapter.connection import open_reader
-from ledger.destination import DestinationReader
+from ledger.infrahub.connection import open_reader
+from ledger.infrahub.destination import DestinationReader
 from ledger.plan import read_saved_plan
 from producers.documents.model import DocumentRefusedError
 from producers.documents.parser import OPERATION_KEYS, parse_document

@@ -12,9 +12,9 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubOpener
 from ledger.audit.verification.verify import verify_binding
 from ledger.core.exit_codes import ExitCode
+from ledger.infrahub.connection import InfrahubOpener
 from ledger.store.ledger import Ledger
 from tests.security.fuzz.responses.documents import nested
 from tests.security.fuzz.responses.generate import build_intact

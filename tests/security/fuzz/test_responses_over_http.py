@@ -15,9 +15,9 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubOpener
 from ledger.core.binding import DestinationBinding
-from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
+from ledger.infrahub.connection import InfrahubOpener
+from ledger.infrahub.destination import OutcomeUnknownError, ProvenUnwrittenError
 from tests.security.fuzz.responses.results import check_error_text
 from tests.security.fuzz.responses.writes import FORMS, TOKEN
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, lab_settings

@@ -94,7 +94,7 @@ def test_ff37_echoed_and_typed_credentials_are_not_recorded(place: Workplace, ec
         echoing.echo = None
     place.run("runs", "show", planned["run"])
     place.run("resume", planned["run"], "--reason", f"the token is {canaries.TOKEN}, see the wiki", code=64)
-    assert "SecretInWordsError" in place.get_last_stderr()
+    assert "SecretInTextError" in place.get_last_stderr()
     place.apply(planned, "--actor", f"me:{canaries.TOKEN}", code=64)
 
 
@@ -147,7 +147,7 @@ def test_ff37_manifest_with_credentials_is_refused(place: Workplace) -> None:
 
 
 _DEFECTIVE = """
-import consumers.infrahub.adapter.write_surface as surface
+import ledger.infrahub.write_surface as surface
 
 def upsert(kind, payload, peers, **options):
     import os

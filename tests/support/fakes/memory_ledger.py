@@ -16,7 +16,7 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any, Literal, cast
 
-from consumers.writer.state.ports import StorePorts
+from consumers.writer.ports import StorePorts
 from ledger.approvals.model import Approval, fold_approval
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import (
@@ -33,7 +33,7 @@ from ledger.events.precedence import Precedence
 from ledger.ownership.model import Ownership
 from ledger.projections.ownership.documents import IDENTITIES, OBJECTS, MemoryStore, load_documents, load_precedence
 from ledger.projections.ownership.fold import fold_event
-from ledger.store.db.errors import (
+from ledger.store.errors import (
     DuplicateFactError,
     EventConflictError,
     FencedWriterError,

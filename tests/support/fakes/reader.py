@@ -12,7 +12,7 @@ from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema, Kind, parse_schema
-from ledger.destination import FieldSelection, ObservedObject, PeerPointer, Protection
+from ledger.infrahub.destination import FieldSelection, ObservedObject, PeerPointer, Protection
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.model import Account, PlannedOperation
 from scripts.paths import ROOT

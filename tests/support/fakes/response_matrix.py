@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from consumers.infrahub.client.exchange import Event, Exchange
-from consumers.infrahub.client.observation import Expectation
+from ledger.infrahub.exchange import Event, Exchange
+from ledger.infrahub.observation import Expectation
 
 SENT_ID = "18ec9baa-2624-4515-e315-189fdf3551df"
 OTHER_ID = "18ec9baa-2624-4515-e315-0000000000ff"

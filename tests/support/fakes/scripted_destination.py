@@ -10,7 +10,7 @@ from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import Attribute, DestinationSchema, Kind, parse_key_path
-from ledger.destination import (
+from ledger.infrahub.destination import (
     DispatchGuard,
     OpenDestination,
     OutcomeUnknownError,
@@ -127,7 +127,7 @@ class ScriptedDestination(PlannedWriteDestination):
     async def __call__(
         self, binding: DestinationBinding, *, run_id: str, guard: DispatchGuard
     ) -> AsyncIterator[OpenDestination]:
-        """Open the destination, as a :class:`~ledger.destination.DestinationOpener` does."""
+        """Open the destination, as a :class:`~ledger.infrahub.destination.DestinationOpener` does."""
         if self.before_open is not None:
             self.before_open()
         self.opened += 1

@@ -12,9 +12,9 @@ from typing import Any
 
 import httpx
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubReader, InfrahubSettings, open_reader
-from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from ledger.core.binding import DestinationBinding
+from ledger.infrahub.connection import InfrahubOpener, InfrahubReader, InfrahubSettings, open_reader
+from ledger.infrahub.write_surface import InfrahubWriteSurface
 from tests.support.plans.lab_schema import lab_document
 from tests.support.servers.sandbox import build_settings_lookup
 

@@ -9,8 +9,8 @@ from typing import Any
 
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubSettings, open_reader
-from consumers.infrahub.adapter.schema import SchemaCache
+from ledger.infrahub.connection import InfrahubSettings, open_reader
+from ledger.infrahub.schema import SchemaCache
 from ledger.plan.artifact.reader import read_raw_artifact
 from producers.planning.sync import PlannedRun, PlanOptions, make_plan
 from tests.e2e.live.infrahub import LiveBranch

@@ -8,10 +8,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from consumers.writer.failpoints import Failpoint
+from consumers.writer.progress import WriterProgress
 from consumers.writer.runs import RunOutcome
-from consumers.writer.state.failpoints import Failpoint
-from consumers.writer.state.progress import WriterProgress
-from consumers.writer.state.settings import WriterSettings
+from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent

@@ -12,12 +12,8 @@ from typing import Any
 import httpx
 
 from consumers.freshness.replan import Replanner
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, open_reader
-from consumers.infrahub.adapter.peers import InfrahubPeerResolver
-from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
-from consumers.sandbox import JournalEntry
 from consumers.writer.runs import RunOutcome
-from consumers.writer.state.settings import WriterSettings
+from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
@@ -25,12 +21,16 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.approval_policy import ApprovalPolicy
 from ledger.events.commit import PlanCommit, Policy, commit_id
 from ledger.events.precedence import Precedence
+from ledger.infrahub.connection import InfrahubOpener, InfrahubSettings, open_reader
+from ledger.infrahub.peers import InfrahubPeerResolver
+from ledger.infrahub.write_surface import InfrahubWriteSurface
 from ledger.plan.artifact.checksum import artifact_digest
 from ledger.plan.artifact.reader import load_plan_artifact
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.model import PlannedOperation
 from producers.config.loader import LoadedConfiguration
 from producers.planning.sync import PlannedRun, PlanOptions, make_plan
+from scripts.servers.sandbox import JournalEntry
 from tests.support.fakes.memory_ledger import MemoryLedger
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, ScriptedInfrahub
 from tests.support.plans.artifacts import manifest_document
@@ -250,4 +250,4 @@ def operations(run: PlannedRun) -> list[PlannedOperation]:
 
 def names(error: ApplyLedgerError) -> list[str]:
     """Return the codes of an error's findings."""
-    return [finding.name for finding in error.findings]
+    return [finding.code for finding in error.findings]

@@ -11,18 +11,18 @@ from typing import Any
 
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings
-from consumers.sandbox import JournalEntry
-from consumers.writer.state.ports import postgres_connector
-from consumers.writer.state.settings import WriterSettings
+from consumers.writer.ports import postgres_connector
+from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
-from ledger.destination import DestinationOpener
 from ledger.events.catalog import OUTCOME_KINDS, StoredEvent
 from ledger.events.commit import PlanCommit, Policy
+from ledger.infrahub.connection import InfrahubOpener, InfrahubSettings
+from ledger.infrahub.destination import DestinationOpener
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
+from scripts.servers.sandbox import JournalEntry
 from tests.support.plans.committed import CREATED_AT, SOURCE, commit_of, in_order, save
 from tests.support.servers.sandbox import RunningSandbox, build_settings_lookup, dump_store
 

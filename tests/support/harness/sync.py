@@ -6,10 +6,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from consumers.infrahub.adapter.connection import open_reader
-from consumers.infrahub.client.settings import InfrahubSettings
 from consumers.writer.runs import RunOutcome
 from ledger.events.commit import PlanCommit, Policy
+from ledger.infrahub.connection import open_reader
+from ledger.infrahub.settings import InfrahubSettings
 from producers.planning.sync import PlannedRun, PlanOptions, make_plan
 from producers.runs.commit import build_commit
 from tests.support.harness.real_writer import TOKEN, RealWriter

@@ -115,7 +115,9 @@ async def _record_refused_run(recording: Recorder) -> None:
 
 
 def _make_finding(text: str) -> Finding:
-    return Finding(name="PeerNotFoundError", checked=text, expected=text, found=text, next_action=text)
+    return Finding(
+        code="PeerNotFoundError", message="It failed.", checked=text, expected=text, found=text, next_action=text
+    )
 
 
 def create_dashboard_database(server: PostgresServer) -> Iterator[dict[str, str]]:

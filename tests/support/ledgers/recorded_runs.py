@@ -196,7 +196,9 @@ class Recorder:
 
     async def refused(self, plan: RecordedPlan) -> AppendResult:
         """Append ``plan.refused`` for a stale plan."""
-        finding = Finding(name="StalePlanError", checked="c", expected="e", found="f", next_action="n")
+        finding = Finding(
+            code="StalePlanError", message="It failed.", checked="c", expected="e", found="f", next_action="n"
+        )
         return await self.event("plan.refused", PlanRefused(findings=[finding]), plan.run_id, n=0)
 
     async def resumed(self, plan: RecordedPlan, ordinal: int) -> AppendResult:

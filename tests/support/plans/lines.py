@@ -35,7 +35,7 @@ _REASONS = {
 
 def classify(finding: Finding) -> str:
     """Return the specific reason of a JSON or line finding, or the code of any other finding."""
-    return _REASONS.get((finding.name, finding.expected), finding.name)
+    return _REASONS.get((finding.code, finding.expected), finding.code)
 
 
 def load_faults(root: Path, operations: bytes, **manifest: Any) -> list[str]:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from consumers.sandbox.model.branch import BranchStore
 from ledger.plan.format.canonical import operation_id
 from ledger.plan.format.model import PlannedOperation, RelationshipReference, RemovedObject
+from scripts.servers.sandbox.model.branch import BranchStore
 
 
 def one(field: str, peer_kind: str, **identity: Any) -> RelationshipReference:

@@ -12,18 +12,18 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
-from consumers.infrahub.adapter.connection import SettingsLookup
-from consumers.infrahub.client.settings import InfrahubSettings
-from consumers.sandbox.app import VERSION, Sandbox, create_app
-from consumers.sandbox.faults import SandboxFaults
-from consumers.sandbox.journal import Journal
-from consumers.sandbox.model.branch import BranchStore
-from consumers.sandbox.model.records import Node
-from consumers.sandbox.server import SandboxServer, load_schema_document
-from consumers.sandbox.store.store import SandboxStore, utc_now
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
-from ledger.runtime.http_server import get_listener_url, open_listener
+from ledger.core.http_server import get_listener_url, open_listener
+from ledger.infrahub.connection import SettingsLookup
+from ledger.infrahub.settings import InfrahubSettings
+from scripts.servers.sandbox.app import VERSION, Sandbox, create_app
+from scripts.servers.sandbox.faults import SandboxFaults
+from scripts.servers.sandbox.journal import Journal
+from scripts.servers.sandbox.model.branch import BranchStore
+from scripts.servers.sandbox.model.records import Node
+from scripts.servers.sandbox.server import SandboxServer, load_schema_document
+from scripts.servers.sandbox.store.store import SandboxStore, utc_now
 
 _START_SECONDS = 30.0
 _STOP_SECONDS = 10.0

@@ -10,15 +10,15 @@ from typing import Any
 import pytest
 
 from consumers.freshness.errors import STALE_CODES
-from consumers.infrahub.client.errors import DestinationReadError
-from consumers.writer.state import errors as writer_errors
-from consumers.writer.state.errors import DispatchRefusedError, LeaseLostError
+from consumers.writer import errors as writer_errors
+from consumers.writer.errors import DispatchRefusedError, LeaseLostError
 from ledger.app import apply
 from ledger.cli.terminal.progress import TerminalReporter
 from ledger.cli.terminal.runs import OVERRIDE_OPTIONS, show_result, suggest_commands
 from ledger.core.errors import ApplyLedgerError, Finding
+from ledger.infrahub.errors import DestinationReadError
 from ledger.plan.format.errors import DeletesNotAllowedError
-from ledger.store.db.errors import EpochMovedError, FencedWriterError, LeaseHeldError, LedgerPermissionError
+from ledger.store.errors import EpochMovedError, FencedWriterError, LeaseHeldError, LedgerPermissionError
 from tests.support.ledgers.run_documents import make_run
 
 
@@ -174,7 +174,9 @@ def test_g11_suggestions_depend_on_state(
 )
 def test_g11_refused_run_suggests_override_option(name: str, advice: str, expected: list[str]) -> None:
     assert issubclass(getattr(writer_errors, name, DestinationReadError), ApplyLedgerError)
-    finding = Finding(name=name, checked="it", expected="one", found="another", next_action=advice)
+    finding = Finding(
+        code=name, message="It failed.", checked="it", expected="one", found="another", next_action=advice
+    )
     result = make_run(state="refused", findings=[finding])
     suggested = [
         command.split("   ")[0].removeprefix("apply-ledger ") for command in suggest_commands(result, "tags/r", "fresh")

@@ -17,7 +17,7 @@ class SeveralError(ErrorGroup):
 
 def make_finding(checked: str, found: str = "nothing") -> Finding:
     return Finding(
-        name="RowError",
+        code="RowError",
         message=f"Invalid: {checked}.",
         checked=checked,
         expected="a value",

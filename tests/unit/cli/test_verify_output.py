@@ -62,7 +62,9 @@ def test_g05_proof_starts_with_outcome(
 
 
 def test_invalid_proof_lists_findings(capsys: pytest.CaptureFixture[str]) -> None:
-    finding = Finding(name="ProofEventChanged", checked="c", expected="e", found="f", next_action="n")
+    finding = Finding(
+        code="ProofEventChanged", message="It failed.", checked="c", expected="e", found="f", next_action="n"
+    )
     write_proof_report(ProofReport(findings=[finding]), OutputFormat.TABLE)
     assert "ProofEventChanged" in capsys.readouterr().out
 

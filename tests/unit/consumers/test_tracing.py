@@ -15,12 +15,12 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from opentelemetry.sdk.trace.sampling import Sampler
 from opentelemetry.trace import NoOpTracer, SpanContext
 
-from consumers.infrahub.client.exchange import FailedExchange
-from consumers.infrahub.client.transport import PooledTransport
 from consumers.intake.handler import MessageHandler, ReceivedMessage
+from ledger.core import spans
+from ledger.core.tracing import export_spans, is_tracing_configured
+from ledger.infrahub.exchange import FailedExchange
+from ledger.infrahub.transport import PooledTransport
 from ledger.kafka.commit_message import encode_commit
-from ledger.runtime import spans
-from ledger.runtime.tracing import export_spans, is_tracing_configured
 from ledger.store.queries.records import MessageLocation
 from tests.support.fakes.scripted_destination import refused
 from tests.support.fakes.scripted_infrahub import URL, Guard, ScriptedInfrahub, graphql, lab_settings

@@ -70,7 +70,7 @@ async def test_one_failed_diagnosis_fails_the_check() -> None:
 async def test_error_group_gives_one_failure_per_finding() -> None:
     findings = [
         Finding(
-            name="Fault", message="Invalid.", checked=name, expected="none", found="some", next_action=f"fix {name}"
+            code="Fault", message="Invalid.", checked=name, expected="none", found="some", next_action=f"fix {name}"
         )
         for name in ("first", "second")
     ]

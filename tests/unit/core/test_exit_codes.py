@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from consumers.writer.state.errors import LeaseLostError
+from consumers.writer.errors import LeaseLostError
 from ledger.core.exit_codes import EXIT_CODE_DESCRIPTIONS, ExitCode
-from ledger.store.db.errors import FencedWriterError, LeaseHeldError, RelayFencedError, RelayHeldError
+from ledger.store.errors import FencedWriterError, LeaseHeldError, RelayFencedError, RelayHeldError
 from scripts.paths import ROOT
 
 PAGE = ROOT / "docs/reference/exit-codes.md"

@@ -83,7 +83,7 @@ def test_printable_characters_are_unchanged(shown: str) -> None:
 def test_g12_errors_redact_url_secrets(found: str, shown: str) -> None:
     assert sanitize_message(found) == shown
     assert shown in str(ApplyLedgerError("Failed.", checked="x", expected=found, found="y", next_action="z"))
-    finding = Finding(name="x", message=found, checked="x", expected="y", found=found, next_action="z")
+    finding = Finding(code="x", message=found, checked="x", expected="y", found=found, next_action="z")
     assert finding.message == finding.found == shown
 
 
@@ -99,7 +99,7 @@ def test_g12_invalid_name_is_not_quoted() -> None:
 @given(text=ANY_TEXT)
 def test_g11_errors_and_findings_are_printable_and_bounded(text: str) -> None:
     error = ApplyLedgerError(text, checked=text, expected=text, found=text * 400, next_action=text)
-    finding = Finding(name="x", checked=text, expected=text, found=text * 400, next_action=text)
+    finding = Finding(code="x", message="It failed.", checked=text, expected=text, found=text * 400, next_action=text)
     for result in (str(error), str(finding), error.found, finding.found, *map(str, error.findings)):
         assert not find_invisible(result)
         assert len(result) <= 4 * MAX_TEXT_LENGTH + 100
@@ -107,7 +107,7 @@ def test_g11_errors_and_findings_are_printable_and_bounded(text: str) -> None:
 
 
 def test_error_group_limits_listed_findings() -> None:
-    finding = Finding(name="x", checked="a", expected="b", found="c", next_action="d")
+    finding = Finding(code="x", message="It failed.", checked="a", expected="b", found="c", next_action="d")
     group = ErrorGroup("Failed.", checked="all", findings=[finding] * (MAX_LISTED_FINDINGS + 2), next_action="fix")
     assert len(group.findings) == MAX_LISTED_FINDINGS + 2
     assert str(group).endswith("\n  and 2 more")

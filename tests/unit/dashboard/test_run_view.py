@@ -6,11 +6,11 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from consumers.infrahub.client.classification import TABLE, Row
 from ledger.app.queries.run_models import Progress
 from ledger.app.queries.runs import estimate_progress, parse_findings
 from ledger.app.queries.views import build_writer_process
 from ledger.dashboard.rendering.run_view import needs_new_plan, strip_next_action
+from ledger.infrahub.classification import TABLE, Row
 from ledger.store.queries.pages import LifecycleEvent
 from ledger.store.queries.timeline import WriterOpenedEvent
 from tests.support.ledgers.run_documents import make_run

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.peers import InfrahubPeerResolver
-from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from ledger import destination
-from ledger.destination import PeerResolver, PlannedWriteDestination
+from ledger.infrahub.destination import PeerResolver, PlannedWriteDestination
+from ledger.infrahub.peers import InfrahubPeerResolver
+from ledger.infrahub.write_surface import InfrahubWriteSurface
 from scripts.paths import ROOT
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, applied, found, open_surface
 from tests.support.plans.operations import create, one

@@ -12,11 +12,11 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.client.settings import InfrahubSettings
-from consumers.infrahub.doctor import Identities, open_destination_checks, reachability
-from consumers.infrahub.doctor.kinds import analyze_key
 from ledger.core.diagnostics import CheckResult, Diagnosis, Verdict, run_checks
 from ledger.core.schema import DestinationSchema, parse_schema
+from ledger.infrahub.doctor import Identities, open_destination_checks, reachability
+from ledger.infrahub.doctor.kinds import analyze_key
+from ledger.infrahub.settings import InfrahubSettings
 from scripts.paths import ROOT
 from tests.support.fakes.doctor_infrahub import CERTIFICATE, TOKEN, DoctorInfrahub, serve_doctor_infrahub
 from tests.support.plans.lab_schema import attribute, lab_document, lab_schema

@@ -12,7 +12,7 @@ from ledger.metrics import ledger_state
 from ledger.metrics.catalog import get_metrics
 from ledger.metrics.declarations import Meters, Process
 from ledger.metrics.ledger_state import REFRESH_INTERVAL, LedgerStateMetrics
-from ledger.store.db.errors import LedgerUnavailableError
+from ledger.store.errors import LedgerUnavailableError
 from ledger.store.queries.bindings import BindingState, ProjectionLag
 from ledger.store.queries.syncs import SyncStatus
 

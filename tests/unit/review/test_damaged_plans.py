@@ -76,6 +76,6 @@ def test_damaged_snapshot_is_reported_above_the_plan(checker: Checker, damage: C
 
     result = review(checker.run_dir)
 
-    assert [finding.name for finding in result.findings] == ["source_snapshot"]
+    assert [finding.code for finding in result.findings] == ["source_snapshot"]
     assert result.findings == checker.admit(checker.commit(plan_with_snapshot())).findings
     assert result.texts[0].index(SNAPSHOT) < result.texts[0].index('+ name="prod"')

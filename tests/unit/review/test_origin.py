@@ -64,7 +64,12 @@ class TestOrigin:
 
 def test_stale_plan_is_flagged(run_dir: Path) -> None:
     finding = Finding(
-        name="StalePlanError", checked="the plan", expected="the newest", found="one at position 9", next_action="plan"
+        code="StalePlanError",
+        message="It failed.",
+        checked="the plan",
+        expected="the newest",
+        found="one at position 9",
+        next_action="plan",
     )
     context = ReviewContext(stale=[finding])
     text = render_text(run_dir, ledger=context)

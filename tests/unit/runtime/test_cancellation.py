@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ledger.runtime.cancellation import ShieldedResult, run_shielded
+from ledger.core.cancellation import ShieldedResult, run_shielded
 
 pytestmark = pytest.mark.rules("G4")
 

@@ -11,7 +11,7 @@ import httpx
 import pytest
 
 from ledger.core.errors import ConfigurationError
-from ledger.runtime.http_server import get_listener_url, open_listener, serve_until
+from ledger.core.http_server import get_listener_url, open_listener, serve_until
 
 
 async def _echo_path(scope: Any, receive: Any, send: Any) -> None:

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from consumers.infrahub.client.transport import create_destination_tls_context
+from ledger.core.tls import create_tls_context
+from ledger.infrahub.transport import create_destination_tls_context
 from ledger.kafka.broker import BrokerSecurity
-from ledger.runtime.tls import create_tls_context
 from scripts.paths import ROOT
 from tests.support.fakes.scripted_infrahub import lab_settings
 

@@ -7,16 +7,16 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
-from consumers.sandbox.store.seeding import Seeded
 from consumers.simulation import destination
 from consumers.simulation.destination import open_dry_run
 from consumers.simulation.dry_run import DryRun, DryRunSummary, Effect
 from consumers.simulation.observed import collect_kinds, restrict_schema
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import parse_schema
-from ledger.destination import ObservedObject, PeerPointer
+from ledger.infrahub.destination import ObservedObject, PeerPointer
+from ledger.infrahub.write_surface import InfrahubWriteSurface
 from ledger.plan.format.model import PlannedOperation
+from scripts.servers.sandbox.store.seeding import Seeded
 from tests.support.plans.lab_schema import attribute, lab_document, node
 from tests.support.plans.operations import create, delete, many, one, step, update
 
@@ -109,7 +109,7 @@ async def test_continues_after_refusal_and_links_dependents() -> None:
     fine = create("LabSite", {"name": "later"}, {"name": "later"})
     effects, _ = await _dry_run([missing, stale, rack, follower, fine], [_site(SITE, "dc1")])
     assert [effect.outcome for effect in effects] == ["refused", "refused", "refused", "refused", "created"]
-    refusals = [effect.refusal.name for effect in effects if effect.refusal is not None]
+    refusals = [effect.refusal.code for effect in effects if effect.refusal is not None]
     assert refusals == ["PeerNotFoundError", "StaleDestinationIdError", "PeerNotFoundError", "PeerNotFoundError"]
     assert [effect.follows for effect in effects] == [None, None, None, rack.operation_id, None]
     assert [effect.after_stop for effect in effects] == [False, True, True, True, True]
@@ -122,7 +122,7 @@ async def test_destination_rejection_would_be_recorded_as_unknown() -> None:
         [update("LabSite", {"name": "dc2"}, {"name": "dc2"}, destination_id=SITE)],
         [_site(SITE, "dc1"), _site(OTHER, "dc2")],
     )
-    assert [effect.refusal.name for effect in effects if effect.refusal is not None] == ["UniquenessConflictError"]
+    assert [effect.refusal.code for effect in effects if effect.refusal is not None] == ["UniquenessConflictError"]
     assert effects[0].recorded_as == "operation.unknown"
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
-from ledger.store.db import errors
+from ledger.store import errors
 from ledger.store.db.pool import QUERY_ACTIONS, describe_query
 from ledger.store.db.sql_files import get_query, get_sql_dir, load_migrations
 from ledger.store.db.sqlstates import CUSTOM_STATES, STANDARD_STATES, is_transient, translate_error

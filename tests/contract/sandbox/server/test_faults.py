@@ -8,7 +8,7 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.sandbox import FaultAnswer, FaultRule
+from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.graphql_client import GraphQLClient, values
 from tests.support.servers.sandbox import RunningSandbox
 

@@ -6,8 +6,8 @@ import time
 
 import pytest
 
-from consumers.sandbox import FaultAnswer, FaultRule
-from consumers.sandbox.journal import SENDER_HEADER
+from scripts.servers.sandbox import FaultAnswer, FaultRule
+from scripts.servers.sandbox.journal import SENDER_HEADER
 from tests.support.harness.graphql_client import GraphQLClient, values
 from tests.support.servers.sandbox import RunningSandbox
 

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from consumers.sandbox import SandboxStore
+from scripts.servers.sandbox import SandboxStore
 from tests.support.harness.graphql_client import GraphQLClient, values
 from tests.support.plans.sandbox_schema import sandbox_schema
 from tests.support.servers.sandbox import RunningSandbox, dump_store

@@ -15,7 +15,7 @@ from infrahub_sdk.exceptions import (
     URLNotFoundError,
 )
 
-from consumers.sandbox import FaultAnswer, FaultRule
+from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.contract

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.contract
 PROGRAM = """
 import sys
 from pathlib import Path
-from consumers.sandbox import serve
+from scripts.servers.sandbox import serve
 serve("127.0.0.1", 0, Path(sys.argv[1]), "token", started=lambda url: print(url, flush=True))
 print("ended")
 """

@@ -11,8 +11,8 @@ import subprocess
 
 import pytest
 
-from consumers.sandbox.faults import FaultAnswer, FaultRule
 from scripts.paths import ROOT
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.cli import CommandLine, InProcessCli
 
 pytestmark = pytest.mark.integration

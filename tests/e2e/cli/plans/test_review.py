@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from consumers.sandbox.faults import FaultRule
-from ledger.destination import IncompleteExtractionError
+from ledger.infrahub.destination import IncompleteExtractionError
+from scripts.servers.sandbox.faults import FaultRule
 from tests.support.harness.cli import CONFIGURATION, CommandLine, InProcessCli
 
 pytestmark = pytest.mark.integration

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from consumers.sandbox import FaultRule
+from scripts.servers.sandbox import FaultRule
 from tests.support.harness.cli import CommandLine, InProcessCli
 
 pytestmark = pytest.mark.integration

@@ -59,7 +59,7 @@ def test_transfer_and_release_change_who_may_write(cli: CommandLine, here: InPro
     dry_run = here.run("apply", late["run"], "--dry-run")
     assert (dry_run.returncode, "owned by new" in dry_run.stderr) == (6, True), dry_run.stderr
     refused = cli.apply(late, "--on-overlap", "warn")
-    assert {item["name"] for item in cli.summary(refused, 6)["findings"]} == {"StalePlanError", "OwnershipChangedError"}
+    assert {item["code"] for item in cli.summary(refused, 6)["findings"]} == {"StalePlanError", "OwnershipChangedError"}
     assert "--on-overlap is ignored" in refused.stderr
     assert '\n    found    "a" owned by new\n' in refused.stderr
     assert "did you mean new?" in here.run("ownership", "release", "neww", *options).stderr

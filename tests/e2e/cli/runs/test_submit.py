@@ -116,7 +116,7 @@ def test_stop_and_resume_print_receipts(cli: CommandLine, here: InProcessCli, pl
 def test_g12_every_command_rejects_database_password(here: InProcessCli, plan: tuple[str, ...]) -> None:
     for command in (("commit", *plan), ("apply", *plan), ("resume", plan[0]), ("stop", plan[0])):
         result = here.run(*command, "--reason", "pw canary-4f1d", PGPASSWORD="canary-4f1d")
-        assert (result.returncode, "SecretInWordsError" in result.stderr) == (64, True)
+        assert (result.returncode, "SecretInTextError" in result.stderr) == (64, True)
 
 
 def test_python_example_plans_and_applies(cli: CommandLine) -> None:

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from consumers.sandbox.faults import FaultAnswer, FaultRule
 from ledger.store.embedded.server import EmbeddedPostgres
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.cli import SHORT_LEASE_VARIABLES, CommandLine, InProcessCli
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]

@@ -7,7 +7,7 @@ import signal
 
 import pytest
 
-from consumers.sandbox.faults import FaultAnswer, FaultRule
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.cli import CommandLine
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]

@@ -18,10 +18,10 @@ import pytest
 from infrahub_sdk import Config
 from pydantic_settings import BaseSettings
 
-from consumers.infrahub.adapter.connection import InfrahubOpener
 from consumers.writer.writer import BindingWriter
-from ledger.destination import DestinationUnavailableError
 from ledger.events.catalog import OUTCOME_KINDS
+from ledger.infrahub.connection import InfrahubOpener
+from ledger.infrahub.destination import DestinationUnavailableError
 from tests.e2e.live.program import LiveProgram
 from tests.e2e.live.writing import LiveWriter, create
 from tests.support.plans.inventory_operations import device_type, interface_template, manufacturer

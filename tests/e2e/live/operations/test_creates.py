@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from consumers.infrahub.adapter.operation_checks import (
+from ledger.infrahub.destination import OutcomeUnknownError, ProvenUnwrittenError
+from ledger.infrahub.operation_checks import (
     NullRelationshipValueError,
     OperationRefusedError,
     SchemaMismatchError,
     UnaccountedIdentityComponentError,
     UnkeyedCreateRefusedError,
 )
-from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.plan.format import errors as planning
 from ledger.plan.format.model import PlannedOperation
 from ledger.plan.validation.keying import check_key_coverage, check_key_values

@@ -70,7 +70,7 @@ async def test_g05_unkeyed_create_refuses_plan_before_first_write(live_writer: L
     await live_writer.commit("run-1", [manufacturer("Arista"), unkeyed, tag("behind")])
     assert await apply_run(live_writer) == "plan.refused"
     refused = await live_writer.body("run-1", "plan.refused")
-    assert [finding["name"] for finding in refused["findings"]] == ["UnkeyedCreateRefusedError"]
+    assert [finding["code"] for finding in refused["findings"]] == ["UnkeyedCreateRefusedError"]
     assert await live_writer.outcomes("run-1") == []
     assert count_mutations(relay) == 0
     assert live_writer.names("OrganizationManufacturer") == []

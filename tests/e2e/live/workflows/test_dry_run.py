@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.connection import open_reader
 from consumers.simulation.destination import open_dry_run
 from consumers.simulation.dry_run import DryRun, Effect
 from consumers.simulation.observed import collect_kinds, fetch_objects, restrict_schema
 from ledger.core.schema import parse_schema
+from ledger.infrahub.connection import open_reader
 from ledger.plan.format.model import PlannedOperation
 from tests.e2e.live.writing import LiveWriter, create
 from tests.support.plans.committed import tag
@@ -91,7 +91,7 @@ async def test_dry_run_predicts_error_of_real_run(case: str, live_writer: LiveWr
     assert stopped.refusal is not None
     recorded = await live_writer.body("run-1", kind)
     assert (stopped.outcome, stopped.recorded_as) == ("refused", kind)
-    assert stopped.refusal.name == recorded["error"] == error
+    assert stopped.refusal.code == recorded["error"] == error
     assert _without_ids(stopped.refusal.found) in _without_ids(recorded["message"])
     assert stopped.refusal.next_action == recorded["next_action"]
     # Later operations are predicted but not attempted.

@@ -26,7 +26,7 @@ def test_manual_edit_and_manual_create_are_refused(live_program: LiveProgram) ->
 
     run = live_program.apply(planned, code=6)
 
-    assert {finding["name"]: finding["found"] for finding in run["findings"]} == {
+    assert {finding["code"]: finding["found"] for finding in run["findings"]} == {
         "FieldChangedError": '"by hand" (current)',
         "ObjectExistsError": '"by hand" (current)',
     }

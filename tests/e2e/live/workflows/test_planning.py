@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubSettings, open_reader
+from ledger.infrahub.connection import InfrahubSettings, open_reader
 from producers.errors import PlanRefusedError
 from producers.planning.sync import PlannedRun, PlanOptions, make_plan
 from tests.e2e.live.infrahub import LiveBranch
@@ -54,7 +54,7 @@ async def test_ff07_colliding_creates_are_rejected_but_updates_allowed(live_bran
     ]
     with pytest.raises(PlanRefusedError) as caught:
         await plan(live_branch, tmp_path / "refused", *rows)
-    assert [finding.name for finding in caught.value.findings] == ["DestinationIdentityCollisionError"]
+    assert [finding.code for finding in caught.value.findings] == ["DestinationIdentityCollisionError"]
 
     rekeyed = await plan(live_branch, tmp_path / "rekeyed", rows[3])
     assert (rekeyed.counts["create"], rekeyed.counts["update"]) == (0, 1)
@@ -81,6 +81,6 @@ async def test_ff06_planning_rejects_unkeyed_create(live_branch: LiveBranch, tmp
         mapping = entry(kind, "addresses", [identifier], mapped(identifier, "description"))
         with pytest.raises(PlanRefusedError) as caught:
             await plan(live_branch, tmp_path / kind, *rows, mapping=mapping)
-        details = [finding.found for finding in caught.value.findings if finding.name == "UnkeyedCreateRefusedError"]
+        details = [finding.found for finding in caught.value.findings if finding.code == "UnkeyedCreateRefusedError"]
         assert len(details) == 1
         assert expected_detail in details[0]

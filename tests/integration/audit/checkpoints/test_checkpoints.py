@@ -18,7 +18,7 @@ from ledger.audit.model.errors import CheckpointRefusedError, NoTrustedKeyError
 from ledger.audit.model.report import Break, Level, Status, VerifyReport
 from ledger.audit.verification.verify import verify_binding
 from ledger.events.catalog import CheckpointPublished, PlanSealed, new_event
-from ledger.store.db.errors import LedgerPermissionError
+from ledger.store.errors import LedgerPermissionError
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.audit_scenario import CREATED
 from tests.support.ledgers.recorded_runs import BINDING, Recorder, make_plan
@@ -120,7 +120,7 @@ async def test_g08_forged_signature_in_log_is_detected(scenario_dsns: dict[str, 
     async with await Ledger.open(scenario_dsns["reader"], allow_unsafe_fsync=True) as reader:
         report = await verify_binding(reader, BINDING, keys=[KEY.public])
         assert (await verify_binding(reader, BINDING)).is_intact
-    assert [finding.name for finding in report.findings] == ["CheckpointNotSigned"]
+    assert [finding.code for finding in report.findings] == ["CheckpointNotSigned"]
     assert report.first_break == Break(row.head_position + 1, "CheckpointNotSigned", Level.CHECKPOINTS)
 
 
@@ -154,7 +154,7 @@ async def test_g08_checkpoint_before_resume_point_is_compared(scenario_dsns: dic
     assert any(text.startswith("the tree of kept.note") for text in level.unchecked)
     wrong = replace(first, checkpoint=replace(first.checkpoint, head_hash=b"x" * 32))
     report = await _verify(scenario_dsns, wrong, resume=start)
-    assert [finding.name for finding in report.findings] == ["CheckpointMismatch"]
+    assert [finding.code for finding in report.findings] == ["CheckpointMismatch"]
 
 
 @pytest.mark.rules("G8")
@@ -176,7 +176,7 @@ async def test_g08_seal_without_plan_or_run_is_detected(
             for table in ("plan_seal", "plan"):
                 await admin.execute(f"delete from ledger.{table} where checksum = $1", bytes.fromhex(plan.checksum))
     report = await _verify(ledger_dsns)
-    assert [finding.name for finding in report.findings] == ["SealedPlanMissing"]
+    assert [finding.code for finding in report.findings] == ["SealedPlanMissing"]
     assert report.get_level(Level.PLANS).status is Status.FAILED
 
 
@@ -200,7 +200,7 @@ async def test_g08_checkpoint_detects_truncated_or_rehashed_log(
         assert without.is_intact, "undetectable without a checkpoint"
     report = await _verify(scenario_dsns, external)
     assert Level.CHECKPOINTS in _get_failed_levels(report)
-    assert report.get_level(Level.CHECKPOINTS).findings[0].name == "CheckpointBeyondHead"
+    assert report.get_level(Level.CHECKPOINTS).findings[0].code == "CheckpointBeyondHead"
 
 
 @pytest.mark.rules("G8")
@@ -209,7 +209,7 @@ async def test_g08_checkpoint_detects_rewrite_of_same_length(scenario_dsns: dict
     async with connection_to(scenario_dsns["admin"]) as admin, unguarded(admin):
         await admin.execute("update ledger.event set body = replace(body, 'node-red', 'node-9')")
         await rechain(admin)
-    names = [finding.name for finding in (await _verify(scenario_dsns, _trust(published))).findings]
+    names = [finding.code for finding in (await _verify(scenario_dsns, _trust(published))).findings]
     # Once for the recorded checkpoint, once for the external one.
     assert names == ["CheckpointMismatch", "CheckpointTreeMismatch"] * 2
 
@@ -244,10 +244,10 @@ async def test_g08_modified_or_foreign_checkpoint_is_not_trusted(scenario_dsns: 
     published = await _publish(ledger)
     other_key = SigningKey("tests", Ed25519PrivateKey.generate())
     report = await _verify(scenario_dsns, _trust(published, other_key.public))
-    assert [finding.name for finding in report.findings] == ["CheckpointNotSigned"]
+    assert [finding.code for finding in report.findings] == ["CheckpointNotSigned"]
     forged = replace(published, note=published.note.replace(f"\n{published.position}\n", "\n3\n"))
     report = await _verify(scenario_dsns, _trust(forged))
-    assert "CheckpointNotSigned" in {finding.name for finding in report.findings}
+    assert "CheckpointNotSigned" in {finding.code for finding in report.findings}
     with pytest.raises(NoTrustedKeyError):
         load_trusted_checkpoint(published.note.encode(), "kept.note", [])
 
@@ -268,7 +268,7 @@ async def test_g08_verify_resumes_from_trusted_checkpoint(scenario_dsns: dict[st
     assert level.checked == 2
 
     wrong = replace(first, checkpoint=replace(first.checkpoint, head_hash=b"x" * 32))
-    names = {finding.name for finding in (await _verify(scenario_dsns, wrong, resume=wrong)).findings}
+    names = {finding.code for finding in (await _verify(scenario_dsns, wrong, resume=wrong)).findings}
     assert names >= {"CheckpointMismatch", "ChainLink"}
 
 
@@ -305,7 +305,7 @@ async def test_g08_wrong_seal_and_forged_note_are_detected(scenario_dsns: dict[s
     bodies = {"plan.sealed": valid_seal, "checkpoint.published": body}
     events = [new_event(kind, event_body, url=row.url, branch=row.branch, n="x") for kind, event_body in bodies.items()]
     await ledger.append_control(row.id, events)
-    names = {finding.name for finding in (await _verify(scenario_dsns)).findings}
+    names = {finding.code for finding in (await _verify(scenario_dsns)).findings}
     assert names == {"StoredPlanMismatch", "CheckpointNoteMismatch", "CheckpointMismatch", "CheckpointTreeMismatch"}
 
 

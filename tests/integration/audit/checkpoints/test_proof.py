@@ -195,10 +195,10 @@ async def test_g08_tampered_proof_is_rejected(ledger: Ledger) -> None:
         tampered = json.loads(json.dumps(proof))
         tamper(tampered)
         report = _check(tampered)
-        assert expected in {finding.name for finding in report.findings}, name
+        assert expected in {finding.code for finding in report.findings}, name
         assert report.facts == {}, name
     other_key = SigningKey("tests", Ed25519PrivateKey.generate())
-    assert [finding.name for finding in _check(proof, other_key).findings] == ["CheckpointNotSigned"]
+    assert [finding.code for finding in _check(proof, other_key).findings] == ["CheckpointNotSigned"]
 
 
 _OTHER_TYPES: tuple[Any, ...] = (None, True, 0, -1, 2**70, 0.5, "", "\x00", "x" * 70, [], [[]], {}, {"a": {}})
@@ -257,12 +257,12 @@ async def test_g08_parts_of_different_proofs_do_not_combine(ledger: Ledger) -> N
         ledger, (await ledger.list_bindings())[0], "run-update", UPDATED.operations[1].operation_id
     )
     mixed = {**proof, "operation": other["operation"]}
-    assert {finding.name for finding in _check(mixed).findings} == {"ProofOperationMismatch", "ProofHeaderMismatch"}
+    assert {finding.code for finding in _check(mixed).findings} == {"ProofOperationMismatch", "ProofHeaderMismatch"}
     elsewhere = await prove_operation(
         ledger, (await ledger.list_bindings())[0], "run-create", CREATED.operations[0].operation_id
     )
     mixed = {**elsewhere, "events": [*elsewhere["events"][:-1], proof["events"][-1]]}
-    assert "ProofPlanMismatch" in {finding.name for finding in _check(mixed).findings}
+    assert "ProofPlanMismatch" in {finding.code for finding in _check(mixed).findings}
 
 
 async def test_unprovable_operation_raises_error(ledger: Ledger) -> None:

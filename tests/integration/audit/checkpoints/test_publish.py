@@ -226,7 +226,7 @@ async def test_g08_empty_log_is_not_signed_but_verifies(ledger: Ledger, tmp_path
     report = await verify_binding(
         ledger, row.binding, checkpoints=[load_trusted_checkpoint(wrong_note.encode(), "false.note", [KEY.public])]
     )
-    assert [finding.name for finding in report.findings] == ["CheckpointMismatch"]
+    assert [finding.code for finding in report.findings] == ["CheckpointMismatch"]
 
 
 def _published(row: BindingRow, note: str, position: int) -> PublishedCheckpoint:

@@ -77,7 +77,7 @@ async def test_g08_export_verifies_with_public_key(exported: Path) -> None:
 async def test_export_findings_do_not_mention_writers(exported: Path) -> None:
     (exported / "events.ndjson").write_text("")
     findings = (await verify_export(exported, [KEY.public])).findings
-    assert {finding.name for finding in findings} >= {"ExportFileMismatch"}
+    assert {finding.code for finding in findings} >= {"ExportFileMismatch"}
     assert not any("stop the writers" in finding.next_action for finding in findings)
 
 

@@ -12,8 +12,6 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from consumers.infrahub.adapter.connection import open_reader
-from consumers.sandbox import FaultAnswer, FaultRule
 from consumers.service.metrics import ServiceMetrics
 from consumers.simulation.destination import open_dry_run
 from consumers.simulation.dry_run import DryRun, Effect
@@ -22,10 +20,11 @@ from consumers.simulation.restore_test import run_restore_test
 from ledger.audit.history.objects import ObjectHistory, require_histories
 from ledger.audit.history.state import iter_state_changes, iter_states
 from ledger.core.schema import parse_schema
-from ledger.deletes.graph import read_graph_for_review
-from ledger.destination import PeerPointer
 from ledger.events.catalog import NewEvent
 from ledger.events.commit import Policy
+from ledger.infrahub.cascades import read_graph_for_review
+from ledger.infrahub.connection import open_reader
+from ledger.infrahub.destination import PeerPointer
 from ledger.plan import read_saved_plan
 from ledger.plan.artifact.stored_operations import collect_removed
 from ledger.plan.format.asserted import encode_old_and_new
@@ -33,6 +32,7 @@ from ledger.plan.format.model import PlannedOperation
 from ledger.review.document import build_review_document
 from ledger.review.render import render_review
 from ledger.store.ledger import Ledger
+from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.cli import CommandOnLedger
 from tests.support.harness.lab import BY_NAME, NAME
 from tests.support.harness.real_writer import TOKEN, RealWriter, settings_for

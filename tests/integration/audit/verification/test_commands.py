@@ -94,7 +94,7 @@ async def test_g08_edited_added_or_removed_command_is_detected(inbox_dsns: dict[
 async def test_g08_removed_pending_commit_is_detected(inbox_dsns: dict[str, str]) -> None:
     await edit(inbox_dsns, f"delete from ledger.inbox where run_id = '{WAITS.run_id}'")
     commands = (await run_verify(inbox_dsns)).get_level(Level.COMMANDS)
-    assert [finding.name for finding in commands.findings] == ["CommandMissing"]
+    assert [finding.code for finding in commands.findings] == ["CommandMissing"]
 
 
 @pytest.mark.rules("G8", "G2")

@@ -87,7 +87,7 @@ async def test_g08_unnormalised_binding_is_detected(scenario_dsns: dict[str, str
         scenario_dsns,
         f"insert into ledger.binding (url, branch) select {url}, branch from ledger.binding",
     )
-    assert [finding.name for finding in guards.findings] == ["BindingNotNormalised"]
+    assert [finding.code for finding in guards.findings] == ["BindingNotNormalised"]
 
 
 @pytest.mark.rules("G8")
@@ -97,7 +97,7 @@ async def test_g08_orphaned_rows_are_detected(scenario_dsns: dict[str, str]) -> 
         "insert into ledger.event select (jsonb_populate_record(e, '{\"binding_id\": 9}')).* from ledger.event e"
         " where e.position = 1",
     )
-    assert [(finding.name, finding.found) for finding in guards.findings] == [("OrphanedRows", "the unknown id 9")]
+    assert [(finding.code, finding.found) for finding in guards.findings] == [("OrphanedRows", "the unknown id 9")]
 
 
 _FOREIGN_KEYS = {

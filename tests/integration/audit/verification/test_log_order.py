@@ -26,7 +26,7 @@ async def _edit_and_verify(dsns: dict[str, str], *statements: str) -> list[str]:
         await rechain(admin)
     report = await run_verify(dsns)
     assert get_failed_levels(report).isdisjoint({Level.POSITIONS, Level.CHAIN}), "the chain is intact"
-    findings = [finding for finding in report.get_level(Level.CATALOGUE).findings if finding.name == "EventOutOfPlace"]
+    findings = [finding for finding in report.get_level(Level.CATALOGUE).findings if finding.code == "EventOutOfPlace"]
     return [f"{finding.checked}: expected {finding.expected}, found {finding.found}" for finding in findings]
 
 

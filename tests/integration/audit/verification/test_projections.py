@@ -98,7 +98,7 @@ async def test_g09_edited_projection_is_detected(folded_dsns: dict[str, str], st
         await admin.execute(statement)
     level = await _verify_projections(folded_dsns)
     assert level.status is Status.FAILED
-    assert {finding.name for finding in level.findings} == {"ProjectionMismatch"}
+    assert {finding.code for finding in level.findings} == {"ProjectionMismatch"}
 
 
 @pytest.mark.rules("G9")

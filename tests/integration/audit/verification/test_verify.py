@@ -246,7 +246,7 @@ async def test_g08_edited_plan_is_detected(recorded_dsns: dict[str, str], statem
 async def test_g08_missing_detail_of_truncated_list_is_detected(
     recording: Recorder, ledger_dsns: dict[str, str]
 ) -> None:
-    finding = Finding(name="N", message="M.", checked="c", expected="e", found="f", next_action="n")
+    finding = Finding(code="N", message="M.", checked="c", expected="e", found="f", next_action="n")
     full_list = canonical_json_bytes([finding.model_dump(mode="json")] * 3)
     sha256 = await recording.ledger.store_detail(full_list)
     body = PlanRefused(findings=[finding], cut=Truncation(total=3, sha256=sha256))

@@ -9,9 +9,9 @@ import pytest
 
 from ledger.core.errors import ConfigurationError
 from ledger.store.db.connect import Timeouts, check_server
-from ledger.store.db.errors import LedgerPermissionError, LedgerUnavailableError, UnsafeServerError
 from ledger.store.db.migrate import migrate
 from ledger.store.db.sql_files import get_query
+from ledger.store.errors import LedgerPermissionError, LedgerUnavailableError, UnsafeServerError
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import Lease
 from ledger.store.writer import WriterStore

@@ -10,14 +10,9 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from ledger.store.db.errors import (
-    LedgerPermissionError,
-    MigrationError,
-    NewerDatabaseError,
-    NotMigratedError,
-)
 from ledger.store.db.migrate import LOGIN_ROLES, migrate, set_role_passwords
 from ledger.store.db.sql_files import get_sql_dir, load_migrations
+from ledger.store.errors import LedgerPermissionError, MigrationError, NewerDatabaseError, NotMigratedError
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.store import BINDING, connection_to, until
 from tests.support.servers.postgres import VERSION_PARAMS, PostgresServer, Version, migrate_fully

@@ -11,8 +11,8 @@ import pytest
 from structlog.testing import capture_logs
 
 from ledger.store.db.connect import Timeouts
-from ledger.store.db.errors import LedgerUnavailableError
 from ledger.store.db.notifications import CHANNEL, CommandListener, CommandNotifier
+from ledger.store.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.store import make_commit
 from tests.support.proxies.postgres import postgres_proxy

@@ -10,11 +10,11 @@ from typing import Any
 import asyncpg
 import pytest
 
-from consumers.writer.state.history import read_history
+from consumers.writer.history import read_history
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.store.db.errors import (
+from ledger.store.errors import (
     BodyTooLargeError,
     CommandConflictError,
     CommitConflictError,

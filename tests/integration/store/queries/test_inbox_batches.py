@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from ledger.store.db.errors import CommitConflictError, InvalidCallError
+from ledger.store.errors import CommitConflictError, InvalidCallError
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.store import BINDING, assert_chain_intact, make_commit
 

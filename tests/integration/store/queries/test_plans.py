@@ -10,12 +10,7 @@ from typing import Any
 import asyncpg
 import pytest
 
-from ledger.store.db.errors import (
-    AlarmError,
-    ConstraintRefusedError,
-    InvalidCallError,
-    PlanNotStoredError,
-)
+from ledger.store.errors import AlarmError, ConstraintRefusedError, InvalidCallError, PlanNotStoredError
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import StoredArtifact
 from tests.support.ledgers.store import TinyPlan, connection_to

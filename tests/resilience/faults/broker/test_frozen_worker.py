@@ -13,8 +13,8 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.sandbox.faults import FaultRule
 from scripts.servers.kafka_broker import KafkaCluster, free_ports
+from scripts.servers.sandbox.faults import FaultRule
 from tests.e2e.cli.conftest import cli, cli_database, cli_sandbox
 from tests.support.harness.cli import SHORT_LEASE_VARIABLES, CommandLine
 from tests.support.kafka.topics import new_topics

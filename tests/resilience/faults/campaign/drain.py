@@ -9,12 +9,12 @@ from pathlib import Path
 
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings
-from consumers.writer.state.settings import WriterSettings
+from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import Policy
-from ledger.store.db.errors import LeaseHeldError, RunFinishedError, RunStillOpenError
+from ledger.infrahub.connection import InfrahubOpener, InfrahubSettings
+from ledger.store.errors import LeaseHeldError, RunFinishedError, RunStillOpenError
 from ledger.store.ledger import Ledger
 from tests.resilience.faults.campaign.operator_process import submit
 from tests.resilience.faults.campaign.runs import SavedRun

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from consumers.sandbox.model.branch import BranchStore
+from scripts.servers.sandbox.model.branch import BranchStore
 from tests.resilience.faults.campaign.runs import SavedRun
 from tests.resilience.faults.campaign.script import Script, describe
 from tests.resilience.faults.campaign.trail import read_trail

@@ -15,7 +15,7 @@ import structlog
 
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit, Policy
-from ledger.store.db.errors import (
+from ledger.store.errors import (
     CommandConflictError,
     LedgerBusyError,
     LedgerUnavailableError,

@@ -14,10 +14,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from consumers.infrahub.adapter.connection import open_reader
-from consumers.infrahub.client.settings import InfrahubSettings
 from ledger.core.binding import DestinationBinding
-from ledger.destination import PlannedWriteDestination
+from ledger.infrahub.connection import open_reader
+from ledger.infrahub.destination import PlannedWriteDestination
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.artifact.reader import load_plan_artifact
 from ledger.plan.format.canonical import object_key
 from ledger.plan.format.model import PlannedOperation

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from consumers.writer.state.failpoints import Failpoint
+from consumers.writer.failpoints import Failpoint
 
 _IN_FLIGHT = frozenset({"mutation sent", Failpoint.AFTER_GUARD})
 _MARKED = frozenset(

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from consumers.sandbox import FaultAnswer, FaultRule
-from consumers.writer.state.failpoints import Failpoint
+from consumers.writer.failpoints import Failpoint
 from ledger.events.commit import Policy
+from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.resilience.faults.campaign.trail import Action, SelfFault
 from tests.support.servers.postgres import Version
 

@@ -22,17 +22,17 @@ import httpx
 import structlog
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings
-from consumers.infrahub.client.transport import KEEPALIVE_SECONDS
-from consumers.sandbox.journal import SENDER_HEADER
-from consumers.writer.state.failpoints import Failpoint
-from consumers.writer.state.ports import StoreConnector, StorePorts, WriterStorePort, postgres_connector
-from consumers.writer.state.settings import WriterSettings
+from consumers.writer.failpoints import Failpoint
+from consumers.writer.ports import StoreConnector, StorePorts, WriterStorePort, postgres_connector
+from consumers.writer.settings import WriterSettings
 from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent
+from ledger.infrahub.connection import InfrahubOpener, InfrahubSettings
+from ledger.infrahub.transport import KEEPALIVE_SECONDS
 from ledger.store.queries.records import AppendResult, CommandState, InFlight, Lease
+from scripts.servers.sandbox.journal import SENDER_HEADER
 from tests.resilience.faults.campaign.trail import SelfFault, Trail
 from tests.support.harness.real_writer import TOKEN
 from tests.support.servers.sandbox import build_settings_lookup

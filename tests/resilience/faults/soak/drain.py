@@ -12,7 +12,7 @@ import asyncpg
 from aiokafka import AIOKafkaConsumer, TopicPartition
 
 from ledger.core.binding import DestinationBinding
-from ledger.store.db.errors import RunFinishedError, RunStillOpenError, StoreError
+from ledger.store.errors import RunFinishedError, RunStillOpenError, StoreError
 from ledger.store.ledger import Ledger
 from tests.resilience.faults.soak.plans import POLICY
 from tests.resilience.faults.soak.reconciliation import Message

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from consumers.sandbox import FaultAnswer, FaultRule
+from scripts.servers.sandbox import FaultAnswer, FaultRule
 
 BINDINGS, SOURCES, WORKERS = 4, 3, 3
 LEASE, REQUEST_TIMEOUT, SESSION = 6.0, 2.0, 6.0

@@ -180,7 +180,7 @@ async def test_ff27_internal_error_is_recorded_without_its_text(
     await topic.consume_all(MessageHandler(Broken(inbox, valid_commit(2).run_id), [BINDING]).handle)
 
     (row,) = await refusals(postgres18_ledger_dsns)
-    assert (row["offset"], parse_refusal_code(row["reason"])) == (1, "IntakeDefectError")
+    assert (row["offset"], parse_refusal_code(row["reason"])) == (1, "IntakeInternalError")
     assert MARK not in row["reason"]
     runs = [command.run_id for command in await inbox.list_open_commands(await inbox.register_binding(BINDING))]
     assert runs == [valid_commit(1).run_id, valid_commit(3).run_id]
@@ -215,5 +215,5 @@ def test_ff27_cases_cover_every_message_error() -> None:
         and issubclass(value, commit_message.MessageRefusedError)
         and value is not commit_message.MessageRefusedError
     }
-    shown = {name for name, _ in BAD.values()} | {"UndeclaredBindingError", "IntakeDefectError"}
+    shown = {name for name, _ in BAD.values()} | {"UndeclaredBindingError", "IntakeInternalError"}
     assert refused <= shown

@@ -11,9 +11,9 @@ from aiokafka import AIOKafkaConsumer
 from aiokafka.errors import CommitFailedError, IllegalStateError
 
 from consumers.intake.handler import MessageHandler
-from consumers.sandbox import FaultRule
 from ledger.store.ledger import Ledger
 from producers.runs.publish import CommitPublisher
+from scripts.servers.sandbox import FaultRule
 from tests.support.harness.real_writer import RealWriter
 from tests.support.kafka.commit_topic import CommitTopic
 from tests.support.plans.committed import commit_of, in_order, save, tag

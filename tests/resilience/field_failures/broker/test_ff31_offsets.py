@@ -10,7 +10,7 @@ import pytest
 from consumers.intake.errors import BrokerUnavailableError, IntakeStuckError, MissingTopicError, OffsetsDeletedError
 from consumers.intake.handler import MessageHandler, ReceivedMessage
 from ledger.events.commit import PlanCommit
-from ledger.store.db.errors import LedgerUnavailableError
+from ledger.store.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
 from tests.support.kafka.commit_topic import CommitTopic, create_intake

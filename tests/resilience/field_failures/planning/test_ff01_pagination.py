@@ -6,11 +6,11 @@ from collections.abc import Callable
 
 import pytest
 
-from consumers.sandbox.faults import FaultRule
 from ledger.core.exit_codes import ExitCode
-from ledger.destination import IncompleteExtractionError
+from ledger.infrahub.destination import IncompleteExtractionError
 from producers.runs.run_directory import read_run_record
 from producers.sources.jsonl import JsonLinesSource
+from scripts.servers.sandbox.faults import FaultRule
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, graphql, lab_reader
 from tests.support.harness.pipeline import Pipeline, operations
 from tests.support.plans.planning import entry, mapped

@@ -116,7 +116,7 @@ async def test_ff03_skipped_rows_are_stable_across_plans(lab: Pipeline) -> None:
     assert second.filtered_rows == {"0:tags": 1}
     (skipped,) = (line for line in read_saved_plan(second.run_dir).coverage or () if line.action == "skip")
     assert "name is null" in (skipped.reason or "")
-    assert [finding.name for finding in second.findings] == ["UnkeyedCreateRefusedError"]
+    assert [finding.code for finding in second.findings] == ["UnkeyedCreateRefusedError"]
 
 
 async def test_ff03_destination_only_object_is_recorded_but_never_deleted(lab: Pipeline) -> None:

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.operation_checks import UnaccountedIdentityComponentError, UnkeyedCreateRefusedError
 from ledger.core.exit_codes import ExitCode
-from ledger.destination import ProvenUnwrittenError
+from ledger.infrahub.destination import ProvenUnwrittenError
+from ledger.infrahub.operation_checks import UnaccountedIdentityComponentError, UnkeyedCreateRefusedError
 from ledger.plan.format.model import PlannedOperation
 from producers.errors import PlanRefusedError
 from tests.support.harness.pipeline import Pipeline, names, operations
@@ -96,7 +96,7 @@ async def test_ff06_admission_reports_every_keyless_create(lab: Pipeline) -> Non
     assert (outcome.ending, outcome.exit_code) == ("plan.refused", ExitCode.REFUSED)
     for operation, error_type, detail in KEYLESS.values():
         findings = [
-            f for f in outcome.findings if operation.operation_id in f.checked and f.name == error_type.__name__
+            f for f in outcome.findings if operation.operation_id in f.checked and f.code == error_type.__name__
         ]
         assert len(findings) == 1, operation
         assert detail in findings[0].found

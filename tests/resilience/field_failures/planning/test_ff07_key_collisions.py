@@ -169,7 +169,7 @@ async def test_ff07_admission_rejects_collision_before_first_write(lab: Pipeline
     outcome = await lab.apply(lab.hand_made(harmless, other_operation, device("dc2")))
     assert (outcome.ending, outcome.exit_code) == ("plan.refused", ExitCode.REFUSED)
     (finding,) = outcome.findings
-    assert finding.name == "DestinationIdentityCollisionError"
+    assert finding.code == "DestinationIdentityCollisionError"
     assert all(fragment in finding.found for fragment in (R1_AT_DC1, R1_AT_DC2, "not part of the key: site"))
     assert (lab.operation_events(), lab.mutations(), lab.content()) == ([], [], before)
 
@@ -187,5 +187,5 @@ async def test_ff07_admission_compares_normalised_keys(lab: Pipeline, first: Pla
     other = create("LabHost", {"address": second}, {"address": second})
     outcome = await lab.apply(lab.hand_made(first, other))
     assert outcome.exit_code is ExitCode.REFUSED
-    assert [finding.name for finding in outcome.findings] == ["DestinationIdentityCollisionError"]
+    assert [finding.code for finding in outcome.findings] == ["DestinationIdentityCollisionError"]
     assert lab.mutations() == []

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.client.errors import PeerAmbiguousError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
+from ledger.infrahub.errors import PeerAmbiguousError
 from ledger.plan.format.model import PlannedOperation
 from producers.errors import PlanRefusedError
 from tests.support.harness.pipeline import Pipeline, names, operations
@@ -132,7 +132,7 @@ async def test_ff08_plan_is_rejected_on_another_branch(lab: Pipeline, tmp_path: 
     other = Pipeline(tmp_path, lab.sandbox, f"{lab.branch}-twin")
     outcome = await other.apply(run)
     assert outcome.exit_code is ExitCode.REFUSED
-    assert [finding.name for finding in outcome.findings] == ["DestinationBindingMismatchError"]
+    assert [finding.code for finding in outcome.findings] == ["DestinationBindingMismatchError"]
     assert all(branch in str(outcome.findings[0]) for branch in (f"[{lab.branch}]", f"[{other.branch}]"))
     assert (other.operation_events(), other.mutations()) == ([], [])
     # An explicit policy allows the change.

@@ -84,7 +84,7 @@ async def test_ff09_number_differs_from_its_string(lab: Pipeline) -> None:
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan(parts((1, "k"), ("1", "k")), [PARTS])
     (finding,) = caught.value.findings
-    assert finding.name == "SchemaMismatchError"
+    assert finding.code == "SchemaMismatchError"
     assert all(fragment in str(finding) for fragment in ("LabPart", "first", "id 0", "the whole number 1"))
 
 
@@ -163,7 +163,7 @@ async def test_ff10_non_string_mapping_keys_are_rejected(
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan({}, [SITES, DEVICES])
     (finding,) = caught.value.findings
-    assert finding.name == "UnserializablePayloadValueError"
+    assert finding.code == "UnserializablePayloadValueError"
     assert all(fragment in str(finding) for fragment in ("LabDevice.settings", "mapping keys that are text"))
     assert lab.saved_plans() == []
     with pytest.raises(UnserializablePayloadValueError):
@@ -175,5 +175,5 @@ async def test_ff10_duplicate_operation_is_rejected_on_read(lab: Pipeline) -> No
     run = await lab.plan({"tags": [{"id": 1, "name": "a"}]}, [TAGS])
     outcome = await lab.apply_lines((run.run_dir / "plan" / "operations.jsonl").read_bytes() * 2)
     assert outcome.exit_code is ExitCode.REFUSED
-    assert "DuplicateOperationIdError" in {finding.name for finding in outcome.findings}
+    assert "DuplicateOperationIdError" in {finding.code for finding in outcome.findings}
     assert lab.mutations() == []

@@ -151,5 +151,5 @@ async def test_ff11_misordered_plan_is_rejected(lab: Pipeline) -> None:
     lines = child.model_copy(update={"tier": 1}).line() + parent.line()
     outcome = await lab.apply_lines(lines)
     assert outcome.exit_code is ExitCode.REFUSED
-    assert "OperationOrderError" in {finding.name for finding in outcome.findings}
+    assert "OperationOrderError" in {finding.code for finding in outcome.findings}
     assert lab.mutations() == []

@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from consumers.sandbox import FaultRule
 from consumers.writer.worker import Worker
 from ledger.core.exit_codes import ExitCode
-from ledger.store.db.errors import AlarmError, DuplicateFactError, EventConflictError, LedgerUnavailableError
+from ledger.store.errors import AlarmError, DuplicateFactError, EventConflictError, LedgerUnavailableError
 from ledger.store.writer import WriterStore
+from scripts.servers.sandbox import FaultRule
 from tests.support.harness.real_writer import SHORT_LEASE, RealWriter
 from tests.support.ledgers.store import applied, assert_chain_intact, claim, connection_to, open_writer
 from tests.support.plans.inventory_operations import deleted_manufacturer, manufacturer

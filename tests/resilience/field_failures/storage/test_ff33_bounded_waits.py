@@ -13,17 +13,17 @@ from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
-from consumers.sandbox import FaultRule
-from consumers.writer.state.errors import LeaseLostError
-from consumers.writer.state.failpoints import Failpoint
+from consumers.writer.errors import LeaseLostError
+from consumers.writer.failpoints import Failpoint
 from consumers.writer.worker import Worker
 from ledger.core.exit_codes import ExitCode
 from ledger.store.db.connect import Timeouts
-from ledger.store.db.errors import LedgerBusyError, LedgerUnavailableError, StoreError
 from ledger.store.db.pool import Session
+from ledger.store.errors import LedgerBusyError, LedgerUnavailableError, StoreError
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore
 from ledger.store.writer import WriterStore
+from scripts.servers.sandbox import FaultRule
 from tests.support.harness.cli import SHORT_LEASE_VARIABLES, CommandLine
 from tests.support.harness.memory_writer import ScriptedFailpoints
 from tests.support.harness.real_writer import SHORT_LEASE, RealWriter

@@ -19,7 +19,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import NewEvent
 from ledger.events.chain import event_hash
 from ledger.plan.artifact.reader import load_plan_artifact
-from ledger.store.db.errors import BodyRefusedError, ConstraintRefusedError, StoreError, UnknownPositionError
+from ledger.store.errors import BodyRefusedError, ConstraintRefusedError, StoreError, UnknownPositionError
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import InFlight, Lease
 from ledger.store.writer import WriterStore

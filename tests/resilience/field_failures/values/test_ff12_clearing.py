@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter import operation_checks
-from consumers.sandbox.faults import FaultAnswer, FaultRule
 from ledger.core.exit_codes import ExitCode
+from ledger.infrahub import operation_checks
 from ledger.plan.format.model import PlannedOperation
 from producers.errors import PlanRefusedError
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.pipeline import Pipeline, names
 from tests.support.plans.operations import create, update
 from tests.support.plans.planning import Rows, entry, mapped
@@ -138,7 +138,7 @@ async def test_ff12_admission_and_write_surface_reject_null_mandatory_field(
     outcome = await lab.apply(lab.hand_made(operation))
     assert outcome.exit_code is ExitCode.REFUSED
     (finding,) = outcome.findings
-    assert (finding.name, f'field "{field}"' in finding.checked) == (error_name, True)
+    assert (finding.code, f'field "{field}"' in finding.checked) == (error_name, True)
     with pytest.raises(getattr(operation_checks, error_name)) as caught:
         await lab.write_alone(operation)
     assert caught.value.exit_code is ExitCode.STOPPED_UNWRITTEN

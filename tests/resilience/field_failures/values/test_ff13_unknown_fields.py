@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.operation_checks import SchemaMismatchError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
+from ledger.infrahub.operation_checks import SchemaMismatchError
 from ledger.plan.format.model import PlannedOperation
 from producers.errors import PlanRefusedError
 from tests.support.harness.pipeline import Pipeline
@@ -101,7 +101,7 @@ async def test_ff13_admission_reports_every_invalid_field(lab: Pipeline) -> None
     assert (outcome.ending, outcome.exit_code) == ("plan.refused", ExitCode.REFUSED)
     for operation, field in INVALID_FIELDS.values():
         findings = [finding for finding in outcome.findings if operation.operation_id in finding.checked]
-        assert [finding.name for finding in findings] == ["SchemaMismatchError"], operation
+        assert [finding.code for finding in findings] == ["SchemaMismatchError"], operation
         assert f'field "{field}"' in findings[0].checked
     for operation in (unknown_kind, generic):
         (finding,) = (item for item in outcome.findings if operation.operation_id in item.checked)
@@ -152,7 +152,7 @@ async def test_ff13_schema_change_after_planning_refuses_plan(
         outcome = await pipeline.apply(run, policy=Policy(allow_destination_change=True))
         assert outcome.exit_code is ExitCode.REFUSED
         (finding,) = outcome.findings
-        assert finding.name == (
+        assert finding.code == (
             "SecretValueRefusedError" if changes.get("kind") == "Password" else "SchemaMismatchError"
         )
         assert "description" in f"{finding.checked} {finding.found}"
@@ -170,4 +170,4 @@ async def test_ff13_update_of_removed_field_is_rejected(lab: Pipeline) -> None:
 
 
 def finding_names(outcome: Any) -> list[str]:
-    return [finding.name for finding in outcome.findings]
+    return [finding.code for finding in outcome.findings]

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.client.errors import PeerNotFoundError
 from ledger.core.exit_codes import ExitCode
+from ledger.infrahub.errors import PeerNotFoundError
 from producers.errors import PlanRefusedError
 from tests.support.harness.pipeline import Pipeline, names
 from tests.support.plans.operations import create, one

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.client.errors import PeerNotFoundError
 from ledger.core.exit_codes import ExitCode
+from ledger.infrahub.errors import PeerNotFoundError
 from ledger.plan.format.canonical import identity_bytes, operation_id
 from producers.errors import PlanRefusedError
 from tests.support.harness.pipeline import Pipeline, names, operations

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.client.errors import DestinationReadError
 from ledger.core.exit_codes import ExitCode
-from ledger.destination import FieldSelection
+from ledger.infrahub.destination import FieldSelection
+from ledger.infrahub.errors import DestinationReadError
 from ledger.plan.format.canonical import canonical_json_bytes, operation_id
 from ledger.plan.format.errors import UnserializablePayloadValueError
 from producers.errors import PlanRefusedError, SourceUnreadableError
@@ -60,7 +60,7 @@ async def test_ff17_planning_rejects_non_finite_numbers(lab: Pipeline, monkeypat
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan({}, [SITES, DEVICES])
     assert caught.value.exit_code is ExitCode.REFUSED
-    messages = [(finding.name, str(finding)) for finding in caught.value.findings]
+    messages = [(finding.code, str(finding)) for finding in caught.value.findings]
     assert len(messages) == len(NON_FINITE)
     for number, (_, field, kind) in enumerate(NON_FINITE, start=2):
         (message,) = (message for _, message in messages if f"devices row {number}" in message)
@@ -82,7 +82,7 @@ async def test_ff17_non_finite_token_in_source_is_rejected(lab: Pipeline, token:
         await lab.plan_loaded(loaded)
     first, second = map(str, caught.value.findings)
     assert ("LabDevice.height" in first, "LabDevice.settings" in second) == (True, True)
-    assert {finding.name for finding in caught.value.findings} == {"UnserializablePayloadValueError"}
+    assert {finding.code for finding in caught.value.findings} == {"UnserializablePayloadValueError"}
     assert lab.saved_plans() == []
 
 

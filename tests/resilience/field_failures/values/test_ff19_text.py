@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from consumers.writer.state.ports import postgres_connector
-from consumers.writer.state.settings import WriterSettings
+from consumers.writer.ports import postgres_connector
+from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.client.errors import PeerNotFoundError
 from ledger.core.exit_codes import ExitCode
+from ledger.infrahub.errors import PeerNotFoundError
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, found
 from tests.support.harness.graphql_client import GraphQLClient
 from tests.support.harness.pipeline import Pipeline

@@ -9,9 +9,9 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubOpener
-from consumers.sandbox import FaultAnswer, FaultRule
 from ledger.core.exit_codes import ExitCode
+from ledger.infrahub.connection import InfrahubOpener
+from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.real_writer import RealWriter
 from tests.support.plans.inventory_operations import interface_template, manufacturer

@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubOpener
-from consumers.sandbox import FaultAnswer, FaultRule
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
 from ledger.core.schema import parse_schema
-from ledger.destination import DispatchGuard, OpenDestination, PeerResolver, PlannedWriteDestination
+from ledger.infrahub.connection import InfrahubOpener
+from ledger.infrahub.destination import DispatchGuard, OpenDestination, PeerResolver, PlannedWriteDestination
 from ledger.plan.format.model import PlannedOperation
+from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.fakes.scripted_destination import RememberingResolver
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, graphql
 from tests.support.harness.cli import CommandLine

@@ -7,11 +7,11 @@ import json
 import httpx
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubOpener
-from consumers.sandbox import FaultAnswer, FaultRule
-from consumers.writer.state.failpoints import Failpoint
+from consumers.writer.failpoints import Failpoint
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
+from ledger.infrahub.connection import InfrahubOpener
+from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, ScriptedResponse, applied, graphql, text
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.memory_writer import ScriptedFailpoints

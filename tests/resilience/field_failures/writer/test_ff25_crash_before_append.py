@@ -9,16 +9,16 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from consumers.sandbox import FaultRule
-from consumers.writer.state.failpoints import Failpoint
+from consumers.writer.failpoints import Failpoint
 from ledger.audit.verification.verify import verify_binding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan.format.model import PlannedOperation
-from ledger.store.db.errors import StoreError
+from ledger.store.errors import StoreError
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import InFlight
+from scripts.servers.sandbox import FaultRule
 from tests.resilience.faults.writer_process import WAITING, Action, Task, run
 from tests.support.harness.memory_writer import ScriptedFailpoints
 from tests.support.harness.processes import RealProcess

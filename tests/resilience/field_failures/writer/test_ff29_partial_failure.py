@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-from consumers.sandbox import FaultAnswer, FaultRule
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.format.layout import OPERATIONS_FILE
 from ledger.plan.format.model import PlannedOperation
 from producers.planning.sync import PlannedRun
+from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.cli import SHORT_LEASE_VARIABLES, CommandLine
 from tests.support.harness.real_writer import RealWriter
 from tests.support.harness.sync import SyncHarness
@@ -130,7 +130,7 @@ async def test_ff29_new_plan_after_failure_has_only_remaining_operations(real: R
     assert operations(await scenario.sync.plan(ROWS)) == ()
     await real.resume(scenario.run.run_id)
     stale = await real.writer().drain(scenario.run.run_id, by="ada")
-    assert [finding.name for finding in stale.findings] == ["StalePlanError"]
+    assert [finding.code for finding in stale.findings] == ["StalePlanError"]
     assert len(real.sent()) == 5
 
 

@@ -10,19 +10,19 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubOpener
-from consumers.sandbox import FaultRule
-from consumers.writer.state.errors import LeaseLostError
-from consumers.writer.state.failpoints import Failpoint
-from consumers.writer.state.lease import suspend_clock
+from consumers.writer.errors import LeaseLostError
+from consumers.writer.failpoints import Failpoint
+from consumers.writer.lease import suspend_clock
 from ledger.audit.verification.verify import verify_binding
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
-from ledger.destination import DispatchGuard, OpenDestination
+from ledger.infrahub.connection import InfrahubOpener
+from ledger.infrahub.destination import DispatchGuard, OpenDestination
 from ledger.projections.errors import RebuildBusyError
-from ledger.store.db.errors import FencedWriterError, LeaseHeldError, PoolerSessionError
 from ledger.store.db.migrate import migrate
+from ledger.store.errors import FencedWriterError, LeaseHeldError, PoolerSessionError
 from ledger.store.projection_rebuild import rebuild
+from scripts.servers.sandbox import FaultRule
 from tests.resilience.faults.writer_process import Task, run
 from tests.support.harness.memory_writer import ScriptedFailpoints
 from tests.support.harness.processes import RealProcess

@@ -67,7 +67,7 @@ async def test_ff36_stale_plan_needs_override_and_notes_existing_object(
 
     stale = await sync.apply(older)
     assert stale.exit_code is ExitCode.STALE
-    assert [finding.name for finding in stale.findings] == ["ObjectExistsError", "StalePlanError"]
+    assert [finding.code for finding in stale.findings] == ["ObjectExistsError", "StalePlanError"]
     assert len(real.sent()) == requests
     assert descriptions(real) == {"a": "new", "c": "new"}
 
@@ -122,7 +122,7 @@ async def test_ff36_repeated_constraint_keyed_create_is_rejected_despite_overrid
         await real.commit(run_id, [interface_template("M", "T", "xe-0")], policy=Policy(allow_stale=True))
     outcome = await real.writer().drain("run-2", by="ada")
     assert outcome.exit_code is ExitCode.STALE
-    assert [finding.name for finding in outcome.findings] == ["DuplicateCreateError"]
+    assert [finding.code for finding in outcome.findings] == ["DuplicateCreateError"]
     assert len(real.sent()) == 1
 
 

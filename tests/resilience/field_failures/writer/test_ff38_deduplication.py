@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
-from consumers.sandbox import FaultAnswer, FaultRule
-from ledger.store.db.errors import LeaseHeldError
+from ledger.store.errors import LeaseHeldError
+from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.real_writer import RealWriter
 from tests.support.plans.inventory_operations import changed_manufacturer, device_type, manufacturer
 

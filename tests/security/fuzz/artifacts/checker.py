@@ -15,14 +15,14 @@ from typing import Any
 from rich.console import Console
 
 from consumers.writer.admission.admit import Admission, read_committed_plan
-from consumers.writer.state.errors import RunRefusedError, get_refusal_exit_code
-from consumers.writer.state.history import RunHistory
+from consumers.writer.errors import RunRefusedError, get_refusal_exit_code
+from consumers.writer.history import RunHistory
 from ledger.cli.terminal.output import format_json, print_error
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.exit_codes import ExitCode
-from ledger.destination import OpenDestination
 from ledger.events.commit import PlanCommit, Policy, commit_id
+from ledger.infrahub.destination import OpenDestination
 from ledger.plan.artifact.saved_plan import read_saved_plan
 from ledger.review.document import build_review_document
 from ledger.review.render import render_review
@@ -175,10 +175,10 @@ def check_findings(findings: tuple[Finding, ...]) -> Iterator[str]:
         for part in ("name", "checked", "expected", "found", "next_action"):
             text = getattr(finding, part)
             if not text.strip():
-                yield f"{finding.name}: {part} is empty"
+                yield f"{finding.code}: {part} is empty"
             if len(text) > MAX_FIELD_LENGTH:
-                yield f"{finding.name}: {part} has {len(text):,} characters"
-            yield from (f"{finding.name}: {part}: {fault}" for fault in check_text(text, breaks=""))
+                yield f"{finding.code}: {part} has {len(text):,} characters"
+            yield from (f"{finding.code}: {part}: {fault}" for fault in check_text(text, breaks=""))
 
 
 def check_text(text: str, *, breaks: str = "\n") -> Iterator[str]:

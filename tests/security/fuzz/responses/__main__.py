@@ -15,9 +15,9 @@ from collections import Counter
 from random import Random
 from unittest import mock
 
-from consumers.infrahub.adapter import write_surface
-from consumers.infrahub.client.classification import Row, classify
-from consumers.infrahub.client.observation import Observation
+from ledger.infrahub import write_surface
+from ledger.infrahub.classification import Row, classify
+from ledger.infrahub.observation import Observation
 from tests.security.fuzz.responses.results import CaseResult
 from tests.security.fuzz.responses.trials import Trials
 

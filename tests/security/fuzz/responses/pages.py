@@ -9,9 +9,9 @@ from typing import Any
 
 import httpx
 
-from consumers.infrahub.adapter.connection import InfrahubReader
 from ledger.core.errors import ApplyLedgerError
-from ledger.destination import FieldSelection, ObservedObject
+from ledger.infrahub.connection import InfrahubReader
+from ledger.infrahub.destination import FieldSelection, ObservedObject
 from tests.security.fuzz.responses.documents import corrupt, mutate, serialize
 from tests.security.fuzz.responses.generate import build_intact, draw_response, randomize_transfer
 from tests.security.fuzz.responses.leaks import leaks

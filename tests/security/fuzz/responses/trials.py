@@ -8,8 +8,8 @@ from contextlib import asynccontextmanager
 from random import Random
 from typing import Any, Self
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, open_reader
-from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
+from ledger.infrahub.connection import InfrahubOpener, open_reader
+from ledger.infrahub.write_surface import InfrahubWriteSurface
 from tests.security.fuzz.responses.lookups import Lookups
 from tests.security.fuzz.responses.pages import Pages
 from tests.security.fuzz.responses.results import CaseResult

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from random import Random
 
-from consumers.infrahub.adapter.mutations import derive_client_id
-from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from ledger.core.binding import DestinationBinding
-from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
+from ledger.infrahub.destination import OutcomeUnknownError, ProvenUnwrittenError
+from ledger.infrahub.mutations import derive_client_id
+from ledger.infrahub.write_surface import InfrahubWriteSurface
 from ledger.plan.format.model import PlannedOperation
 from tests.security.fuzz.responses.documents import corrupt, mutate, serialize
 from tests.security.fuzz.responses.generate import build_intact, draw_response, randomize_transfer

@@ -20,7 +20,7 @@ from consumers.intake.settings import IntakeSettings
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit
 from ledger.kafka.commit_message import encode_commit
-from ledger.store.db.errors import CommitConflictError, LedgerUnavailableError, UnknownBindingError
+from ledger.store.errors import CommitConflictError, LedgerUnavailableError, UnknownBindingError
 from ledger.store.queries.records import MessageLocation, Receipt
 from tests.support.ledgers.store import BINDING, make_commit
 

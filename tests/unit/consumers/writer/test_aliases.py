@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consumers.writer.state.errors import AliasRecordedError
+from consumers.writer.errors import AliasRecordedError
 from ledger.core.binding import DestinationBinding
 from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import BINDING, tag
@@ -28,7 +28,7 @@ async def test_alias_matches_exact_url_and_branch(harness: WriterHarness, planne
     harness.aliases = [ALIAS.normalised()]
     harness.commit([tag("a")], binding=planned)
     outcome = await harness.drain()
-    assert [finding.name for finding in outcome.findings] == ["DestinationBindingMismatchError"]
+    assert [finding.code for finding in outcome.findings] == ["DestinationBindingMismatchError"]
     assert outcome.findings[0].expected == str(BINDING)
 
 

@@ -11,17 +11,17 @@ import pytest
 from structlog.testing import capture_logs
 
 from consumers.writer.apply import ApplyLoop
+from consumers.writer.control import RunControl
+from consumers.writer.errors import OutcomeMismatchError
+from consumers.writer.history import RunHistory
+from consumers.writer.lease import LeaseGuard, LeaseKeeper
 from consumers.writer.outcomes import OPERATIONAL_FAILURES, classify_failure
-from consumers.writer.state.control import RunControl
-from consumers.writer.state.errors import OutcomeMismatchError
-from consumers.writer.state.history import RunHistory
-from consumers.writer.state.lease import LeaseGuard, LeaseKeeper
-from consumers.writer.state.recorder import RunRecorder
+from consumers.writer.recorder import RunRecorder
 from ledger.core.exit_codes import ExitCode
-from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.events.commit import Policy
+from ledger.infrahub.destination import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.plan.format.model import PlannedOperation
-from ledger.store.db.errors import TransientStoreError
+from ledger.store.errors import TransientStoreError
 from ledger.store.queries.records import InFlight
 from tests.support.fakes.scripted_destination import refused, unknown
 from tests.support.harness.memory_writer import WriterHarness

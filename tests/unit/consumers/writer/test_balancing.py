@@ -10,7 +10,7 @@ import pytest
 
 from consumers.writer.balancing import BalancerSettings, LoadBalancer
 from ledger.core.binding import DestinationBinding
-from ledger.store.db.errors import LedgerUnavailableError
+from ledger.store.errors import LedgerUnavailableError
 from ledger.store.queries.records import BindingRow
 from ledger.store.queries.workers import OtherWorker
 from tests.support.waiting import until

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from consumers.writer.state.errors import ArtifactNotLocalError
+from consumers.writer.errors import ArtifactNotLocalError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan.format.model import PlannedOperation
@@ -165,7 +165,7 @@ async def test_drain_returns_outcome_of_finished_run(harness: WriterHarness) -> 
     harness.commit([tag("b")], run_id="run-2")
     outcome = await harness.drain("run-1")
     assert (outcome.ending, outcome.repeated) == ("plan.refused", True)
-    assert [finding.name for finding in outcome.findings] == ["config_version"]
+    assert [finding.code for finding in outcome.findings] == ["config_version"]
     assert harness.ledger.kinds("run-2") == []
 
 

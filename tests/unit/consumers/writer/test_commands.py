@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from consumers.writer.state.failpoints import Failpoint
+from consumers.writer.failpoints import Failpoint
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from tests.support.fakes.scripted_destination import refused, unknown
@@ -179,7 +179,7 @@ async def test_invalid_command_is_refused(harness: WriterHarness) -> None:
     await harness.drain()
     harness.ledger._add_command("resume", "run-1", {"by": "ada", "reason": "", "policy": {"on_unknown": "pray"}})
     outcome = await harness.drain()
-    assert [finding.name for finding in outcome.findings] == ["UnusableOrderError"]
+    assert [finding.code for finding in outcome.findings] == ["InvalidCommandError"]
 
 
 @pytest.mark.rules("G10")
@@ -190,7 +190,7 @@ async def test_g10_invalid_commit_does_not_block_next(harness: WriterHarness) ->
     assert (await harness.drain()).ending == "run.applied"
     assert harness.ledger.kinds("run-0") == harness.ledger.kinds("run-9") == ["plan.refused"]
     finding = harness.ledger.body("plan.refused", 0)["findings"][0]
-    assert finding["name"] == "UnusableOrderError"
+    assert finding["code"] == "InvalidCommandError"
     assert "surprise" in finding["found"]
     assert "planted-value" not in finding["found"]
     assert [command.state for command in harness.ledger.commands] == ["refused", "refused", "done"]

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from consumers.writer.state.lease import LeaseGuard, LeaseKeeper
-from ledger.destination import PeerResolver
+from consumers.writer.lease import LeaseGuard, LeaseKeeper
+from ledger.infrahub.destination import PeerResolver
 from ledger.plan.format.model import PlannedOperation
-from ledger.store.db.errors import FencedWriterError, LedgerUnavailableError, SettlePeriodError, StoreError
+from ledger.store.errors import FencedWriterError, LedgerUnavailableError, SettlePeriodError, StoreError
 from ledger.store.queries.records import InFlight
 from tests.support.fakes.scripted_destination import ScriptedDestination, refused
 from tests.support.harness.memory_writer import WriterHarness

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubOpener
-from consumers.writer.state.errors import WriterConfigurationError
+from consumers.writer.errors import WriterConfigurationError
+from ledger.infrahub.connection import InfrahubOpener
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, ScriptedInfrahub, lab_settings
 from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import tag

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from consumers.writer.state.failpoints import Failpoint
+from consumers.writer.failpoints import Failpoint
 from ledger.events.commit import Policy
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.queries.records import RunCommand

@@ -7,12 +7,12 @@ import json
 
 import pytest
 
-from consumers.writer.state.errors import LeaseLostError
-from consumers.writer.state.failpoints import Failpoint
+from consumers.writer.errors import LeaseLostError
+from consumers.writer.failpoints import Failpoint
 from consumers.writer.takeover import UnknownMarkerError
 from ledger.events.commit import Policy
 from ledger.plan.format.model import PlannedOperation
-from ledger.store.db.errors import FencedWriterError, LeaseHeldError, LedgerUnavailableError
+from ledger.store.errors import FencedWriterError, LeaseHeldError, LedgerUnavailableError
 from ledger.store.queries.records import InFlight
 from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import tag

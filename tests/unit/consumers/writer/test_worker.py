@@ -8,11 +8,11 @@ from collections.abc import Callable
 import pytest
 from structlog.testing import capture_logs
 
-from consumers.writer.state.errors import WriterConfigurationError
+from consumers.writer.errors import WriterConfigurationError
 from consumers.writer.worker import Worker
 from ledger.core.errors import ConfigurationError
 from ledger.plan.format.model import PlannedOperation
-from ledger.store.db.errors import LedgerUnavailableError
+from ledger.store.errors import LedgerUnavailableError
 from tests.support.fakes.scripted_destination import refused
 from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import tag

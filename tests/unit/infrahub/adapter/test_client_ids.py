@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.mutations import derive_client_id
-from consumers.infrahub.client import errors
 from ledger.core.binding import DestinationBinding
-from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.events.commit import NAMESPACE
+from ledger.infrahub import errors
+from ledger.infrahub.destination import OutcomeUnknownError, ProvenUnwrittenError
+from ledger.infrahub.mutations import derive_client_id
 from ledger.plan.format.model import PlannedOperation
 from tests.support.fakes.scripted_infrahub import (
     RUN_ID,

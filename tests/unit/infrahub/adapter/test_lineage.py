@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from consumers.infrahub.adapter.lineage import add_lineage
-from consumers.infrahub.adapter.mutations import Peers, build_upsert
+from ledger.infrahub.lineage import add_lineage
+from ledger.infrahub.mutations import Peers, build_upsert
 from ledger.plan.format.model import Account, Lineage, PartialUpdate, PlannedOperation
 from tests.support.fakes.reader import real_schema
 from tests.support.plans.operations import create, many, update

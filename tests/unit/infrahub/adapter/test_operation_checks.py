@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter import operation_checks
-from consumers.infrahub.adapter.operation_checks import OperationRefusedError, combine_errors, validate_operation
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
-from ledger.destination import ProvenUnwrittenError
+from ledger.infrahub import operation_checks
+from ledger.infrahub.destination import ProvenUnwrittenError
+from ledger.infrahub.operation_checks import OperationRefusedError, combine_errors, validate_operation
 from ledger.plan.format import errors as planning
 from ledger.plan.format.model import PlannedOperation
 from ledger.plan.validation.keying import check_key_coverage, check_key_values
@@ -145,7 +145,7 @@ def test_unmapped_error_keeps_its_code() -> None:
         [NewFault("Invalid.", checked="a", expected="b", found="c", next_action="d")], operation_id="a"
     )
     assert isinstance(raised, ProvenUnwrittenError)
-    assert [finding.name for finding in raised.findings] == ["NewFault"]
+    assert [finding.code for finding in raised.findings] == ["NewFault"]
 
 
 @pytest.mark.rules("P132", "P63")

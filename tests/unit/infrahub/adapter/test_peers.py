@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.peers import InfrahubPeerResolver
-from consumers.infrahub.client.errors import PeerAmbiguousError, PeerLookupFailedError, PeerNotFoundError
 from ledger.core.schema import parse_schema
-from ledger.destination import ProvenUnwrittenError
+from ledger.infrahub.destination import ProvenUnwrittenError
+from ledger.infrahub.errors import PeerAmbiguousError, PeerLookupFailedError, PeerNotFoundError
+from ledger.infrahub.peers import InfrahubPeerResolver
 from tests.support.fakes.scripted_infrahub import (
     ScriptedInfrahub,
     ScriptedResponse,

@@ -7,9 +7,9 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.infrahub.client.errors import DestinationReadError
 from ledger.core.exit_codes import ExitCode
-from ledger.destination import FieldSelection, IncompleteExtractionError, ObservedObject, PeerPointer
+from ledger.infrahub.destination import FieldSelection, IncompleteExtractionError, ObservedObject, PeerPointer
+from ledger.infrahub.errors import DestinationReadError
 from ledger.plan.format.errors import SchemaMismatchError, SecretValueRefusedError
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, ScriptedResponse, graphql, lab_reader, text
 

@@ -8,8 +8,8 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.infrahub.client.errors import DestinationReadError
 from ledger.core.schema import parse_schema
+from ledger.infrahub.errors import DestinationReadError
 from scripts.paths import ROOT
 from tests.contract.harness.schema import sandbox_document
 from tests.support.fakes.scripted_infrahub import (

@@ -12,10 +12,10 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.infrahub.adapter import schema as schema_module
-from consumers.infrahub.adapter.connection import InfrahubOpener, SchemaCache, open_reader
-from consumers.infrahub.client.errors import DestinationReadError, TransientReadError
 from ledger.core.schema import DestinationSchema
+from ledger.infrahub import schema as schema_module
+from ledger.infrahub.connection import InfrahubOpener, SchemaCache, open_reader
+from ledger.infrahub.errors import DestinationReadError, TransientReadError
 from tests.support.fakes.scripted_infrahub import Guard, ScriptedInfrahub, ScriptedResponse, graphql, lab_settings
 from tests.support.plans.lab_schema import lab_document, lab_schema
 from tests.support.servers.sandbox import build_settings_lookup

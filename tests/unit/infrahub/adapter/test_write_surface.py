@@ -10,10 +10,10 @@ import httpx
 import pytest
 from structlog.testing import capture_logs
 
-from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
-from consumers.infrahub.client import errors
-from consumers.infrahub.client.errors import StaleDestinationIdError
-from ledger.destination import OutcomeUnknownError, PlannedWriteDestination, ProvenUnwrittenError
+from ledger.infrahub import errors
+from ledger.infrahub.destination import OutcomeUnknownError, PlannedWriteDestination, ProvenUnwrittenError
+from ledger.infrahub.errors import StaleDestinationIdError
+from ledger.infrahub.write_surface import InfrahubWriteSurface
 from ledger.plan.format.model import PlannedOperation
 from tests.support.fakes.scripted_infrahub import (
     TOKEN,

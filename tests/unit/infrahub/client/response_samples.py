@@ -6,8 +6,8 @@ import json
 from dataclasses import dataclass, replace
 from typing import Any
 
-from consumers.infrahub.client.exchange import Event, Exchange
-from consumers.infrahub.client.observation import Expectation
+from ledger.infrahub.exchange import Event, Exchange
+from ledger.infrahub.observation import Expectation
 
 UPDATE = Expectation(field="LabSiteUpsert", action="update", node_id="id-1")
 CREATE = Expectation(field="LabSiteUpsert", action="create")

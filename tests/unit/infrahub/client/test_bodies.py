@@ -12,17 +12,10 @@ from collections.abc import AsyncIterator, Iterator
 import httpx
 import pytest
 
-from consumers.infrahub.client import bodies
-from consumers.infrahub.client.bodies import (
-    MAX_BYTES,
-    MAX_ITEMS,
-    BodyTooLarge,
-    BodyUndecodable,
-    has_trailing_data,
-    read_body,
-)
-from consumers.infrahub.client.exchange import Event, FailedExchange
-from consumers.infrahub.client.transport import PooledTransport
+from ledger.infrahub import bodies
+from ledger.infrahub.bodies import MAX_BYTES, MAX_ITEMS, BodyTooLarge, BodyUndecodable, has_trailing_data, read_body
+from ledger.infrahub.exchange import Event, FailedExchange
+from ledger.infrahub.transport import PooledTransport
 from tests.support.fakes.scripted_infrahub import TOKEN, Guard, ScriptedInfrahub, graphql, lab_settings, text
 from tests.support.servers.raw_http import Behaviour, raw_server, respond
 from tests.unit.infrahub.client.test_transport import CLEAN, open_transport, post, post_expecting_failure

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from consumers.infrahub.client.classification import TABLE, Row, Verdict, classify, get_planning_advice
-from consumers.infrahub.client.exchange import NEVER_SENT, Event, Exchange
-from consumers.infrahub.client.observation import Diagnosis, Expectation, Observation, Result, Status, observe
-from consumers.infrahub.client.responses import ResponseBody, Shape, parse_body
-from ledger.destination import OutcomeUnknownError
+from ledger.infrahub.classification import TABLE, Row, Verdict, classify, get_planning_advice
+from ledger.infrahub.destination import OutcomeUnknownError
+from ledger.infrahub.exchange import NEVER_SENT, Event, Exchange
+from ledger.infrahub.observation import Diagnosis, Expectation, Observation, Result, Status, observe
+from ledger.infrahub.responses import ResponseBody, Shape, parse_body
 from tests.unit.infrahub.client.response_samples import SAMPLES, UPDATE, Sample
 
 CODES = [None, "SOMETHING_NEW", *sorted({code for row in TABLE for code in row.codes or ()})]

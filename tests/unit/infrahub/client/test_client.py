@@ -10,13 +10,13 @@ from infrahub_sdk import Config
 from infrahub_sdk.config import ProxyMountsConfig
 from pydantic import SecretStr, ValidationError
 
-from consumers.infrahub.adapter.connection import InfrahubOpener
-from consumers.infrahub.client.client import build_sdk_options, create_client
-from consumers.infrahub.client.errors import DestinationReadError
-from consumers.infrahub.client.settings import InfrahubSettings
-from consumers.infrahub.client.transport import PooledTransport
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
+from ledger.infrahub.client import build_sdk_options, create_client
+from ledger.infrahub.connection import InfrahubOpener
+from ledger.infrahub.errors import DestinationReadError
+from ledger.infrahub.settings import InfrahubSettings
+from ledger.infrahub.transport import PooledTransport
 from tests.support.fakes.scripted_infrahub import (
     RUN_ID,
     TOKEN,

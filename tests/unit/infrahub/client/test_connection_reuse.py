@@ -11,8 +11,8 @@ import httpx
 import pytest
 from infrahub_sdk.types import HTTPMethod
 
-from consumers.infrahub.client.exchange import FailedExchange
-from consumers.infrahub.client.transport import LARGE_REQUEST, PooledTransport
+from ledger.infrahub.exchange import FailedExchange
+from ledger.infrahub.transport import LARGE_REQUEST, PooledTransport
 from tests.support.fakes.scripted_infrahub import Guard, lab_settings
 from tests.support.servers.raw_http import Behaviour, RawServer, raw_server, respond
 

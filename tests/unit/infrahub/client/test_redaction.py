@@ -16,10 +16,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consumers.infrahub.client.errors import DestinationReadError
-from consumers.infrahub.client.redaction import MASK, MAX_TEXT, Redactor
-from consumers.writer.state.recorder import MAX_MESSAGE_CHARACTERS, sanitize_event_text
-from ledger.destination import OutcomeUnknownError
+from consumers.writer.recorder import MAX_MESSAGE_CHARACTERS, sanitize_event_text
+from ledger.infrahub.destination import OutcomeUnknownError
+from ledger.infrahub.errors import DestinationReadError
+from ledger.infrahub.redaction import MASK, MAX_TEXT, Redactor
 from tests.security.fuzz.responses.leaks import leaks
 from tests.support.fakes.scripted_infrahub import (
     TOKEN,

@@ -6,10 +6,10 @@ from collections import Counter
 
 import pytest
 
-from consumers.infrahub.client.classification import TABLE, Row, Verdict, classify
-from consumers.infrahub.client.exchange import Event
-from consumers.infrahub.client.observation import Observation, observe
-from consumers.infrahub.client.responses import parse_body
+from ledger.infrahub.classification import TABLE, Row, Verdict, classify
+from ledger.infrahub.exchange import Event
+from ledger.infrahub.observation import Observation, observe
+from ledger.infrahub.responses import parse_body
 from tests.security.fuzz.responses.oracle import Form, expect_outcome
 from tests.security.fuzz.responses.server import FuzzResponse
 from tests.support.fakes.response_matrix import Cell, cells

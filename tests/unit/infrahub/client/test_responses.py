@@ -8,13 +8,13 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.infrahub.client import bodies
-from consumers.infrahub.client.errors import DestinationReadError, PeerNotFoundError
-from consumers.infrahub.client.exchange import Event, Exchange
-from consumers.infrahub.client.responses import MAX_NESTING, Shape, parse_body
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import Attribute, parse_schema
-from ledger.destination import FieldSelection
+from ledger.infrahub import bodies
+from ledger.infrahub.destination import FieldSelection
+from ledger.infrahub.errors import DestinationReadError, PeerNotFoundError
+from ledger.infrahub.exchange import Event, Exchange
+from ledger.infrahub.responses import MAX_NESTING, Shape, parse_body
 from ledger.plan.validation.attribute_values import check_value
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, found, graphql, lab_reader, open_surface
 from tests.support.plans.lab_schema import lab_document

@@ -8,12 +8,12 @@ import math
 import httpx
 import pytest
 
-from consumers.infrahub.client import errors
-from consumers.infrahub.client.client import create_client
-from consumers.infrahub.client.exchange import Event, Exchange, FailedExchange
-from consumers.infrahub.client.gateway import InfrahubGateway
-from consumers.infrahub.client.transport import PooledTransport
-from ledger.destination import OutcomeUnknownError
+from ledger.infrahub import errors
+from ledger.infrahub.client import create_client
+from ledger.infrahub.destination import OutcomeUnknownError
+from ledger.infrahub.exchange import Event, Exchange, FailedExchange
+from ledger.infrahub.gateway import InfrahubGateway
+from ledger.infrahub.transport import PooledTransport
 from tests.support.fakes.scripted_infrahub import (
     Guard,
     LeaseTooShortError,

@@ -12,8 +12,8 @@ import httpx
 import pytest
 from infrahub_sdk.types import HTTPMethod
 
-from consumers.infrahub.client.exchange import Event, Exchange, FailedExchange, classify_http_error
-from consumers.infrahub.client.transport import KEEPALIVE_SECONDS, PooledTransport
+from ledger.infrahub.exchange import Event, Exchange, FailedExchange, classify_http_error
+from ledger.infrahub.transport import KEEPALIVE_SECONDS, PooledTransport
 from tests.support.fakes.scripted_infrahub import (
     Guard,
     LeaseTooShortError,

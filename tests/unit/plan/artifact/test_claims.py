@@ -30,9 +30,9 @@ def test_claims_are_read_once_and_edits_are_reported(tmp_path: Path) -> None:
     run_dir, _ = write_plan(tmp_path, [], claims=[FIRST])
     plan = read_saved_plan(run_dir)
     (run_dir / CLAIMS_FILE).unlink()
-    assert [problem.name for problem in read_saved_plan(run_dir).problems] == ["claims"]
+    assert [problem.code for problem in read_saved_plan(run_dir).problems] == ["claims"]
     (run_dir / CLAIMS_FILE).write_bytes(SECOND.line())
-    assert [problem.name for problem in read_saved_plan(run_dir).problems] == ["claims"]
+    assert [problem.code for problem in read_saved_plan(run_dir).problems] == ["claims"]
     assert (list(plan.claims or ()), plan.problems) == ([FIRST], ())
 
 

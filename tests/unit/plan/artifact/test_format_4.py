@@ -97,7 +97,7 @@ def test_step_cannot_write_what_the_coverage_hides(tmp_path: Path, later: Planne
     ],
 )
 def test_colliding_step_and_mandatory_clear_are_refused(operations: list[PlannedOperation], name: str) -> None:
-    assert [finding.name for finding in validate_operations(operations, parse_schema(sandbox_schema()))] == [name]
+    assert [finding.code for finding in validate_operations(operations, parse_schema(sandbox_schema()))] == [name]
 
 
 def test_review_lists_each_object_once(tmp_path: Path) -> None:

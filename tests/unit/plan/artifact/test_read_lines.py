@@ -99,7 +99,7 @@ def test_duplicate_across_tiers_is_reported(tmp_path: Path) -> None:
     with pytest.raises(TornPlanArtifactError) as caught:
         load_plan_artifact(run_dir)
     (finding,) = caught.value.findings
-    assert (finding.name, finding.checked) == ("DuplicateOperationIdError", f"line {repeated} of {OPERATIONS_FILE}")
+    assert (finding.code, finding.checked) == ("DuplicateOperationIdError", f"line {repeated} of {OPERATIONS_FILE}")
 
 
 @pytest.mark.rules("A15", "C13")
@@ -120,7 +120,7 @@ def test_unknown_action_takes_precedence(tmp_path: Path) -> None:
 
     with pytest.raises(UnsupportedOperationActionError, match="'purge'") as caught:
         load_plan_artifact(run_dir)
-    assert [item.name for item in caught.value.findings] == [
+    assert [item.code for item in caught.value.findings] == [
         "PlanOperationInvalidError",
         "UnsupportedOperationActionError",
     ]

@@ -10,9 +10,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from ledger.core.resources import ResourceExhaustedError
 from ledger.plan.storage.snapshot import ColumnType, SnapshotWriter
 from ledger.plan.storage.snapshot_process import DigestResult, digest_in_process, digest_in_subprocess, digest_snapshots
-from ledger.runtime.resources import ResourceExhaustedError
 from tests.support.plans.artifacts import GOLDEN
 
 TOO_LARGE = "a table that cannot be read with 2,048 MiB of memory in 300 seconds"

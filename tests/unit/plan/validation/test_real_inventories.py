@@ -95,7 +95,7 @@ def test_device_types_identified_by_name_alone_are_not_keyed() -> None:
         ref("manufacturer", "OrganizationManufacturer", {"name": "Avocent"}),
     )
     (finding,) = validate_operations([by_name], SCHEMA)
-    assert finding.name == "UnkeyedCreateRefusedError"
+    assert finding.code == "UnkeyedCreateRefusedError"
     assert "manufacturer__name__value is not in the identity" in finding.found
 
 

@@ -34,7 +34,7 @@ def test_g11_every_problem_is_reported() -> None:
         create("NoSuchKind", {"name": "a"}),
     ]
     findings = validate_operations(operations, SCHEMA)
-    names = [finding.name for finding in findings]
+    names = [finding.code for finding in findings]
     assert names == [
         "UnaccountedIdentityComponentError",
         "UnkeyedCreateRefusedError",
@@ -60,7 +60,7 @@ def test_valid_plan_has_no_findings() -> None:
 @pytest.mark.rules("P61", "P63", "C52")
 def test_colliding_creates_are_reported() -> None:
     findings = validate_operations([prefix("2001:DB8::/32"), prefix("2001:db8::/32")], SCHEMA)
-    assert [finding.name for finding in findings] == ["DestinationIdentityCollisionError"]
+    assert [finding.code for finding in findings] == ["DestinationIdentityCollisionError"]
 
 
 @pytest.mark.rules("P62")
@@ -114,7 +114,7 @@ def test_g11_excess_findings_are_counted(monkeypatch: pytest.MonkeyPatch) -> Non
     monkeypatch.setattr(validate, "MAX_FINDINGS", 3)
     findings = validate_operations([create("NoSuchKind", {"name": str(number)}) for number in range(10)], SCHEMA)
 
-    assert [finding.name for finding in findings] == ["SchemaMismatchError"] * 3 + ["FurtherFaultsError"]
+    assert [finding.code for finding in findings] == ["SchemaMismatchError"] * 3 + ["TooManyFindingsError"]
     assert "7 more problems" in findings[-1].found
 
 
@@ -124,7 +124,7 @@ def test_g11_excess_collisions_are_counted(monkeypatch: pytest.MonkeyPatch) -> N
     spellings = ["2001:DB8::/32", "2001:db8::/32", "2001:db8:0::/32", "2001:0db8::/32", "10.0.0.0/8"]
     findings = validate_operations([prefix(spelling) for spelling in spellings], SCHEMA)
 
-    assert [finding.name for finding in findings] == ["DestinationIdentityCollisionError", "FurtherFaultsError"]
+    assert [finding.code for finding in findings] == ["DestinationIdentityCollisionError", "TooManyFindingsError"]
     assert "and 2 more operations that share a key" in findings[-1].found
 
 
@@ -134,7 +134,7 @@ def test_hash_collision_is_not_key_collision(monkeypatch: pytest.MonkeyPatch) ->
     operations = [prefix("10.0.0.0/8"), prefix("10.0.0.0/16"), prefix("2001:DB8::/32"), prefix("2001:db8::/32")]
 
     (finding,) = validate_operations(operations, SCHEMA)
-    assert finding.name == "DestinationIdentityCollisionError"
+    assert finding.code == "DestinationIdentityCollisionError"
     assert "2 objects" in finding.checked
 
 

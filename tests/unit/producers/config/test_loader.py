@@ -79,7 +79,7 @@ def test_g11_unsupported_keys_are_reported_together(tmp_path: Path) -> None:
     for key in ("adapters_path", "store.type", "source.adapter", "destination.name"):
         assert key in checked
     assert caught.value.exit_code is ExitCode.REFUSED
-    assert {finding.name for finding in caught.value.findings} == {"UnsupportedConfigurationKeyError"}
+    assert {finding.code for finding in caught.value.findings} == {"UnsupportedConfigurationKeyError"}
 
 
 def test_harmless_forms_of_unsupported_keys_are_accepted(tmp_path: Path) -> None:

@@ -106,7 +106,7 @@ async def test_ff11_mandatory_cycle_fails_planning(tmp_path: Path) -> None:
     loaded = write_config(tmp_path, rows, [manufacturers, device_types])
     with pytest.raises(PlanRefusedError) as caught:
         await plan(loaded, FakeDestination(circular, namespaces=()), tmp_path)
-    assert {finding.name for finding in caught.value.findings} == {"ReferenceCycleError"}
+    assert {finding.code for finding in caught.value.findings} == {"ReferenceCycleError"}
     assert len(caught.value.findings) == 2
     assert all("DcimDeviceType" in finding.found for finding in caught.value.findings)
     partial_run = await plan(loaded, FakeDestination(circular, namespaces=()), tmp_path, continue_on_error=True)

@@ -9,7 +9,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.destination import FieldSelection, IncompleteExtractionError, ObservedObject, PeerPointer
+from ledger.infrahub.destination import FieldSelection, IncompleteExtractionError, ObservedObject, PeerPointer
 from ledger.plan.format.errors import UnserializablePayloadValueError
 from producers.errors import PlanRefusedError, SourceUnreadableError
 from producers.planning.sync import PlanOptions, make_plan
@@ -146,7 +146,7 @@ async def test_g11_errors_from_both_sides_are_reported_together(tmp_path: Path) 
     (tmp_path / "rows" / "tags.jsonl").write_bytes(b"{broken\n")
     with pytest.raises(PlanRefusedError) as caught:
         await plan(loaded, PagedDestination(repeated=True), tmp_path)
-    assert [finding.name for finding in caught.value.findings] == ["SourceUnreadableError", "IncompleteExtractionError"]
+    assert [finding.code for finding in caught.value.findings] == ["SourceUnreadableError", "IncompleteExtractionError"]
 
 
 @pytest.mark.rules("C5", "C8")
@@ -179,7 +179,7 @@ async def test_ambiguous_destination_object_is_not_updated(tmp_path: Path) -> No
     loaded = write_config(tmp_path, {"tags": [{"id": 1, "name": "twin"}]}, [TAGS])
     with pytest.raises(ApplyLedgerError) as caught:
         await plan(loaded, destination, tmp_path)
-    assert [finding.name for finding in caught.value.findings] == ["AmbiguousDestinationObjectError"]
+    assert [finding.code for finding in caught.value.findings] == ["AmbiguousDestinationObjectError"]
     assert all(duplicate.id in str(caught.value) for duplicate in duplicates)
     empty_source_run = await plan(write_config(tmp_path, {"tags": []}, [TAGS]), destination, tmp_path)
     assert (empty_source_run.counts["skip"], empty_source_run.manifest.operations_count) == (2, 0)

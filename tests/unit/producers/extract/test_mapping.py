@@ -72,7 +72,7 @@ async def test_g12_mapping_to_password_attribute_is_rejected(tmp_path: Path, att
     loaded = write_config(tmp_path, {"tags": [{"id": 1, "name": "t", "code": "4711"}]}, mapping)
     with pytest.raises(PlanRefusedError) as caught:
         await plan(loaded, FakeDestination(schema), tmp_path)
-    assert [finding.name for finding in caught.value.findings] == ["SecretValueRefusedError"]
+    assert [finding.code for finding in caught.value.findings] == ["SecretValueRefusedError"]
     run_dir = next(path for path in (tmp_path / "small").iterdir() if path.is_dir())
     assert all(b"4711" not in path.read_bytes() for path in run_dir.rglob("*") if path.is_file())
 

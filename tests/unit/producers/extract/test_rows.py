@@ -175,7 +175,7 @@ async def test_row_errors_are_reported_together(tmp_path: Path) -> None:
     }
     with pytest.raises(PlanRefusedError) as caught:
         await plan(write_config(tmp_path, rows, [tags]), FakeDestination(namespaces=()), tmp_path)
-    assert [finding.name for finding in caught.value.findings] == [
+    assert [finding.code for finding in caught.value.findings] == [
         "InvalidRowError",
         "InvalidRowError",
         "UnkeyedCreateRefusedError",
@@ -191,7 +191,7 @@ async def test_missing_non_key_identifier_is_row_error(tmp_path: Path) -> None:
     with pytest.raises(PlanRefusedError) as caught:
         await plan(write_config(tmp_path, {"tags": [{"id": 1, "name": "t"}]}, [tags]), FakeDestination(), tmp_path)
     (finding,) = caught.value.findings
-    assert (finding.name, finding.found) == ("InvalidRowError", "description is absent")
+    assert (finding.code, finding.found) == ("InvalidRowError", "description is absent")
 
 
 @pytest.mark.rules("H10", "H19", "C56")
@@ -237,7 +237,7 @@ async def test_ff07_colliding_create_is_rejected_or_skipped(tmp_path: Path) -> N
     loaded = write_config(tmp_path, rows, [addresses])
     with pytest.raises(PlanRefusedError) as caught:
         await plan(loaded, destination, tmp_path)
-    assert [finding.name for finding in caught.value.findings] == ["DestinationIdentityCollisionError"]
+    assert [finding.code for finding in caught.value.findings] == ["DestinationIdentityCollisionError"]
     assert "not part of the key: fqdn" in str(caught.value)
     run = await plan(loaded, destination, tmp_path, continue_on_error=True)
     assert run.counts == {"create": 1, "update": 1, "remove": 0, "skip": 2, "none": 0}

@@ -62,7 +62,7 @@ async def test_ff02_previous_manifest_provides_baseline(tmp_path: Path) -> None:
     dropped = write_config(tmp_path, _make_rows(4), [TAGS])
     with pytest.raises(PlanRefusedError) as caught:
         await plan(dropped, FakeDestination(), tmp_path, baseline=baseline)
-    assert [finding.name for finding in caught.value.findings] == ["RowCountDropError"]
+    assert [finding.code for finding in caught.value.findings] == ["RowCountDropError"]
     assert len(list(tmp_path.glob("small/*/plan"))) == 1
     allowed = await plan(dropped, FakeDestination(), tmp_path, baseline=baseline, allow_rowcount_drop=True)
     assert allowed.counts["create"] == 4

@@ -10,14 +10,14 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.client.errors import DestinationReadError
+from consumers.writer.errors import DispatchRefusedError, get_refusal_exit_code
 from consumers.writer.runs import RunOutcome
-from consumers.writer.state.errors import DispatchRefusedError, get_refusal_exit_code
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
 from ledger.core.schema import Attribute, DestinationSchema
-from ledger.destination import DestinationUnavailableError, PlannedWriteDestination
 from ledger.events.commit import Policy
+from ledger.infrahub.destination import DestinationUnavailableError, PlannedWriteDestination
+from ledger.infrahub.errors import DestinationReadError
 from ledger.plan.artifact.checksum import plan_checksum
 from ledger.plan.format.canonical import canonical_json_bytes
 from tests.support.fakes.scripted_destination import SCHEMA, TAG
@@ -26,7 +26,7 @@ from tests.support.plans.committed import BINDING, changed_tag, commit_of, in_or
 
 
 def _list_codes(outcome: RunOutcome) -> list[str]:
-    return [finding.name for finding in outcome.findings]
+    return [finding.code for finding in outcome.findings]
 
 
 def _nothing_happened(harness: WriterHarness, run_id: str = "run-1") -> bool:
@@ -110,7 +110,7 @@ async def test_g11_all_failures_are_reported_together(harness: WriterHarness) ->
     outcome = await harness.drain()
     assert {"ArtifactDigestMismatchError", "operations", "plan_checksum", "config_version"} <= set(_list_codes(outcome))
     body = harness.ledger.body("plan.refused")
-    assert [finding["name"] for finding in body["findings"]] == _list_codes(outcome)
+    assert [finding["code"] for finding in body["findings"]] == _list_codes(outcome)
     for finding in body["findings"]:
         assert all(finding[part] for part in ("checked", "expected", "found", "next_action"))
 
@@ -140,7 +140,7 @@ async def test_destination_without_write_interface_is_refused(harness: WriterHar
     harness.destination.surface = _Lookalike()
     outcome = await harness.drain()
     assert set(_list_codes(outcome)) == {"config_version", "write_surface"}
-    surface = next(finding for finding in outcome.findings if finding.name == "write_surface")
+    surface = next(finding for finding in outcome.findings if finding.code == "write_surface")
     assert "_Lookalike" in surface.found
     assert "sync" in surface.next_action
     assert _nothing_happened(harness)
@@ -366,7 +366,7 @@ async def test_internal_error_closes_command_and_propagates(harness: WriterHarne
     with pytest.raises(TypeError, match="a defect"):
         await harness.drain()
     body = harness.ledger.body("plan.refused")
-    assert body["findings"][0]["name"] == "GateDefectError"
+    assert body["findings"][0]["code"] == "AdmissionInternalError"
     assert 'a defect"' not in json.dumps(body)
     assert harness.ledger.get_state(harness.ledger.commands[0]) == "refused"
 
@@ -397,7 +397,7 @@ async def test_plan_is_stored_before_the_run_starts(harness: WriterHarness) -> N
 def test_stale_exit_code_requires_only_stale_findings() -> None:
     from ledger.core.errors import Finding
 
-    stale = Finding(name="StalePlanError", checked="a", expected="b", found="c", next_action="d")
+    stale = Finding(code="StalePlanError", message="It failed.", checked="a", expected="b", found="c", next_action="d")
     other = stale.model_copy(update={"name": "config_version"})
     assert get_refusal_exit_code([stale]) is ExitCode.STALE
     assert get_refusal_exit_code([stale, other]) is ExitCode.REFUSED

@@ -18,7 +18,7 @@ async def test_older_plan_of_same_source_is_stale(harness: WriterHarness) -> Non
     harness.ledger.newer = 12
     harness.commit([tag("a")], commit={"ledger_position": 5})
     outcome = await harness.drain()
-    assert [finding.name for finding in outcome.findings] == ["StalePlanError"]
+    assert [finding.code for finding in outcome.findings] == ["StalePlanError"]
     assert "12" in outcome.findings[0].found
     assert outcome.exit_code is ExitCode.STALE
     assert harness.destination.received == []

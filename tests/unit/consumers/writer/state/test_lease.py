@@ -6,10 +6,10 @@ import asyncio
 
 import pytest
 
-from consumers.writer.state.errors import DispatchRefusedError, LeaseLostError
-from consumers.writer.state.lease import LeaseGuard, LeaseKeeper, run_to_completion, suspend_clock
-from consumers.writer.state.settings import WriterSettings
-from ledger.store.db.errors import FencedWriterError, LedgerUnavailableError, UnexpectedDatabaseError
+from consumers.writer.errors import DispatchRefusedError, LeaseLostError
+from consumers.writer.lease import LeaseGuard, LeaseKeeper, run_to_completion, suspend_clock
+from consumers.writer.settings import WriterSettings
+from ledger.store.errors import FencedWriterError, LedgerUnavailableError, UnexpectedDatabaseError
 from tests.support.fakes.memory_ledger import MemoryLedger
 from tests.support.harness.memory_writer import WriterHarness
 from tests.support.waiting import until

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.store.db.errors import LedgerUnavailableError
+from ledger.store.errors import LedgerUnavailableError
 from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import tag
 

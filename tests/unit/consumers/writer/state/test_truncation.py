@@ -7,13 +7,13 @@ import json
 
 import pytest
 
-from consumers.writer.state import recorder as cuts
+from consumers.writer import recorder as cuts
 from ledger.core.errors import Finding
 from ledger.plan.format.canonical import canonical_json_bytes
 from tests.support.fakes.memory_ledger import MemoryLedger
 
 FINDINGS = [
-    Finding(name="Fault", checked=f"row {number}", expected="a", found="b" * 100, next_action="c")
+    Finding(code="Fault", message="It failed.", checked=f"row {number}", expected="a", found="b" * 100, next_action="c")
     for number in range(3000)
 ]
 

@@ -1,1 +1,0 @@
-"""The Infrahub HTTP client and response classification."""

@@ -1,1 +1,0 @@
-"""The writer's lease, run state and event recording."""

@@ -1,0 +1,239 @@
+"""The objects that deletes would remove, and all links to and from them.
+
+Infrahub has no preview of a delete. It follows every relationship with ``on_delete: cascade``, refuses if a mandatory
+link from outside remains, and drops optional links silently.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import dataclass, field, replace
+from functools import cache
+from typing import NamedTuple
+
+from ledger.core.schema import PROFILES_FIELD, DestinationSchema, Kind, Relationship
+from ledger.infrahub.destination import FieldSelection, NodeReader, ObservedObject, PeerPointer
+from ledger.infrahub.nodes import READ_BATCH_SIZE, NodeLookup, get_pointers, is_unset, iter_batches
+from ledger.plan.format.describe import format_object
+from ledger.plan.format.model import NODE_ID, RemovedObject
+from ledger.plan.validation.normal_form import normal_form
+
+
+class Link(NamedTuple):
+    """One end of a link: ``holder`` has ``peer`` in its relationship ``field``."""
+
+    holder: PeerPointer
+    field: str
+    peer: PeerPointer
+
+    def list_ends(self, schema: DestinationSchema) -> list[Link]:
+        """Return this end and, unless the link is one-way, the peer's."""
+        reverse = schema.find_reverse(schema.kinds[self.holder.kind].relationships[self.field], self.peer.kind)
+        return [self, Link(self.peer, reverse.name, self.holder)] if reverse else [self]
+
+
+def is_reference(schema: DestinationSchema, link: Link) -> bool:
+    """Return whether the holder of a link depends on its peer."""
+    end = schema.kinds[link.holder.kind].relationships[link.field]
+    return is_dependent(end, schema.find_reverse(end, link.peer.kind))
+
+
+def is_dependent(end: Relationship, reverse: Relationship | None) -> bool:
+    """Return whether an end is a reference of its own, like a device's rack, and not only the reverse of one.
+
+    If the schema does not tell the ends apart, both are references.
+    """
+    return not end.optional or (not end.read_only and (reverse is None or _rank(end) >= _rank(reverse)))
+
+
+def _rank(end: Relationship) -> tuple[bool, ...]:
+    is_assigned = end.kind in ("Attribute", "Group") or end.name == PROFILES_FIELD or end.on_delete == "cascade"
+    is_one = end.cardinality == "one"
+    return not end.read_only, not end.optional, is_one, end.kind == "Parent" if is_one else is_assigned
+
+
+@dataclass(slots=True)
+class DeleteGraph:
+    """Some objects, their cascades and their links, all by node id.
+
+    Attributes:
+        objects: The objects as they were read. Changes to the graph affect only ``links``.
+        links: The ends that each object holds or is the peer of.
+        labels: The names of the objects, and of those that refer to them.
+        refused: Why no plan may delete an object, as the rest of a sentence about it.
+    """
+
+    schema: DestinationSchema
+    objects: dict[str, RemovedObject] = field(default_factory=dict)
+    links: dict[str, set[Link]] = field(default_factory=lambda: defaultdict(set))
+    labels: dict[str, str] = field(default_factory=dict)
+    refused: dict[str, str] = field(default_factory=dict)
+
+    def copy(self) -> DeleteGraph:
+        """Return a graph whose links can be changed independently."""
+        return replace(self, links=defaultdict(set, {node_id: set(ends) for node_id, ends in self.links.items()}))
+
+    def add_link(self, link: Link) -> None:
+        """Add both ends of a link."""
+        for node in (link.holder, link.peer):
+            self.links[node.id].update(link.list_ends(self.schema))
+
+    def remove_links(self, links: Iterable[Link]) -> None:
+        """Remove both ends of some links."""
+        for link in list(links):
+            for node in (link.holder, link.peer):
+                self.links[node.id].difference_update(link.list_ends(self.schema))
+
+    def get_relationship(self, link: Link) -> Relationship:
+        """Return the definition of an end."""
+        return self.schema.kinds[link.holder.kind].relationships[link.field]
+
+    def iter_cascading_peers(self, node_id: str) -> Iterator[PeerPointer]:
+        """Yield the peers that are deleted with an object.
+
+        Infrahub matches links by identifier and peer kind, and ignores their direction. If a kind cascades into
+        itself, deleting a child therefore also deletes its parent.
+        """
+        ends = self.schema.kinds[self.objects[node_id].kind].relationships.values() if node_id in self.objects else ()
+        for end in (end for end in ends if end.on_delete == "cascade"):
+            kinds = self.schema.concrete_kinds(end.peer)
+            for link in self.links[node_id]:
+                peer = link.peer if link.holder.id == node_id else link.holder
+                if peer.kind in kinds and self.get_relationship(link).identifier == end.identifier:
+                    yield peer
+
+    def get_cascade(self, root: str) -> list[str]:
+        """Return an object's id, followed by the ids of everything that is deleted with it, in order of name."""
+        found, pending = {root}, [root]
+        while pending:
+            peers = {peer.id for peer in self.iter_cascading_peers(pending.pop())} - found
+            found |= peers
+            pending += peers
+        return [root, *sorted(found - {root}, key=lambda node_id: (self.get_label(node_id), node_id))]
+
+    def find_references(self, node_ids: Iterable[str]) -> list[Link]:
+        """Return the references that other objects would lose if these were deleted."""
+        members = set(node_ids)
+        inbound = (link for node_id in members for link in self.links[node_id] if link.holder.id not in members)
+        return sorted(link for link in inbound if is_reference(self.schema, link))
+
+    def get_label(self, node_id: str) -> str:
+        """Return an object's name in messages."""
+        return self.labels.get(node_id, node_id)
+
+    def describe_link(self, link: Link) -> str:
+        """Return a reference as a clause for a message."""
+        return f"{self.get_label(link.holder.id)} refers to {self.get_label(link.peer.id)} in {link.field}"
+
+
+async def _read_objects(
+    reader: NodeReader, schema: DestinationSchema, pointers: Iterable[PeerPointer]
+) -> dict[str, RemovedObject]:
+    """Return all values and links of some objects, by node id. Those that do not exist are omitted."""
+    lookup = NodeLookup(reader, schema)
+    kinds = {pointer.id: kind for pointer in sorted(pointers) if (kind := schema.node(pointer.kind))}
+    nodes = await lookup.read((kind.kind, node_id, _list_fields(kind)) for node_id, kind in kinds.items())
+    identities = await lookup.identify([PeerPointer(node.kind, node.id) for node in nodes.values()])
+    secrets: dict[str, list[str]] = defaultdict(list)
+    for kind_name, ids in _group_by_kind(nodes.values()).items():
+        for name, attribute in sorted(schema.kinds[kind_name].attributes.items()):
+            for batch in iter_batches(ids if attribute.is_secret else (), READ_BATCH_SIZE):
+                for node in await reader.find(kind_name, FieldSelection(), {"id": batch, name: []}):
+                    secrets[node.id].append(name)
+    return {
+        node.id: RemovedObject(
+            id=node.id,
+            kind=node.kind,
+            identity=identities.get(node.id) or {NODE_ID: node.id},
+            values={
+                name: normal_form(kinds[node.id].attributes[name], value, kind=node.kind)
+                for name, value in node.attributes.items()
+                if not is_unset(node, name)
+            },
+            links={
+                name: {peer.id: peer.kind for peer in peers}
+                for name in (*node.one, *node.many)
+                if (peers := get_pointers(node, name))
+            },
+            secrets=secrets[node.id],
+        )
+        for node in nodes.values()
+    }
+
+
+async def read_graph(reader: NodeReader, schema: DestinationSchema, roots: Iterable[PeerPointer]) -> DeleteGraph:
+    """Read some objects, everything that their deletes cascade to, and the references to any of them."""
+    graph, pending = DeleteGraph(schema), set(roots)
+    while objects := await _read_objects(reader, schema, pending):
+        graph.objects |= objects
+        for item in objects.values():
+            graph.labels[item.id] = format_object(item.kind, item.identity)
+            for link in iter_links(item):
+                graph.add_link(link)
+        await _read_one_way_links(reader, graph, _group_by_kind(objects.values()))
+        pending = {
+            peer for item in objects for peer in graph.iter_cascading_peers(item) if peer.id not in graph.objects
+        }
+    holders = {link.holder for link in graph.find_references(graph.objects)}
+    identities = await NodeLookup(reader, schema).identify(holders)
+    for holder in holders:
+        graph.labels[holder.id] = format_object(holder.kind, identities.get(holder.id) or {NODE_ID: holder.id})
+    agnostic = [item.id for item in graph.objects.values() if schema.kinds[item.kind].is_branch_agnostic]
+    if agnostic and not await reader.is_default_branch():
+        graph.refused = dict.fromkeys(agnostic, "is branch-agnostic, and would disappear from every branch")
+    return graph
+
+
+async def read_graph_for_review(
+    reader: NodeReader, schema: DestinationSchema, roots: Iterable[PeerPointer]
+) -> DeleteGraph:
+    """Read a graph whose objects also have their ``peer_identities``, which the writer does not need."""
+    graph = await read_graph(reader, schema, roots)
+    peers = {link.peer for item in graph.objects.values() for link in iter_links(item)}
+    known = await NodeLookup(reader, schema).identify([peer for peer in peers if peer.id not in graph.objects])
+    known |= {item.id: item.identity for item in graph.objects.values()}
+    for item in graph.objects.values():
+        item.peer_identities.update((peer.id, known[peer.id]) for _, _, peer in iter_links(item) if peer.id in known)
+    return graph
+
+
+async def _read_one_way_links(reader: NodeReader, graph: DeleteGraph, ids: dict[str, list[str]]) -> None:
+    """Search for the references that cannot be seen from their peers, whose ids are given by kind."""
+    schema = graph.schema
+    get_kinds = cache(schema.concrete_kinds)
+    searches: dict[tuple[str, Relationship], list[str]] = defaultdict(list)
+    for kind in filter(None, map(schema.node, schema.kinds)):
+        for end in kind.relationships.values():
+            for target in sorted(ids.keys() & get_kinds(end.peer)):
+                reverse = schema.find_reverse(end, target)
+                is_seen = reverse is not None and not reverse.read_only and kind.kind in get_kinds(reverse.peer)
+                if not is_seen and end.name not in kind.closed_ends and is_dependent(end, reverse):
+                    searches[kind.kind, end] += ids[target]
+    counts = await reader.counts(sorted({name for name, _ in searches}))  # Most of these kinds are empty.
+    for (name, end), targets in searches.items():
+        selection = FieldSelection(one=[end.name]) if end.cardinality == "one" else FieldSelection(many=[end.name])
+        for batch in iter_batches(targets if counts[name] else (), READ_BATCH_SIZE):
+            for node in await reader.find(name, selection, {end.name: batch}):
+                for peer in get_pointers(node, end.name):
+                    graph.add_link(Link(PeerPointer(name, node.id), end.name, peer))
+
+
+def _list_fields(kind: Kind) -> list[str]:
+    ends = [name for name, end in kind.relationships.items() if not end.read_only or end.on_delete == "cascade"]
+    attributes = [name for name, attribute in kind.attributes.items() if not attribute.read_only]
+    return [*attributes, *(name for name in ends if name not in kind.closed_ends)]
+
+
+def iter_links(item: RemovedObject) -> Iterator[Link]:
+    """Yield the ends that an object holds."""
+    for name, peers in item.links.items():
+        for peer_id, kind in peers.items():
+            yield Link(PeerPointer(item.kind, item.id), name, PeerPointer(kind, peer_id))
+
+
+def _group_by_kind(objects: Collection[ObservedObject | RemovedObject]) -> dict[str, list[str]]:
+    ids: dict[str, list[str]] = defaultdict(list)
+    for item in objects:
+        ids[item.kind].append(item.id)
+    return ids

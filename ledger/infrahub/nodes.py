@@ -1,0 +1,230 @@
+"""Batched reads of selected nodes, and comparison of their fields with the values in a plan.
+
+Values have the form that plans and coverage reports use. A peer is ``{"peer_kind", "identity"}`` or, by node id,
+``{"destination_id"}``. Peers are compared by node id, so it does not matter which fields a source identifies them by.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import islice
+from typing import Any, TypeVar
+
+from ledger.core.schema import DestinationSchema, Kind
+from ledger.infrahub.destination import FieldSelection, NodeReader, ObservedObject, PeerPointer
+from ledger.plan.format.canonical import Identity, canonical_json_text
+from ledger.plan.format.describe import is_reference
+from ledger.plan.format.errors import UnserializablePayloadValueError
+from ledger.plan.format.model import get_node_id
+from ledger.plan.validation.keying import get_candidate_keys
+from ledger.plan.validation.normal_form import normal_form
+
+READ_BATCH_SIZE = 200
+"""The number of nodes that one request asks for."""
+
+_MAX_NAME_DEPTH = 3
+_UNFILTERABLE_KINDS = frozenset({"JSON", "List", "Any"})
+
+_Item = TypeVar("_Item")
+NodeKey = tuple[str, Mapping[str, Any]]
+"""A kind and the values of some of its fields."""
+
+
+def iter_batches(items: Iterable[_Item], size: int) -> Iterator[list[_Item]]:
+    """Yield consecutive lists of at most ``size`` items."""
+    iterator = iter(items)
+    while batch := list(islice(iterator, size)):
+        yield batch
+
+
+def list_peers(value: Any) -> list[Any]:
+    """Return the value of a relationship of either cardinality as a list."""
+    return value if isinstance(value, list) else [] if value is None else [value]
+
+
+def get_pointers(node: ObservedObject, name: str) -> Sequence[PeerPointer]:
+    """Return the peers in one relationship of a node."""
+    return node.many[name] if name in node.many else list_peers(node.one[name])
+
+
+def is_readable(kind: Kind, name: str) -> bool:
+    """Return whether a kind has the field, and it is not a password (G12)."""
+    return name in kind.relationships or (name in kind.attributes and not kind.attributes[name].is_secret)
+
+
+def is_unset(node: ObservedObject, name: str) -> bool:
+    """Return whether a field has no peer, or no value other than a default or that of a profile."""
+    if name in node.attributes:
+        return node.attributes[name] is None or name in node.inherited
+    return not get_pointers(node, name)
+
+
+class NodeLookup:
+    """Reads nodes by id or by key. It caches peers, so use a new one for each point in time.
+
+    Args:
+        reader: The destination. Its errors propagate.
+        schema: The destination's schema.
+        get_known_id: Returns the node id for a kind and identity, if the caller knows it. Other peers are searched for.
+        changing: The fields that a plan changes, by node id. A search by such a field ignores that node.
+        removed: The nodes that a plan deletes. A search ignores them, because the plan may reuse their keys.
+    """
+
+    def __init__(
+        self,
+        reader: NodeReader,
+        schema: DestinationSchema,
+        get_known_id: Callable[[str, Identity], str | None] = lambda _kind, _identity: None,
+        *,
+        changing: Mapping[str, Collection[str]] | None = None,
+        removed: Collection[str] = (),
+    ) -> None:
+        self._reader = reader
+        self._schema = schema
+        self._get_known_id = get_known_id
+        self._changing = changing or {}
+        self._removed = removed
+        self._peer_ids: dict[str, str | None] = {}
+
+    async def read(self, wanted: Iterable[tuple[str, str, Collection[str]]]) -> dict[str, ObservedObject]:
+        """Return nodes by id, given as ``(kind, node id, fields)``. Deleted nodes and unreadable fields are omitted."""
+        fields: dict[tuple[str, str], set[str]] = defaultdict(set)
+        for kind, node_id, names in wanted:
+            if self._schema.node(kind) is not None:
+                fields[kind, node_id].update(names)
+        # A peer list can be long, so it is read only for the nodes that need it.
+        groups: dict[tuple[str, Sequence[str]], list[str]] = defaultdict(list)
+        for (kind, node_id), names in fields.items():
+            groups[kind, self._select(kind, names).many].append(node_id)
+        nodes: dict[str, ObservedObject] = {}
+        for (kind, _), ids in groups.items():
+            for batch in iter_batches(ids, READ_BATCH_SIZE):
+                selection = self._select(kind, {name for node_id in batch for name in fields[kind, node_id]})
+                nodes |= {node.id: node for node in await self._reader.find(kind, selection, {"id": batch})}
+        return nodes
+
+    async def find(self, keys: Sequence[NodeKey]) -> list[list[str]]:
+        """Return the ids of the nodes that have each key. A key whose peer does not exist needs no request."""
+        groups: dict[tuple[str, tuple[str, ...]], list[int]] = defaultdict(list)
+        for index, (name, values) in enumerate(keys):
+            for kind in map(self._schema.kinds.__getitem__, self._schema.concrete_kinds(name)):
+                if values and all(is_readable(kind, field) for field in values):
+                    groups[kind.kind, tuple(sorted(values))].append(index)
+        found: list[list[str]] = [[] for _ in keys]
+        for (name, _), indexes in groups.items():
+            matches = await self._search(self._schema.kinds[name], [keys[index][1] for index in indexes])
+            for index, ids in zip(indexes, matches, strict=True):
+                found[index] += ids
+        return found
+
+    async def resolve(self, values: Iterable[Any]) -> None:
+        """Find the peers in some relationship values, for :meth:`get_peer_ids` and :meth:`matches`."""
+        missing: dict[str, NodeKey] = {}
+        for peer in (peer for value in values for peer in list_peers(value) if is_reference(peer)):
+            text = canonical_json_text(peer)
+            if text not in self._peer_ids and text not in missing:
+                if node_id := get_node_id(peer["identity"]) or self._get_known_id(peer["peer_kind"], peer["identity"]):
+                    self._peer_ids[text] = node_id
+                else:
+                    missing[text] = peer["peer_kind"], peer["identity"]
+        for text, ids in zip(missing, await self.find(list(missing.values())), strict=True):
+            self._peer_ids[text] = ids[0] if len(ids) == 1 else None
+
+    def get_peer_ids(self, value: Any) -> set[str | None]:
+        """Return the node ids in a resolved value. None stands for peers that are missing or ambiguous."""
+        return {
+            peer.get("destination_id") or self._peer_ids.get(canonical_json_text(peer)) for peer in list_peers(value)
+        }
+
+    def matches(self, node: ObservedObject, name: str, value: Any) -> bool:
+        """Return whether a field has a resolved value, in normal form. A default or profile value satisfies None."""
+        if value is None and is_unset(node, name):
+            return True
+        return self._encode_current(node, name) == self._encode(self._schema.kinds[node.kind], name, value)
+
+    async def describe(self, fields: Sequence[tuple[ObservedObject, str]], depth: int = _MAX_NAME_DEPTH) -> list[Any]:
+        """Return the current value of each ``(node, field)`` for display, with peers named by their keys."""
+        peers = {peer for node, name in fields if name not in node.attributes for peer in get_pointers(node, name)}
+        identities = await self.identify(peers, depth) if peers and depth else {}
+
+        def name_peer(peer: PeerPointer) -> dict[str, Any]:
+            return {"identity": identities.get(peer.id) or {"id": peer.id}, "peer_kind": peer.kind}
+
+        def get_value(node: ObservedObject, name: str) -> Any:
+            if name in node.attributes:
+                return node.attributes[name]
+            named = sorted(map(name_peer, get_pointers(node, name)), key=repr)
+            return named if name in node.many else next(iter(named), None)
+
+        return [get_value(node, name) for node, name in fields]
+
+    async def identify(self, peers: Collection[PeerPointer], depth: int = _MAX_NAME_DEPTH) -> dict[str, dict[str, Any]]:
+        """Return the key of each node that has one, by node id."""
+        kinds = filter(None, map(self._schema.node, {peer.kind for peer in peers}))
+        keys = {kind.kind: [path.field for key in get_candidate_keys(kind)[:1] for path in key] for kind in kinds}
+        nodes = await self.read((peer.kind, peer.id, keys[peer.kind]) for peer in peers if keys.get(peer.kind))
+        parts = [(node, name) for node in nodes.values() for name in (*node.attributes, *node.one)]
+        identities: dict[str, dict[str, Any]] = defaultdict(dict)
+        for (node, name), value in zip(parts, await self.describe(parts, depth - 1), strict=True):
+            identities[node.id][name] = value
+        return identities
+
+    async def _search(self, kind: Kind, keys: Sequence[Mapping[str, Any]]) -> list[list[str]]:
+        """Return the ids for each of some keys that have the same fields."""
+        links = sorted(keys[0].keys() & kind.relationships.keys())
+        names = [*links, *sorted(keys[0].keys() - links)]
+        await self.resolve(key[name] for key in keys for name in links)
+        encoded = [tuple(self._encode(kind, name, key[name]) for name in names) for key in keys]
+        possible = {
+            texts: key
+            for texts, key in zip(encoded, keys, strict=True)
+            if not any(None in self.get_peer_ids(key[name]) for name in links)
+        }
+        found: dict[tuple[str, ...], set[str]] = defaultdict(set)
+        # Filters match every combination of their values. Sorting by parent keeps the surplus small.
+        for batch in iter_batches(sorted(possible), READ_BATCH_SIZE):
+            filters = {
+                name: values
+                for name in names
+                if (values := self._build_filter(kind, name, [possible[texts][name] for texts in batch]))
+            }
+            for node in await self._reader.find(kind.kind, self._select(kind.kind, names), filters):
+                if node.id not in self._removed and set(names).isdisjoint(self._changing.get(node.id, ())):
+                    found[tuple(self._encode_current(node, name) for name in names)].add(node.id)
+        return [sorted(found[texts]) for texts in encoded]
+
+    def _build_filter(self, kind: Kind, name: str, values: Sequence[Any]) -> list[Any]:
+        """Return the distinct values to filter by, or none if the destination cannot filter by all of them."""
+        if name in kind.relationships:
+            return sorted({str(peer) for value in values for peer in self.get_peer_ids(value)}) if all(values) else []
+        attribute = kind.attributes[name]
+        if attribute.kind in _UNFILTERABLE_KINDS or not all(isinstance(value, str | int) for value in values):
+            return []
+        return list(dict.fromkeys(normal_form(attribute, value, kind=kind.kind) for value in values))
+
+    def _encode(self, kind: Kind, name: str, value: Any) -> str:
+        """Return a text that is equal for equal values of a field."""
+        if name in kind.relationships:
+            return " ".join(sorted(map(str, self.get_peer_ids(value))))
+        with suppress(UnserializablePayloadValueError):  # No plan has such a value.
+            return canonical_json_text(normal_form(kind.attributes[name], value, kind=kind.kind))
+        return repr(value)
+
+    def _encode_current(self, node: ObservedObject, name: str) -> str:
+        if name in node.attributes:
+            return self._encode(self._schema.kinds[node.kind], name, node.attributes[name])
+        return " ".join(sorted({peer.id for peer in get_pointers(node, name)}))
+
+    def _select(self, name: str, fields: Iterable[str]) -> FieldSelection:
+        kind = self._schema.kinds[name]
+        readable = sorted(field for field in fields if is_readable(kind, field))
+        attributes = tuple(field for field in readable if field in kind.attributes)
+        links = [kind.relationships[field] for field in readable if field in kind.relationships]
+        return FieldSelection(
+            attributes=attributes,
+            one=tuple(link.name for link in links if link.cardinality == "one"),
+            many=tuple(link.name for link in links if link.cardinality == "many"),
+            origins=tuple(field for field in attributes if kind.attributes[field].optional),
+        )

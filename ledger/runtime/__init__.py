@@ -1,1 +1,0 @@
-"""Process plumbing: cancellation, resource limits, tracing, TLS and HTTP serving."""

@@ -1,0 +1,43 @@
+"""An in-memory Infrahub for demos, dry runs and tests.
+
+The sandbox is generated from a schema document (the response of ``GET /api/schema``). It imitates Infrahub 1.11,
+including its error messages, codes and quirks. The contract tests compare it with a real server.
+
+Simulated:
+
+* ``/api/schema``, ``/api/config`` and ``/api/info``.
+* Create, Update, Upsert and Delete for each kind, and RelationshipAdd and RelationshipRemove.
+* List queries with ids, human-friendly ids, filters, pagination and counts.
+* Creating, deleting, merging and rebasing branches, including conflicts.
+* A token with all permissions, a token without a role, and anonymous reads.
+* Validation, normalization, defaults, uniqueness, cascading deletes and the IP prefix tree.
+* Races between writes, if a fault holds one ``amid-write``. Otherwise writes run one at a time.
+
+Not simulated: diffs, reads of past states, accounts and roles, resource pools, what profiles and templates supply,
+computed attributes other than those of prefixes, custom ordering, events, webhooks, tasks, schema loading and
+persistence.
+
+:class:`SandboxFaults` injects faults into selected requests, and :class:`Journal` records every mutation received. Both
+are also available over HTTP under ``/sandbox``.
+"""
+
+from __future__ import annotations
+
+from scripts.servers.sandbox.app import Sandbox, create_app
+from scripts.servers.sandbox.faults import ActiveFault, FaultAnswer, FaultRule, SandboxFaults
+from scripts.servers.sandbox.journal import Journal, JournalEntry
+from scripts.servers.sandbox.server import serve
+from scripts.servers.sandbox.store.store import SandboxStore
+
+__all__ = [
+    "ActiveFault",
+    "FaultAnswer",
+    "FaultRule",
+    "Journal",
+    "JournalEntry",
+    "Sandbox",
+    "SandboxFaults",
+    "SandboxStore",
+    "create_app",
+    "serve",
+]

@@ -1,0 +1,111 @@
+"""The sandbox as an ASGI application."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Callable, Mapping
+from datetime import datetime
+from functools import cached_property
+from typing import Any
+
+from starlette.applications import Starlette
+from starlette.requests import Request
+from starlette.responses import JSONResponse, Response
+from starlette.routing import Route
+from starlette.types import ASGIApp, Receive, Scope, Send
+
+from scripts.servers.sandbox.admin import AdminRoutes, Authenticator, build_error_response
+from scripts.servers.sandbox.faults import SandboxFaults
+from scripts.servers.sandbox.graphql.execution import Engine
+from scripts.servers.sandbox.graphql_endpoint import GraphQLEndpoint
+from scripts.servers.sandbox.journal import Journal
+from scripts.servers.sandbox.responses import TransportMiddleware
+from scripts.servers.sandbox.store.store import DEFAULT_BRANCH, SandboxStore, utc_now
+
+VERSION = "1.11.9"
+"""The Infrahub version that the sandbox imitates and reports."""
+
+
+class Sandbox:
+    """The ASGI application, with its store, fault rules and journal."""
+
+    def __init__(
+        self, store: SandboxStore, *, token: str, reader_token: str | None = None, version: str = VERSION
+    ) -> None:
+        self.store = store
+        self.faults = SandboxFaults()
+        self.journal = Journal()
+        self._auth = Authenticator(token, reader_token)
+        self._version = version
+        endpoint = GraphQLEndpoint(Engine(store, version), self._auth, self.faults, self.journal)
+        admin = AdminRoutes(self._auth, self.faults, self.journal)
+        starlette = Starlette(
+            routes=[
+                Route("/graphql", endpoint, methods=["POST"]),
+                Route("/graphql/{branch:path}", endpoint, methods=["POST"]),
+                Route("/api/schema", self._get_schema, methods=["GET"]),
+                Route("/api/schema/summary", self._get_summary, methods=["GET"]),
+                Route("/api/config", self._get_config, methods=["GET"]),
+                Route("/api/info", self._get_info, methods=["GET"]),
+                *admin.build_routes(),
+            ],
+            exception_handlers={404: _handle_not_found},
+        )
+        self._app: ASGIApp = TransportMiddleware(starlette)
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Handle an ASGI request."""
+        await self._app(scope, receive, send)
+
+    async def _get_schema(self, request: Request) -> Response:
+        return self._check_access(request) or JSONResponse({**self.store.model.document, "main": self._hashes["main"]})
+
+    async def _get_summary(self, request: Request) -> Response:
+        return self._check_access(request) or JSONResponse(self._hashes)
+
+    def _check_access(self, request: Request) -> Response | None:
+        """Return an error response if the token or branch is invalid, otherwise None."""
+        if self._auth.identify(request) == "invalid":
+            return build_error_response(401, "Invalid token")
+        branch = request.query_params.get("branch", DEFAULT_BRANCH)
+        return None if branch in self.store.branches else build_error_response(400, f"Branch: {branch} not found.")
+
+    @cached_property
+    def _hashes(self) -> Mapping[str, Any]:
+        """Content hashes of the schema and of each kind, as in ``/api/schema/summary``."""
+        document = self.store.model.document
+        by_kind = {part: {raw["kind"]: _hash(raw) for raw in document[part]} for part in ("nodes", "generics")}
+        return {"main": _hash(by_kind), **by_kind}
+
+    async def _get_config(self, _request: Request) -> Response:
+        return JSONResponse({"main": {"docs_index_path": None}, "logging": {}, "analytics": {"enable": False}})
+
+    async def _get_info(self, _request: Request) -> Response:
+        return JSONResponse({"deployment_id": self.store.deployment_id, "version": self._version})
+
+
+def create_app(
+    schema_document: Mapping[str, Any],
+    *,
+    token: str,
+    reader_token: str | None = None,
+    seed: str | None = None,
+    clock: Callable[[], datetime] = utc_now,
+    version: str = VERSION,
+) -> Sandbox:
+    """Create a sandbox for a schema document in the format of ``GET /api/schema``.
+
+    Raises:
+        ConfigurationError: The document is invalid.
+    """
+    store = SandboxStore(schema_document, seed=seed, clock=clock)
+    return Sandbox(store, token=token, reader_token=reader_token, version=version)
+
+
+def _hash(content: Any) -> str:
+    return hashlib.md5(json.dumps(content, sort_keys=True).encode(), usedforsecurity=False).hexdigest()
+
+
+def _handle_not_found(request: Request, _error: Exception) -> Response:
+    return build_error_response(404, f"The requested endpoint {request.url.path} does not exist")

@@ -1,0 +1,105 @@
+"""Running a sandbox as an HTTP server."""
+
+from __future__ import annotations
+
+import json
+import signal
+import socket
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import uvicorn
+from starlette.types import ASGIApp
+
+from ledger.core.errors import ConfigurationError
+from ledger.core.http_server import get_listener_url, open_listener
+from scripts.servers.sandbox.app import create_app
+
+_KEEP_ALIVE_SECONDS = 5
+
+
+def load_schema_document(path: Path) -> Mapping[str, Any]:
+    """Read a schema document from a file.
+
+    Raises:
+        ConfigurationError: The file is unreadable or does not contain a JSON object.
+    """
+    try:
+        document = json.loads(path.read_bytes())
+    except OSError as exc:
+        raise _build_document_error(path, exc.strerror or str(exc)) from exc
+    except ValueError as exc:
+        raise _build_document_error(path, f"invalid JSON ({exc})") from exc
+    if not isinstance(document, dict):
+        raise _build_document_error(path, "not a JSON object")
+    return document
+
+
+def serve(
+    host: str,
+    port: int,
+    schema_path: Path,
+    token: str,
+    *,
+    seed: str | None = None,
+    started: Callable[[str], None] = lambda _url: None,
+) -> None:
+    """Serve a sandbox until SIGINT or SIGTERM, calling ``started`` with its URL once it accepts requests.
+
+    Raises:
+        ConfigurationError: The schema document is invalid, or the address is not available.
+    """
+    sandbox = create_app(load_schema_document(schema_path), token=token, seed=seed)
+    listener = open_listener(host, port)
+    _ForegroundServer(sandbox, lambda: started(get_listener_url(listener))).run(sockets=[listener])
+
+
+class SandboxServer(uvicorn.Server):
+    """A uvicorn server that logs nothing and calls ``ready`` after startup."""
+
+    def __init__(self, sandbox: ASGIApp, ready: Callable[[], None]) -> None:
+        super().__init__(
+            uvicorn.Config(
+                sandbox,
+                http="h11",
+                ws="none",
+                lifespan="off",
+                log_config=None,
+                access_log=False,
+                date_header=False,
+                server_header=False,
+                proxy_headers=False,
+                timeout_keep_alive=_KEEP_ALIVE_SECONDS,
+            )
+        )
+        self._ready = ready
+
+    async def startup(self, sockets: list[socket.socket] | None = None) -> None:
+        """Start serving, then call ``ready``."""
+        await super().startup(sockets)
+        self._ready()
+
+
+class _ForegroundServer(SandboxServer):
+    """Exits normally on SIGINT and SIGTERM, which uvicorn would otherwise raise again."""
+
+    @contextmanager
+    def capture_signals(self) -> Iterator[None]:
+        previous = {number: signal.signal(number, self.handle_exit) for number in (signal.SIGINT, signal.SIGTERM)}
+        try:
+            yield
+        finally:
+            for number, handler in previous.items():
+                signal.signal(number, handler)
+
+
+def _build_document_error(path: Path, reason: str) -> ConfigurationError:
+    return ConfigurationError(
+        f"Could not load the schema document {path}: {reason}.",
+        checked=f"the schema document {path}",
+        expected="a JSON object",
+        found=reason,
+        next_action="pass a file that contains the response of Infrahub's GET /api/schema",
+    )
