@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from ledger import destination
+from ledger.infrahub import destination
 from ledger.infrahub.destination import PeerResolver, PlannedWriteDestination
 from ledger.infrahub.peers import InfrahubPeerResolver
 from ledger.infrahub.write_surface import InfrahubWriteSurface
