@@ -402,14 +402,14 @@ MUTANTS = (
     ),
     Mutant(
         "Disconnect cancels an audit",
-        "ledger/api/routes/audit_streams.py",
+        "ledger/web/api/audit_streams.py",
         "            if not result.done():\n                job.cancel()\n",
         "",
         "tests/integration/api/test_audit_jobs.py::test_disconnect_cancels_job_and_frees_resources",
     ),
     Mutant(
         "Failed stream stays incomplete",
-        "ledger/api/routes/audit_streams.py",
+        "ledger/web/api/audit_streams.py",
         '"more_body": True})\n            return\n',
         '"more_body": True})\n',
         "tests/integration/api/test_audit_jobs.py::test_failed_stream_ends_with_problem",

@@ -26,10 +26,10 @@ import httpx
 from benchmarks.ledgers import SOURCE, record_runs
 from benchmarks.model import Case, Figure, RunOptions, Series, Target
 from benchmarks.server import ledger_server, open_connection
-from ledger.api.http.permissions import PERMISSIONS
-from ledger.dashboard.rendering.permissions import PAGE_PERMISSIONS
 from ledger.store.embedded.server import Dsns
 from ledger.store.projections import ProjectionStore
+from ledger.web.dashboard.permissions import PAGE_PERMISSIONS
+from ledger.web.permissions import PERMISSIONS
 
 _PROGRAM = (sys.executable, "-m", "ledger.cli.main")
 _REQUESTS = 60

@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 from typing import Any, cast
 
-from ledger.api.application import create_app
-from ledger.api.http.dependencies import ApiService
-from ledger.api.http.limits import StreamSlots
-from ledger.api.http.metrics import ApiMetrics
 from ledger.settings.api import ApiLimits
+from ledger.web.application import create_app
+from ledger.web.limits import StreamSlots
+from ledger.web.metrics import ApiMetrics
+from ledger.web.service import ApiService
 from scripts.paths import ROOT
 
 PAGE = ROOT / "docs/reference/openapi.json"

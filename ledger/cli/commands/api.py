@@ -77,12 +77,12 @@ async def run_server(
 ) -> None:
     """Print the address and how to log in, then serve the dashboard and the API until ``stop`` is set."""
     # Imported here so that the token commands do not load the web framework.
-    from ledger.api.serving import open_api, serve_until
     from ledger.app.queries.connections import Connections
     from ledger.app.submit import Submitter
     from ledger.audit.checkpoints.keys import KeyFolder
     from ledger.core.http_server import Certificate, get_listener_url, is_loopback
-    from ledger.dashboard.application import Dashboard
+    from ledger.web.dashboard.application import Dashboard
+    from ledger.web.server import open_api, serve_until
 
     settings, reporter = app.settings, app.context.reporter
     dsns = await app.context.get_dsns()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from playwright.async_api import Browser, Route
 
-from ledger.api.http.middleware import POLICY
+from ledger.web.middleware import POLICY
 from tests.e2e.browser.conftest import BROWSER_MARKS
 from tests.support.web.browser import NARROW, MonitoredPage, open_window
 

@@ -10,9 +10,6 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from ledger.api.application import list_endpoints
-from ledger.api.http.middleware import HEADERS
-from ledger.api.http.permissions import PERMISSIONS, PUBLIC_PATHS, Endpoint
 from ledger.app.tokens import TOKEN_PATTERN, Role, generate_token, hash_token, is_valid_token
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
@@ -21,6 +18,9 @@ from ledger.core.http_server import listen
 from ledger.plan.format.canonical import object_key
 from ledger.settings.api import ApiLimits
 from ledger.store.ledger import ApiLedger
+from ledger.web.application import list_endpoints
+from ledger.web.middleware import HEADERS
+from ledger.web.permissions import PERMISSIONS, PUBLIC_PATHS, Endpoint
 from tests.support.ledgers.recorded_runs import Recorder, make_plan
 from tests.support.ledgers.store import connection_to
 from tests.support.plans.committed import save

@@ -17,10 +17,6 @@ from unittest.mock import AsyncMock, Mock
 import httpx
 import pytest
 
-from ledger.api.http.auth import Authenticator
-from ledger.api.http.errors import AuditCancelledError
-from ledger.api.http.jobs import Job
-from ledger.api.routes import audit_streams
 from ledger.app.audit.binding import BindingAudit
 from ledger.app.queries.connections import AUDIT_APPLICATION_NAME
 from ledger.app.tokens import Role
@@ -30,6 +26,10 @@ from ledger.audit.model.errors import StoredPlanMissingError
 from ledger.events.catalog import RunStopped
 from ledger.settings.api import ApiLimits
 from ledger.store.ledger import Ledger
+from ledger.web.api import audit_streams
+from ledger.web.auth import Authenticator
+from ledger.web.errors import AuditCancelledError
+from ledger.web.jobs import Job
 from tests.support.ledgers.recorded_runs import Recorder, make_plan
 from tests.support.ledgers.store import connection_to, until
 from tests.support.web.api import BASE, Served, listening, served

@@ -11,11 +11,11 @@ from unittest.mock import AsyncMock
 import httpx
 import pytest
 
-from ledger.api.http import streaming
 from ledger.app.tokens import Role, generate_token
 from ledger.events.catalog import RunStopped
 from ledger.settings.api import ApiLimits
 from ledger.store.ledger import ApiLedger
+from ledger.web import streaming
 from tests.support.ledgers.recorded_runs import Recorder, make_plan
 from tests.support.ledgers.store import until
 from tests.support.web.api import BASE, Served, listening, served

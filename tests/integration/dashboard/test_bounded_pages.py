@@ -10,9 +10,9 @@ import pytest
 
 from ledger.app.queries.objects import ObjectReader
 from ledger.app.tokens import Role
-from ledger.dashboard.pages import objects as object_pages
-from ledger.dashboard.pages import workers as worker_pages
 from ledger.store.db.pool import Session
+from ledger.web.dashboard import objects as object_pages
+from ledger.web.dashboard import workers as worker_pages
 from tests.support.ledgers.dashboard_scenario import OBJECT_PAGES
 from tests.support.web.api import Served
 from tests.support.web.visitors import Visitor, visitor

@@ -11,11 +11,11 @@ from unittest.mock import AsyncMock
 import pytest
 from fastapi.routing import APIRoute
 
-from ledger.api.http.errors import TooManyRequestsError
-from ledger.api.http.middleware import HEADERS
 from ledger.app.tokens import Role
-from ledger.dashboard.application import ROUTERS
 from ledger.store.errors import LedgerUnavailableError
+from ledger.web.dashboard.application import ROUTERS
+from ledger.web.errors import TooManyRequestsError
+from ledger.web.middleware import HEADERS
 from tests.support.ledgers.dashboard_scenario import ENDLESS, REVERSED
 from tests.support.ledgers.events import URL
 from tests.support.servers.postgres import ROLES, PostgresServer, migrate_fully

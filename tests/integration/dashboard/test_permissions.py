@@ -8,9 +8,9 @@ import re
 
 import pytest
 
-from ledger.api.http.permissions import Endpoint
 from ledger.app.tokens import Role
-from ledger.dashboard.rendering.permissions import PAGE_PERMISSIONS, PUBLIC_PAGES
+from ledger.web.dashboard.permissions import PAGE_PERMISSIONS, PUBLIC_PAGES
+from ledger.web.permissions import Endpoint
 from tests.support.web.api import Served
 from tests.support.web.page_examples import EXAMPLES, list_page_endpoints
 from tests.support.web.visitors import visitor

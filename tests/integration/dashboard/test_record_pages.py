@@ -18,13 +18,13 @@ from ledger.app.tokens import Role
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.core.text import escape_text
-from ledger.dashboard.pages import events as event_pages
-from ledger.dashboard.pages import inbox as inbox_pages
-from ledger.dashboard.pages import objects as object_pages
 from ledger.events.catalog import NewEvent, PlanSealed, new_event
 from ledger.plan.format.canonical import object_key
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
+from ledger.web.dashboard import events as event_pages
+from ledger.web.dashboard import inbox as inbox_pages
+from ledger.web.dashboard import objects as object_pages
 from tests.support.ledgers.audit_scenario import TAG, create_audit_database
 from tests.support.ledgers.dashboard_scenario import HOSTILE, OBJECT_PAGES
 from tests.support.ledgers.store import connection_to

@@ -86,7 +86,7 @@ async def test_g03_refusal_stays_listed_after_resume(operator: Visitor, recordin
 
 
 async def test_refusals_are_paginated(operator: Visitor, recording: Recorder, monkeypatch: pytest.MonkeyPatch) -> None:
-    from ledger.dashboard.pages import inbox as inbox_pages
+    from ledger.web.dashboard import inbox as inbox_pages
 
     monkeypatch.setattr(inbox_pages, "REFUSED_PER_PAGE", 2)
     for number in range(4):

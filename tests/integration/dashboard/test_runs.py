@@ -11,7 +11,7 @@ import pytest
 from ledger.app.queries import reader as reading
 from ledger.app.queries.filters import OperationFilter, RunFilter
 from ledger.app.tokens import Role
-from ledger.dashboard.pages import runs as run_pages
+from ledger.web.dashboard import runs as run_pages
 from tests.support.web.api import BASE, Served
 from tests.support.web.visitors import Visitor, visitor
 

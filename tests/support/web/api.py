@@ -11,19 +11,19 @@ from typing import Any
 
 import httpx
 
-from ledger.api.application import PagesFactory
-from ledger.api.http.dependencies import ApiService
-from ledger.api.http.middleware import SecurityMiddleware
-from ledger.api.serving import open_api, serve_until
 from ledger.app.queries.connections import Connections
 from ledger.app.submit import Submitter
 from ledger.app.tokens import Role, generate_token
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.core.http_server import get_listener_url, listen
-from ledger.dashboard.application import Dashboard
 from ledger.settings.api import ApiLimits
 from ledger.settings.installation import Settings
 from ledger.store.ledger import ApiLedger
+from ledger.web.application import PagesFactory
+from ledger.web.dashboard.application import Dashboard
+from ledger.web.middleware import SecurityMiddleware
+from ledger.web.server import open_api, serve_until
+from ledger.web.service import ApiService
 
 BASE = "/api/v1"
 

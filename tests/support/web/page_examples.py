@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from ledger.api.http.permissions import Endpoint
-from ledger.dashboard.application import ROUTERS
+from ledger.web.dashboard.application import ROUTERS
+from ledger.web.permissions import Endpoint
 from tests.support.ledgers.dashboard_scenario import (
     ENDLESS,
     HOSTILE_RUN,

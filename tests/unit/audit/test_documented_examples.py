@@ -9,9 +9,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from ledger.api.http.permissions import BASE, PERMISSIONS
 from ledger.app.audit.service import Audit
 from ledger.cli.commands import COMMANDS
+from ledger.web.permissions import BASE, PERMISSIONS
 from scripts.paths import ROOT
 
 PAGE = (ROOT / "docs/how-to/audit.md").read_text(encoding="utf-8")

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from ledger.dashboard.rendering.assets import FOLDER as STATIC
-from ledger.dashboard.rendering.assets import Assets
-from ledger.dashboard.rendering.templating import FOLDER as TEMPLATES
-from ledger.dashboard.rendering.templating import create_environment
+from ledger.web.dashboard.assets import FOLDER as STATIC
+from ledger.web.dashboard.assets import Assets
+from ledger.web.dashboard.templating import FOLDER as TEMPLATES
+from ledger.web.dashboard.templating import create_environment
 from scripts.paths import ROOT
 
 VENDOR = STATIC / "vendor"

@@ -12,11 +12,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ledger.app.queries.models import BindingView, WriterView
-from ledger.dashboard.rendering.assets import Assets
-from ledger.dashboard.rendering.overview import get_destination_status
-from ledger.dashboard.rendering.run_view import build_progress_bar, list_changes, parse_refusal
-from ledger.dashboard.rendering.states import STATES
-from ledger.dashboard.rendering.templating import (
+from ledger.projections.binding_status import LifecycleEvent
+from ledger.web.dashboard.assets import Assets
+from ledger.web.dashboard.destinations import get_destination_status
+from ledger.web.dashboard.run_view import build_progress_bar, list_changes, parse_refusal
+from ledger.web.dashboard.states import STATES
+from ledger.web.dashboard.templating import (
     create_environment,
     format_age,
     format_datetime_input,
@@ -26,7 +27,6 @@ from ledger.dashboard.rendering.templating import (
     format_timestamp,
     href,
 )
-from ledger.projections.binding_status import LifecycleEvent
 from tests.support.ledgers.run_documents import make_run
 
 NOW = datetime(2026, 11, 30, 12, 0, tzinfo=UTC)

@@ -9,10 +9,10 @@ import pytest
 from ledger.app.queries.run_models import Progress
 from ledger.app.queries.runs import estimate_progress, parse_findings
 from ledger.app.queries.views import build_writer_process
-from ledger.dashboard.rendering.run_view import needs_new_plan, strip_next_action
 from ledger.infrahub.classification import TABLE, Row
 from ledger.store.queries.pages import LifecycleEvent
 from ledger.store.queries.timeline import WriterOpenedEvent
+from ledger.web.dashboard.run_view import needs_new_plan, strip_next_action
 from tests.support.ledgers.run_documents import make_run
 
 NOW = datetime(2026, 11, 30, 12, 0, tzinfo=UTC)

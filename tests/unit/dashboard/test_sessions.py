@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.api.http import sessions
-from ledger.api.http.sessions import Sessions, get_cookie_name, parse_session_cookie
+from ledger.web import sessions
+from ledger.web.sessions import Sessions, get_cookie_name, parse_session_cookie
 
 
 class _Clock:

@@ -11,10 +11,10 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 from consumers.service.metrics import ServiceMetrics
-from ledger.api.http.metrics import ApiMetrics
 from ledger.metrics import catalog
 from ledger.metrics.catalog import METRICS, get_metrics
 from ledger.metrics.declarations import Kind, Label, Meters, Metric, Process
+from ledger.web.metrics import ApiMetrics
 from scripts.docs.log_events import parse_modules_containing
 
 

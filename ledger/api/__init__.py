@@ -1,1 +1,0 @@
-"""The HTTP API: queries, commands and event streams."""

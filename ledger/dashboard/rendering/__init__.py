@@ -1,1 +1,0 @@
-"""Template rendering and view models."""

@@ -1,0 +1,1 @@
+"""The HTTP API and the dashboard, which ``apply-ledger serve`` runs."""
