@@ -34,7 +34,7 @@ class Mutant:
 MUTANTS = (
     Mutant(
         "a pass does not undo a revert",
-        "ledger/app/schedules/service.py",
+        "ledger/app/schedules.py",
         "if status.paused or status.applying:",
         "if status.applying:",
         "tests/integration/schedules/test_passes.py::test_revert_pauses_sync",
@@ -55,7 +55,7 @@ MUTANTS = (
     ),
     Mutant(
         "an altered plan is not offered for review",
-        "ledger/app/planning/reviews.py",
+        "ledger/app/reviews.py",
         "plan.problems or ",
         "",
         "tests/integration/dashboard/test_reviews.py::test_saved_plan_is_shown_unless_altered",
@@ -272,7 +272,7 @@ MUTANTS = (
     ),
     Mutant(
         "an undelivered notification is kept",
-        "ledger/app/notifications/notifier.py",
+        "ledger/app/notifications.py",
         "if sent := await self._send(outbox.pending[0], stop):",
         "if (sent := await self._send(outbox.pending[0], stop)) or True:",
         "tests/integration/notifications/test_notifier.py::test_message_is_kept_until_delivered",

@@ -18,7 +18,7 @@ from benchmarks.model import Figure, RunOptions, Series, Target, compute_ratio
 from benchmarks.server import ledger_server
 from consumers.freshness.monitor import FreshnessMonitor
 from ledger.app import Application
-from ledger.settings.installation import Settings
+from ledger.app.settings import Settings
 from tests.e2e.live.infrahub import LiveBranch
 from tests.support.plans.planning import entry, mapped, write_config
 

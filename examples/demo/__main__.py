@@ -20,7 +20,7 @@ from examples.demo.environment import (
     start_installation,
 )
 from ledger.app import Application, ApplyLedgerError, Policy
-from ledger.app.planning.plans import Plan
+from ledger.app.plans import Plan
 from ledger.app.tokens import Role
 
 NETBOX = CONFIGS / "netbox-demo.config.yml"

@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from ledger.app.application import Application
     from ledger.app.context import Reporter
-    from ledger.app.planning.documents import DocumentSource
+    from ledger.app.documents import DocumentSource
+    from ledger.app.settings import Settings, load_settings
     from ledger.core.errors import ApplyLedgerError
     from ledger.events.commit import Policy, PolicyChanges
-    from ledger.settings.installation import Settings, load_settings
 
 __all__ = [
     "Application",
@@ -34,12 +34,12 @@ __all__ = [
 _MODULES = {
     "Application": "ledger.app.application",
     "ApplyLedgerError": "ledger.core.errors",
-    "DocumentSource": "ledger.app.planning.documents",
+    "DocumentSource": "ledger.app.documents",
     "Policy": "ledger.events.commit",
     "PolicyChanges": "ledger.events.commit",
     "Reporter": "ledger.app.context",
-    "Settings": "ledger.settings.installation",
-    "load_settings": "ledger.settings.installation",
+    "Settings": "ledger.app.settings",
+    "load_settings": "ledger.app.settings",
 }
 
 if not TYPE_CHECKING:

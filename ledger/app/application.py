@@ -10,20 +10,20 @@ from typing import TYPE_CHECKING, Self
 import structlog
 
 from ledger.app.context import Context, Reporter
-from ledger.settings.installation import Settings, load_settings
+from ledger.app.settings import Settings, load_settings
 
 if TYPE_CHECKING:
     from ledger.app.approvals import Approvals
     from ledger.app.audit.service import Audit
     from ledger.app.database import Database
     from ledger.app.doctor import Doctor
-    from ledger.app.ownership.service import OwnershipService
-    from ledger.app.planning.plans import Plans
-    from ledger.app.planning.sync import Syncs
+    from ledger.app.ownership import OwnershipService
+    from ledger.app.plans import Plans
     from ledger.app.runs import Runs
-    from ledger.app.schedules.service import Schedules
+    from ledger.app.schedules import Schedules
     from ledger.app.service import ServiceRunner
     from ledger.app.simulation import Simulation
+    from ledger.app.sync import Syncs
     from ledger.app.tokens import Tokens
 
 
@@ -60,21 +60,21 @@ class Application:
     @cached_property
     def syncs(self) -> Syncs:
         """Set up a sync, or plan and apply it in one step."""
-        from ledger.app.planning.sync import Syncs
+        from ledger.app.sync import Syncs
 
         return Syncs(self.context)
 
     @cached_property
     def schedules(self) -> Schedules:
         """Show the status of syncs, and trigger or pause them."""
-        from ledger.app.schedules.service import Schedules
+        from ledger.app.schedules import Schedules
 
         return Schedules(self.context)
 
     @cached_property
     def plans(self) -> Plans:
         """Create and review plans."""
-        from ledger.app.planning.plans import Plans
+        from ledger.app.plans import Plans
 
         return Plans(self.context)
 
@@ -95,7 +95,7 @@ class Application:
     @cached_property
     def ownership(self) -> OwnershipService:
         """Read and change which source owns what."""
-        from ledger.app.ownership.service import OwnershipService
+        from ledger.app.ownership import OwnershipService
 
         return OwnershipService(self.context)
 

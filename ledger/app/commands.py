@@ -16,12 +16,12 @@ from urllib.parse import unquote, unquote_plus
 from pydantic import BaseModel, ConfigDict, Field, SecretStr
 
 from ledger.app.context import get_embedded_server
+from ledger.app.settings import Settings
 from ledger.app.tokens import TOKEN_PATTERN
 from ledger.core.errors import ApplyLedgerError, SecretInTextError, UsageError
 from ledger.events.commit import NAMESPACE, Policy, PolicyChanges
 from ledger.infrahub.redaction import Redactor
 from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.settings.installation import Settings
 from producers.config.loader import load_configuration
 from producers.config.settings import expand_variables, list_secrets
 

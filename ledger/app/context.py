@@ -14,11 +14,11 @@ from urllib.parse import parse_qsl, urlencode, urlsplit
 from platformdirs.unix import Unix
 from pydantic import SecretStr
 
+from ledger.app.settings import DestinationSettings, ImplicitDestination, Settings
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.infrahub.destination import DestinationReader
 from ledger.infrahub.settings import InfrahubSettings
-from ledger.settings.installation import DestinationSettings, ImplicitDestination, Settings
 from ledger.store.embedded.server import Dsns, EmbeddedPostgres, get_default_data_dir
 from ledger.store.ledger import ApiLedger
 

@@ -20,8 +20,9 @@ from ledger.app.context import (
     open_infrahub_connector,
     require_ledger,
 )
-from ledger.app.notifications.notifier import create_client
+from ledger.app.notifications import create_client
 from ledger.app.queries.errors import build_not_found_error
+from ledger.app.settings import DestinationSettings, SyncSettings
 from ledger.approvals.rules import validate_approval_kinds
 from ledger.core.diagnostics import Check, CheckResult, Diagnosis, failure, good, run_checks, skipped, warning
 from ledger.core.errors import ApplyLedgerError, UsageError
@@ -30,8 +31,6 @@ from ledger.core.text import format_count
 from ledger.events.approval_policy import ApprovalRules
 from ledger.infrahub.doctor import Validator, open_destination_checks
 from ledger.ownership.precedence import resolve_precedence
-from ledger.settings.installation import DestinationSettings
-from ledger.settings.syncs import SyncSettings
 from ledger.store.diagnostics import DatabaseDiagnostics
 from producers.config.binding import resolve_file_token
 from producers.config.loader import LoadedConfiguration, load_configuration

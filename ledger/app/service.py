@@ -17,8 +17,8 @@ from consumers.service.topics import TopicState, create_topics
 from consumers.writer.balancing import LoadBalancer
 from ledger.app.apply import create_writer
 from ledger.app.context import Context, get_embedded_server
-from ledger.app.notifications.notifier import Notifier
-from ledger.app.ownership.projector import OwnershipProjector
+from ledger.app.notifications import Notifier
+from ledger.app.projector import OwnershipProjector
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.plan.storage.private_copy import get_temp_folder
 from ledger.plan.storage.private_folder import remove_abandoned

@@ -25,9 +25,10 @@ from consumers.writer.admission.plan_checks import PlanChecks
 from consumers.writer.errors import DryRunRefusedError, StaleDryRunError
 from ledger.app.context import Context, build_infrahub_settings
 from ledger.app.lookup import find_run_directory, get_run_name, require_kind, select_binding
-from ledger.app.ownership.dry_run import predict_ownership_findings
-from ledger.app.planning.policy import describe_approval, predict_policy, read_rejections
+from ledger.app.ownership_check import predict_ownership_findings
 from ledger.app.planning.replan import SourceReplanner
+from ledger.app.policy import describe_approval, predict_policy, read_rejections
+from ledger.app.settings import DestinationSettings, Settings
 from ledger.app.submit import Submitter
 from ledger.approvals.rules import list_approval_reasons
 from ledger.audit.history.window import Bound, resolve_upper_bound
@@ -39,7 +40,6 @@ from ledger.infrahub.connection import open_reader
 from ledger.infrahub.destination import ObservedObject
 from ledger.plan.artifact.reader import PlanArtifact, parse_artifact, read_raw_artifact
 from ledger.plan.artifact.stored_operations import collect_removed, list_deletes
-from ledger.settings.installation import DestinationSettings, Settings
 from producers.runs.commit import build_commit
 from scripts.servers.sandbox.server import load_schema_document
 

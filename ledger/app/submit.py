@@ -29,12 +29,12 @@ from ledger.app.lookup import (
 from ledger.app.queries.errors import IdempotencyConflictError, build_not_found_error
 from ledger.app.queries.models import Receipt
 from ledger.app.queries.runs import build_open_command, is_served
+from ledger.app.settings import DestinationSettings
 from ledger.core import spans
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
 from ledger.plan.format.errors import DeletesNotAllowedError
-from ledger.settings.installation import DestinationSettings
 from ledger.store.queries import records
 from producers.config.binding import ADDRESS_VARIABLES, BRANCH_VARIABLE, DEFAULT_BRANCH
 from producers.runs.commit import build_commit, store_run

@@ -16,10 +16,10 @@ from typing import Annotated
 import typer
 from typer.exceptions import TyperException
 
-from ledger.cli.commands import LazyGroup
-from ledger.cli.terminal.invocation import Invocation
-from ledger.cli.terminal.output import print_error, stderr
-from ledger.cli.terminal.streams import prepare_streams
+from ledger.cli.invocation import Invocation
+from ledger.cli.output import print_error, stderr
+from ledger.cli.registry import LazyGroup
+from ledger.cli.streams import prepare_streams
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import EXIT_CODE_DESCRIPTIONS, ExitCode
 from ledger.core.resources import find_resource_error

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Self
 from pydantic import BaseModel, ConfigDict, Field, SecretStr, ValidationError, model_validator
 
 from ledger.core.errors import ConfigurationError
+from ledger.core.secret_files import read_secret_file
 from ledger.kafka.broker import TOPIC_NAME, BrokerSecurity, SaslMechanism, SecurityProtocol
-from ledger.settings.secret_files import read_secret_file
 
 if TYPE_CHECKING:
     from consumers.intake.settings import IntakeSettings

@@ -8,9 +8,10 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 
-from ledger.app.ownership.reports import DriftChecker
-from ledger.app.planning.reviews import Reviews
 from ledger.app.queries.connections import Connections, open_audit_ledger, open_reader, open_token_verifier
+from ledger.app.reports import DriftChecker
+from ledger.app.reviews import Reviews
+from ledger.app.settings import Settings
 from ledger.app.submit import Submitter
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.core.http_server import Certificate
@@ -18,7 +19,6 @@ from ledger.core.http_server import serve_until as serve_application
 from ledger.plan.storage.private_copy import get_temp_folder
 from ledger.plan.storage.private_folder import remove_abandoned
 from ledger.settings.api import ApiLimits
-from ledger.settings.installation import Settings
 from ledger.web.application import PagesFactory, create_app
 from ledger.web.jobs import JobPool
 from ledger.web.limits import StreamSlots

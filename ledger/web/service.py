@@ -14,17 +14,17 @@ from starlette.responses import Response
 
 from ledger.app.approvals import Approvals
 from ledger.app.context import Context
-from ledger.app.ownership.reports import DriftChecker
-from ledger.app.planning.reviews import Reviews
 from ledger.app.queries.cursors import MAX_LENGTH
 from ledger.app.queries.objects import ObjectReader
 from ledger.app.queries.reader import LedgerReader
-from ledger.app.schedules.service import Schedules
+from ledger.app.reports import DriftChecker
+from ledger.app.reviews import Reviews
+from ledger.app.schedules import Schedules
+from ledger.app.settings import Settings
 from ledger.app.submit import Submitter
 from ledger.app.tokens import Caller
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.settings.api import ApiLimits
-from ledger.settings.installation import Settings
 from ledger.web.errors import ReadOnlyServerError
 from ledger.web.jobs import JobPool
 from ledger.web.limits import MAX_PAGE, StreamSlots

@@ -11,8 +11,8 @@ import typer.main
 import yaml
 from compose_spec import PyCompose
 
+from ledger.app.settings import load_settings
 from ledger.cli.main import build_cli
-from ledger.settings.installation import load_settings
 from scripts.paths import ROOT
 
 TEXT = re.sub(r"(?m)^ *#.*$", "", (ROOT / "docker-compose.yml").read_text(encoding="utf-8"))

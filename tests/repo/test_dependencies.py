@@ -41,4 +41,4 @@ def test_imported_packages_are_declared() -> None:
     undeclared = {
         (path, top) for path, top in imported if not declared & {_normalize(name) for name in distributions[top]}
     }
-    assert undeclared == {("ledger/app/notifications/notifier.py", "apprise")}  # An extra, imported on first use.
+    assert undeclared == {("ledger/app/notifications.py", "apprise")}  # An extra, imported on first use.

@@ -14,11 +14,11 @@ from typing import Any, get_args
 import pytest
 import yaml
 
+from ledger.app.settings import PREFIX, Settings, load_settings
 from ledger.cli.main import main
 from ledger.core.exit_codes import ExitCode
 from ledger.metrics.catalog import METRICS
 from ledger.metrics.declarations import Metric
-from ledger.settings.installation import PREFIX, Settings, load_settings
 from ledger.store.queries.syncs import SyncState
 from scripts.paths import ROOT
 

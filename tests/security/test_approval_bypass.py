@@ -19,6 +19,7 @@ from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.app.approvals import Approvals
 from ledger.app.context import Context
+from ledger.app.settings import Settings
 from ledger.app.submit import Submitter
 from ledger.app.tokens import Role, Tokens, generate_token, hash_token
 from ledger.core.errors import UsageError
@@ -28,7 +29,6 @@ from ledger.infrahub.connection import InfrahubOpener
 from ledger.kafka.commit_message import encode_commit
 from ledger.plan import read_saved_plan
 from ledger.review.changes import get_field_changes
-from ledger.settings.installation import Settings
 from ledger.store import errors
 from ledger.store.ledger import ApiLedger
 from ledger.store.queries.records import MessageLocation

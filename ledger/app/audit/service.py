@@ -24,7 +24,7 @@ from ledger.app.audit.models import (
 )
 from ledger.app.context import Context, describe_ledger
 from ledger.app.lookup import find_run_binding, parse_run_id, parse_url_option, select_binding, select_bindings
-from ledger.app.ownership.projector import get_projected_ledger
+from ledger.app.projector import get_projected_ledger
 from ledger.audit.checkpoints.keys import KeyFolder, load_trusted_keys
 from ledger.audit.checkpoints.note_files import publish_and_save
 from ledger.audit.checkpoints.proof_check import MAX_PROOF_BYTES, ProofReport, check_proof

@@ -19,9 +19,9 @@ from tempfile import TemporaryDirectory
 
 from consumers.freshness.errors import FreshnessUnavailableError
 from ledger.app.context import Context, build_infrahub_settings, get_schema_cache, open_infrahub_connector
-from ledger.app.ownership.service import OwnershipService
-from ledger.app.planning.documents import plan_document
-from ledger.app.planning.policy import read_rejection_notes
+from ledger.app.documents import plan_document
+from ledger.app.ownership import OwnershipService
+from ledger.app.policy import read_rejection_notes
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import PlanCommit

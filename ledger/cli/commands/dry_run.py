@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from ledger.cli.terminal.usage import allow_only, require_with
+from ledger.cli.options import allow_only, require_with
 
 _PANEL = "Dry run"
 _DESTINATION_OPTIONS = ("--url", "--branch", "--allow-destination-change")

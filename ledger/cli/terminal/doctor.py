@@ -8,7 +8,7 @@ from typing import Any
 from rich.table import Table
 from rich.text import Text
 
-from ledger.cli.terminal.output import get_stdout_console
+from ledger.cli.output import get_stdout_console
 from ledger.core.diagnostics import CheckResult, Verdict
 from ledger.core.text import shorten_text
 from ledger.review.page import Page

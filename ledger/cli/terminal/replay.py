@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from ledger.cli.terminal.output import OutputFormat, format_timestamp, stderr, write_rows
+from ledger.cli.output import OutputFormat, format_timestamp, stderr, write_rows
 from ledger.core.text import escape_text
 from ledger.plan.format.describe import format_name
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from rich.table import Table
 from rich.text import Text
 
-from ledger.cli.terminal.output import (
+from ledger.cli.output import (
     OutputFormat,
     get_stdout_console,
     print_line,

@@ -17,7 +17,7 @@ from ledger.audit.checkpoints.proof_check import ProofReport
 from ledger.audit.model.report import LEVEL_UNITS, Status, VerifyReport
 from ledger.audit.verification.compare import Difference
 from ledger.audit.verification.topic import TopicAudit
-from ledger.cli.terminal.output import (
+from ledger.cli.output import (
     OutputFormat,
     format_timestamp,
     get_stdout_console,

@@ -9,9 +9,7 @@ from fastapi import APIRouter, Query, Request
 from pydantic import Field
 from starlette.responses import Response
 
-from ledger.app.ownership.conflicts import list_conflicts
-from ledger.app.ownership.convergence import list_not_converging
-from ledger.app.ownership.views import ConflictView, DriftView, WriteView
+from ledger.app.drift import ConflictView, DriftView, WriteView, list_conflicts, list_not_converging
 from ledger.app.queries import models
 from ledger.app.queries.cursors import decode_cursor, encode_cursor
 from ledger.web.api.runs import KindName

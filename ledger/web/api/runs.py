@@ -8,10 +8,10 @@ from fastapi import APIRouter, Query, Request
 from pydantic import Field
 from starlette.responses import Response
 
-from ledger.app.planning.reviews import PlanReview, ReviewFilter
 from ledger.app.queries import models, run_models
 from ledger.app.queries.cursors import UtcDatetime
 from ledger.app.queries.filters import OperationFilter, RunFilter
+from ledger.app.reviews import PlanReview, ReviewFilter
 from ledger.web.permissions import BASE
 from ledger.web.service import BindingId, CurrentCaller, Ordinal, Page, Paging, RunIdPath, Service, respond
 

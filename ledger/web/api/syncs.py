@@ -8,7 +8,7 @@ from fastapi import APIRouter, Path, Request
 from starlette.responses import Response
 
 from ledger.app.commands import PauseRequest
-from ledger.app.schedules.service import SyncStatus
+from ledger.app.schedules import SyncStatus
 from ledger.app.tokens import Role
 from ledger.web.permissions import BASE
 from ledger.web.service import CurrentCaller, Service, respond

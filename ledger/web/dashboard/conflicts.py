@@ -9,8 +9,7 @@ from fastapi import Query as Parameters
 from pydantic import Field
 from starlette.responses import Response
 
-from ledger.app.ownership.conflicts import list_conflicts
-from ledger.app.ownership.convergence import list_not_converging
+from ledger.app.drift import list_conflicts, list_not_converging
 from ledger.web.dashboard.objects import parse_reference
 from ledger.web.dashboard.rendering import Query, Renderer
 

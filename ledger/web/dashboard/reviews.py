@@ -10,8 +10,8 @@ from pydantic import BaseModel, SecretStr
 from starlette.responses import RedirectResponse, Response
 
 from ledger.app.context import Context
-from ledger.app.planning.plans import Plans
-from ledger.app.planning.reviews import ReviewFilter
+from ledger.app.plans import Plans
+from ledger.app.reviews import ReviewFilter
 from ledger.core.errors import ApplyLedgerError
 from ledger.web.dashboard.commands import CommitForm, render_form
 from ledger.web.dashboard.rendering import CsrfCheck, PageRenderer, Query, Renderer

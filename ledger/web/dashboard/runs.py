@@ -10,11 +10,11 @@ from fastapi import Query as Parameters
 from pydantic import AfterValidator, Field
 from starlette.responses import Response
 
-from ledger.app.planning.reviews import ReviewFilter
 from ledger.app.queries.cursors import MAX_LENGTH, to_utc
 from ledger.app.queries.filters import OperationFilter, RunFilter
 from ledger.app.queries.models import OutcomeName
 from ledger.app.queries.run_models import RunStateName
+from ledger.app.reviews import ReviewFilter
 from ledger.audit.history.timeline import format_policy
 from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import StoredEvent

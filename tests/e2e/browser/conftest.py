@@ -11,9 +11,9 @@ import pytest_asyncio
 from playwright.async_api import Browser, BrowserContext
 
 from ledger.app.context import Context
+from ledger.app.settings import DestinationSettings, Settings
 from ledger.app.submit import Submitter
 from ledger.app.tokens import Role
-from ledger.settings.installation import DestinationSettings, Settings
 from ledger.store.ledger import ApiLedger
 from tests.support.ledgers.dashboard_scenario import create_dashboard_database
 from tests.support.ledgers.recorded_runs import BINDING

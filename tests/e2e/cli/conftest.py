@@ -3,52 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import re
-import shutil
 import signal
 import subprocess
-import tempfile
 import time
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from ledger.core.binding import DestinationBinding
 from ledger.store.embedded.server import EmbeddedPostgres
 from ledger.store.ledger import Ledger
-from scripts.paths import ROOT
-from tests.support.harness.cli import TOKEN, CommandLine, InProcessCli
-from tests.support.servers.sandbox import RunningSandbox
-
-SCHEMA = ROOT / "examples/data/schema-api.json"
-
-
-@pytest.fixture(scope="package")
-def cli_sandbox() -> Iterator[RunningSandbox]:
-    with RunningSandbox(SCHEMA, token=TOKEN) as sandbox:
-        yield sandbox
-
-
-@pytest.fixture(scope="package")
-def cli_database() -> Iterator[Path]:
-    # The server's account must be able to enter every parent folder, which rules out tmp_path under root.
-    folder = Path(tempfile.mkdtemp(prefix="apply-ledger-cli-"))
-    os.chmod(folder, 0o755)
-    yield folder / "ledger"
-    asyncio.run(EmbeddedPostgres(folder / "ledger").stop())
-    shutil.rmtree(folder)
-
-
-@pytest.fixture
-def cli(
-    request: pytest.FixtureRequest, tmp_path: Path, cli_sandbox: RunningSandbox, cli_database: Path
-) -> Iterator[CommandLine]:
-    branch = re.sub(r"[^a-z0-9]+", "-", request.node.name.lower())[:60].strip("-")
-    cli_sandbox.store.create_branch(branch)
-    yield CommandLine(tmp_path, cli_sandbox, branch, cli_database)
-    cli_sandbox.faults.clear()
+from tests.support.harness.cli import CommandLine, InProcessCli
 
 
 @pytest.fixture

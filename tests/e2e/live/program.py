@@ -12,9 +12,7 @@ from typing import Any
 from ledger.plan.artifact.reader import PlanArtifact, load_plan_artifact
 from ledger.plan.format.model import PlannedOperation
 from tests.e2e.live.infrahub import LiveBranch
-from tests.support.harness.fork_server import get_fork_server
-
-_COMMAND_TIMEOUT = 3600.0  # Seconds; enough for a full inventory.
+from tests.support.harness.cli import run_main
 
 
 @dataclass(frozen=True)
@@ -111,7 +109,7 @@ class LiveProgram:
 
     def _run(self, *arguments: str, code: int = 0, as_json: bool = True) -> str:
         command = (*arguments, "--output", "json") if as_json else arguments
-        result = get_fork_server().run(command, cwd=self.folder, env=self.environment, timeout=_COMMAND_TIMEOUT)
+        result = run_main(command, cwd=self.folder, env=self.environment)
         if result.returncode != code:
             output = result.stderr + result.stdout[:6000]
             raise AssertionError(f"apply-ledger {' '.join(arguments)} ended with {result.returncode}\n{output}")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ledger.settings.installation import Settings
+from ledger.app.settings import Settings
 from tests.support.ledgers.audit_scenario import create_audit_database
 from tests.support.ledgers.recorded_runs import Recorder, make_plan, recorder
 from tests.support.servers.postgres import PostgresServer

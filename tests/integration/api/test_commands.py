@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from ledger.app.context import Context
+from ledger.app.settings import DestinationSettings, Settings
 from ledger.app.submit import Submitter
 from ledger.app.tokens import Role
 from ledger.events.commit import Policy
-from ledger.settings.installation import DestinationSettings, Settings
 from ledger.store.ledger import ApiLedger
 from tests.integration.api.conftest import record_sample_runs
 from tests.support.ledgers.recorded_runs import BINDING, Recorder, make_plan

@@ -26,12 +26,12 @@ from schemathesis.specs.openapi.checks import (
 )
 
 from ledger.app.context import Context
+from ledger.app.settings import DestinationSettings, Settings
 from ledger.app.submit import Submitter
 from ledger.app.tokens import Role
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.plan.format.canonical import object_key
-from ledger.settings.installation import DestinationSettings, Settings
 from ledger.store.ledger import ApiLedger
 from tests.integration.api.conftest import record_sample_runs
 from tests.support.ledgers.recorded_runs import BINDING, make_plan, recorder

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 from pydantic import SecretStr
 
-from ledger.app.ownership.remote import fetch_ownership, fetch_rejections
+from ledger.app.remote import fetch_ownership, fetch_rejections
+from ledger.app.settings import Settings
 from ledger.app.tokens import Role
 from ledger.approvals.fingerprint import fingerprint_operation
 from ledger.core.errors import ConfigurationError
-from ledger.settings.installation import Settings
 from ledger.store.errors import LedgerUnavailableError
 from tests.support.ledgers.recorded_runs import Recorder, make_plan
 from tests.support.web.api import Served, listening

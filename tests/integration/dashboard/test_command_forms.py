@@ -12,10 +12,10 @@ import pytest
 
 from ledger.app.context import Context
 from ledger.app.queries.reader import LedgerReader
+from ledger.app.settings import DestinationSettings, Settings
 from ledger.app.submit import Submitter
 from ledger.app.tokens import Role
 from ledger.events.commit import PlanCommit, Policy
-from ledger.settings.installation import DestinationSettings, Settings
 from ledger.store.errors import LedgerUnavailableError
 from ledger.store.ledger import ApiLedger
 from tests.integration.api.conftest import record_sample_runs

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from ledger.app.context import Context
+from ledger.app.settings import Settings
 from ledger.app.submit import Submitter
 from ledger.app.tokens import Role
 from ledger.events.catalog import ApprovalRequested
 from ledger.events.commit import Policy
-from ledger.settings.installation import Settings
 from ledger.store.ledger import ApiLedger
 from tests.support.ledgers.audit_scenario import commit, make_covered_plan, tag
 from tests.support.ledgers.recorded_runs import recorder
@@ -102,7 +102,7 @@ async def test_saved_plan_is_shown_unless_altered(waiting: Served, tmp_path: Pat
 async def test_empty_passes_do_not_crowd_out_saved_plans(
     waiting: Served, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ledger.app.planning.reviews.MAX_SAVED_PLANS", 1)
+    monkeypatch.setattr("ledger.app.reviews.MAX_SAVED_PLANS", 1)
     save(tmp_path, "1-saved", [tag("red")])
     save(tmp_path, "2-empty", [])
     assert await waiting.service.reviews.list_saved() == ["sync/1-saved"]

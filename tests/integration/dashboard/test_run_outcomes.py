@@ -9,10 +9,10 @@ from collections.abc import AsyncIterator
 import pytest
 
 from ledger.app.context import Context
+from ledger.app.settings import DestinationSettings, Settings
 from ledger.app.submit import Submitter
 from ledger.app.tokens import Role
 from ledger.events.catalog import Body, NewEvent, OperationApplied, OperationFailed, RunEnded, new_event
-from ledger.settings.installation import DestinationSettings, Settings
 from ledger.store.ledger import ApiLedger
 from ledger.store.queries.records import CommandState, InFlight
 from tests.support.ledgers.events import BRANCH, URL

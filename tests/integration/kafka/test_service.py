@@ -16,10 +16,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from scripts.servers.kafka_broker import KafkaCluster, free_ports
 from scripts.servers.sandbox.faults import FaultRule
-from tests.e2e.cli.conftest import cli, cli_database, cli_sandbox
 from tests.support.harness.cli import SHORT_LEASE_VARIABLES, CommandLine
-
-__all__ = ["cli", "cli_database", "cli_sandbox"]
 
 pytestmark = [pytest.mark.integration, pytest.mark.broker]
 

@@ -12,10 +12,9 @@ from typing import Any
 import pytest
 
 from ledger.app import Application
-from ledger.app.notifications.notifier import Notifier
+from ledger.app.notifications import Notifier
+from ledger.app.settings import DestinationSettings, NotificationSettings, load_settings
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
-from ledger.settings.installation import DestinationSettings, load_settings
-from ledger.settings.notifications import NotificationSettings
 from tests.integration.producers.conftest import app as app
 from tests.integration.producers.conftest import sandbox as sandbox
 from tests.support.harness.cli import CONFIGURATION
@@ -166,7 +165,7 @@ async def test_hanging_receiver_blocks_nothing(app: Application, webhook: Webhoo
 async def test_message_of_killed_worker_is_sent_when_its_lock_expires(
     app: Application, webhook: Webhook, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ledger.app.notifications.notifier.LOCK_SECONDS", 0)
+    monkeypatch.setattr("ledger.app.notifications.LOCK_SECONDS", 0)
     await poll(app)
     await fail_pass(app)
     webhook.responding.clear()

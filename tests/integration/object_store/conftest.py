@@ -7,11 +7,10 @@ from collections.abc import Iterator
 import pytest
 
 from ledger.plan.artifact.object_store import ObjectStore
-from tests.e2e.cli.conftest import cli, cli_database, cli_sandbox
 from tests.integration.writer.conftest import branch, real, sandbox
 from tests.support.servers.s3_server import S3Server, s3_server
 
-__all__ = ["branch", "cli", "cli_database", "cli_sandbox", "real", "sandbox"]
+__all__ = ["branch", "real", "sandbox"]
 
 
 @pytest.fixture(scope="package")

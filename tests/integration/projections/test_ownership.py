@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from ledger.app.ownership import projector
+from ledger.app import projector
 from ledger.audit.export.verifier import verify_export
 from ledger.audit.export.writer import export_binding
 from ledger.audit.model.report import Level, Status

@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 from typing import Any, cast
 
-from ledger.app.planning.revert import plan_revert
+from ledger.app.revert import plan_revert
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.infrahub.connection import open_reader

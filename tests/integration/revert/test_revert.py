@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ledger.app.ownership.transfer import DestinationBusyError
+from ledger.app.transfer import DestinationBusyError
 from ledger.core.errors import UsageError
 from ledger.plan.artifact.writer import write_plan_artifact
 from ledger.plan.format.canonical import canonical_json_bytes

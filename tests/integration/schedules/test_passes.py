@@ -14,13 +14,13 @@ import pytest
 from pydantic import SecretStr
 
 from ledger.app import Application, ApplyLedgerError, Policy, load_settings
-from ledger.app.planning.reviews import Reviews
-from ledger.app.schedules import service
-from ledger.app.schedules.service import SyncStatus
+from ledger.app import schedules as service
+from ledger.app.reviews import Reviews
+from ledger.app.schedules import SyncStatus
+from ledger.app.settings import DestinationSettings
 from ledger.app.submit import Submitter
 from ledger.app.tokens import Role
 from ledger.events.approval_policy import ApprovalRules
-from ledger.settings.installation import DestinationSettings
 from scripts.paths import ROOT
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.cli import TOKEN, CommandLine, _check_server

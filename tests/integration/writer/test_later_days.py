@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from consumers.simulation.restore_test import run_restore_test
+from ledger.app.settings import DestinationSettings, Settings
 from ledger.app.tokens import Role
 from ledger.audit.history.objects import load_history, require_histories
 from ledger.audit.history.state import iter_states
 from ledger.plan.format.model import PlannedOperation
-from ledger.settings.installation import DestinationSettings, Settings
 from ledger.store.ledger import Ledger
 from tests.support.harness.real_writer import TOKEN, RealWriter, settings_for
 from tests.support.plans.committed import commit_of, cover, in_order, save

@@ -10,7 +10,7 @@ import pytest
 
 from consumers.writer.errors import WriterConfigurationError
 from consumers.writer.runs import RunOutcome
-from ledger.app.ownership.transfer import DestinationBusyError, build_transfer_event, transfer_ownership
+from ledger.app.transfer import DestinationBusyError, build_transfer_event, transfer_ownership
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.events.precedence import Precedence

@@ -81,7 +81,7 @@ class Cluster:
             assert worker.poll() is None, "a worker exited"
             for child in psutil.Process(worker.pid).children():
                 with suppress(psutil.NoSuchProcess):
-                    if "ledger.scheduler.process" in (command := child.cmdline()):
+                    if "ledger.app.pass_process" in (command := child.cmdline()):
                         self.passes[child] = command[-1]
         alive = {process: name for process, name in self.passes.items() if is_alive(process)}
         self.ended += len(self.passes) - len(alive)

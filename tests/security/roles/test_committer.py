@@ -13,9 +13,9 @@ import pytest
 
 from ledger.app.context import Context
 from ledger.app.doctor import Doctor
+from ledger.app.settings import Settings
 from ledger.events.catalog import PlanCommitted
 from ledger.events.commit import PlanCommit, Policy
-from ledger.settings.installation import Settings
 from ledger.store.ledger import ApiLedger, Ledger
 from tests.security.roles.conftest import RUN, rolled_back
 from tests.support.fakes.doctor_infrahub import TOKEN, serve_doctor_infrahub

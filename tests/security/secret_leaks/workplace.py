@@ -12,8 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.security.secret_leaks import canaries
-from tests.support.harness.cli import SHORT_LEASE_VARIABLES
-from tests.support.harness.fork_server import get_fork_server
+from tests.support.harness.cli import SHORT_LEASE_VARIABLES, run_main
 
 PROGRAM = (sys.executable, "-X", "faulthandler", "-m", "ledger.cli.main")
 
@@ -126,9 +125,7 @@ class Workplace:
 
     def call(self, *command: str, **environment: str) -> int:
         """Run a command and return its exit code."""
-        result = get_fork_server().run(
-            ("-v", *command), cwd=self.folder, env={**self.environment, **environment}, timeout=90
-        )
+        result = run_main(("-v", *command), cwd=self.folder, env={**self.environment, **environment})
         self.record(" ".join(command), result.stdout.encode(), result.stderr.encode())
         return result.returncode
 

@@ -1,26 +1,39 @@
-"""Runners for the command line: in a subprocess or in the test process."""
+"""Runners for the command line, and the ``cli`` fixture.
+
+Commands run in the test process. Use :meth:`CommandLine.start` only to test signals or concurrent processes.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import io
 import json
 import os
+import shutil
 import subprocess
 import sys
-from collections.abc import Mapping
+import tempfile
+import threading
+import uuid
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
+import structlog
 
 from ledger.cli.main import main
 from ledger.store.db import pool as session
 from ledger.store.db.connect import check_server
-from tests.support.harness.fork_server import get_fork_server
+from ledger.store.embedded.server import EmbeddedPostgres
+from scripts.paths import ROOT
 from tests.support.servers.sandbox import RunningSandbox
 
 PROGRAM = (sys.executable, "-m", "ledger.cli.main")
+SCHEMA = ROOT / "examples/data/schema-api.json"
 TOKEN = "canary-1f6b2c90-token"  # Must never appear in any output.
 
 CONFIGURATION = """
@@ -42,9 +55,56 @@ SHORT_LEASE_VARIABLES = {"APPLY_LEDGER_WRITER__LEASE_TTL": "8", "APPLY_LEDGER_WR
 """Variables for a test that waits until a request times out or the lease expires. They allow for the margin of 1 s."""
 
 
+class _Terminal(io.TextIOWrapper):
+    def isatty(self) -> bool:
+        return True
+
+
+def run_main(
+    arguments: Sequence[str], *, cwd: Path, env: Mapping[str, str], stdin: str = "", terminal: bool = False
+) -> subprocess.CompletedProcess[str]:
+    """Call ``main()`` in this process, with its own folder, environment and streams.
+
+    These belong to the whole process, so a call from another thread starts a new interpreter instead.
+    """
+    if threading.current_thread() is not threading.main_thread():
+        command = [*PROGRAM, *arguments]
+        return subprocess.run(command, cwd=cwd, env=env, input=stdin, capture_output=True, text=True, check=False)
+    out, err = io.BytesIO(), io.BytesIO()
+    streams: dict[str, Any] = {
+        "stdin": (_Terminal if terminal else io.TextIOWrapper)(io.BytesIO(stdin.encode()), encoding="utf-8"),
+        "stdout": io.TextIOWrapper(out, encoding="utf-8", errors="backslashreplace", write_through=True),
+        "stderr": io.TextIOWrapper(err, encoding="utf-8", errors="backslashreplace", write_through=True),
+    }
+    with (
+        contextlib.chdir(cwd),
+        mock.patch.dict(os.environ, env, clear=True),
+        mock.patch.multiple(sys, **streams),
+        _hide_running_loop(),
+    ):
+        try:
+            code = main(arguments)
+        finally:
+            structlog.reset_defaults()
+    return subprocess.CompletedProcess(arguments, code, out.getvalue().decode(), err.getvalue().decode())
+
+
+@contextlib.contextmanager
+def _hide_running_loop() -> Iterator[None]:
+    """Let a command start its own event loop inside an async test, whose loop waits meanwhile."""
+    loop = asyncio._get_running_loop()
+    asyncio._set_running_loop(None)
+    try:
+        yield
+    finally:
+        asyncio._set_running_loop(loop)
+        if loop is not None:
+            asyncio.set_event_loop(loop)
+
+
 @dataclass
 class CommandLine:
-    """Runs commands in subprocesses, in a folder with a source of tags."""
+    """Runs commands in a folder with a source of tags."""
 
     folder: Path
     sandbox: RunningSandbox
@@ -100,7 +160,7 @@ class CommandLine:
 
     def run(self, *arguments: str, **environment: str) -> subprocess.CompletedProcess[str]:
         """Run a command, and check that it prints neither the token nor a traceback."""
-        result = get_fork_server().run(arguments, cwd=self.folder, env={**self.environment, **environment}, timeout=90)
+        result = run_main(arguments, cwd=self.folder, env={**self.environment, **environment})
         assert TOKEN not in result.stdout + result.stderr
         assert "Traceback" not in result.stderr, result.stderr
         return result
@@ -186,3 +246,30 @@ class CommandOnLedger:
             captured = self.capsys.readouterr()
         assert exit_code == code, captured.err
         return captured.out
+
+
+@pytest.fixture(scope="session")
+def cli_sandbox() -> Iterator[RunningSandbox]:
+    """Run the sandbox that all command-line tests share."""
+    with RunningSandbox(SCHEMA, token=TOKEN) as sandbox:
+        yield sandbox
+
+
+@pytest.fixture(scope="session")
+def cli_database() -> Iterator[Path]:
+    """Yield the folder of the embedded database that all command-line tests share."""
+    # The server's account must be able to enter every parent folder, which rules out tmp_path under root.
+    folder = Path(tempfile.mkdtemp(prefix="apply-ledger-cli-"))
+    os.chmod(folder, 0o755)
+    yield folder / "ledger"
+    asyncio.run(EmbeddedPostgres(folder / "ledger").stop())
+    shutil.rmtree(folder)
+
+
+@pytest.fixture
+def cli(tmp_path: Path, cli_sandbox: RunningSandbox, cli_database: Path) -> Iterator[CommandLine]:
+    """Yield a command line with its own folder and its own branch, and therefore its own binding."""
+    branch = f"test-{uuid.uuid4().hex[:12]}"
+    cli_sandbox.store.create_branch(branch)
+    yield CommandLine(tmp_path, cli_sandbox, branch, cli_database)
+    cli_sandbox.faults.clear()

@@ -12,12 +12,12 @@ from typing import Any
 import httpx
 
 from ledger.app.queries.connections import Connections
+from ledger.app.settings import Settings
 from ledger.app.submit import Submitter
 from ledger.app.tokens import Role, generate_token
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.core.http_server import get_listener_url, listen
 from ledger.settings.api import ApiLimits
-from ledger.settings.installation import Settings
 from ledger.store.ledger import ApiLedger
 from ledger.web.application import PagesFactory
 from ledger.web.dashboard.application import Dashboard

@@ -13,8 +13,8 @@ from consumers.freshness.errors import STALE_CODES
 from consumers.writer import errors as writer_errors
 from consumers.writer.errors import DispatchRefusedError, LeaseLostError
 from ledger.app import apply
-from ledger.cli.terminal.progress import TerminalReporter
-from ledger.cli.terminal.runs import OVERRIDE_OPTIONS, show_result, suggest_commands
+from ledger.cli.progress import TerminalReporter
+from ledger.cli.runs import OVERRIDE_OPTIONS, show_result, suggest_commands
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.infrahub.errors import DestinationReadError
 from ledger.plan.format.errors import DeletesNotAllowedError

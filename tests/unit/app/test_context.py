@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from ledger.app.context import LedgerMissingError, require_ledger
-from ledger.settings.installation import Settings
+from ledger.app.settings import Settings
 
 
 @pytest.mark.rules("G11")

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from ledger.app.commands import validate_command
+from ledger.app.settings import DestinationSettings, Settings
 from ledger.core.errors import SecretInTextError
-from ledger.settings.installation import DestinationSettings, Settings
 from tests.support.harness.cli import CONFIGURATION
 from tests.support.plans.planning import entry, mapped, write_config
 

@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from ledger.app.audit.service import Audit
-from ledger.cli.commands import COMMANDS
+from ledger.cli.registry import COMMANDS
 from ledger.web.permissions import BASE, PERMISSIONS
 from scripts.paths import ROOT
 

@@ -10,8 +10,8 @@ import pytest
 import typer
 from typer.main import get_group
 
-from ledger.cli.commands import COMMANDS, SECTIONS
 from ledger.cli.main import main
+from ledger.cli.registry import COMMANDS, SECTIONS
 
 
 def test_every_registered_command_is_listed() -> None:

@@ -7,7 +7,7 @@ import io
 import pytest
 from rich.console import Console
 
-from ledger.cli.terminal.output import print_error
+from ledger.cli.output import print_error
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, ErrorGroup, Finding
 
 

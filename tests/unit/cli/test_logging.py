@@ -9,7 +9,7 @@ import sys
 import pytest
 import structlog
 
-from ledger.cli.terminal.invocation import configure_logging
+from ledger.cli.invocation import configure_logging
 
 SECRET = "canary-9a41-token"
 

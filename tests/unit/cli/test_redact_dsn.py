@@ -6,7 +6,7 @@ import pytest
 from pydantic import SecretStr
 
 from ledger.app.context import describe_ledger, redact_dsn
-from ledger.settings.installation import Settings
+from ledger.app.settings import Settings
 
 SECRET = "canary-77aa"
 

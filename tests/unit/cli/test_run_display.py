@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from ledger.cli.terminal.runs import MAX_ITEMS, print_run
+from ledger.cli.runs import MAX_ITEMS, print_run
 from tests.support.ledgers.run_documents import make_run
 
 WRITER = {"host": "there", "since": "2026-11-30T02:52:00.000000+00:00", "epoch": 3}

@@ -10,10 +10,10 @@ from rich.console import Console
 from typer.testing import CliRunner
 
 from ledger.cli import main as program
-from ledger.cli.commands import COMMANDS
-from ledger.cli.terminal import output
-from ledger.cli.terminal import runs as run_display
-from ledger.cli.terminal.output import OutputFormat, write_rows
+from ledger.cli import output
+from ledger.cli import runs as run_display
+from ledger.cli.output import OutputFormat, write_rows
+from ledger.cli.registry import COMMANDS
 from tests.support.ledgers.run_documents import make_run
 
 EVENT: dict[str, Any] = {

@@ -14,7 +14,7 @@ from ledger.app.audit.service import describe_export
 from ledger.audit.checkpoints.proof_check import ProofReport
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.model.report import Level, LevelReport, VerifyReport
-from ledger.cli.terminal.output import OutputFormat
+from ledger.cli.output import OutputFormat
 from ledger.cli.terminal.verification import print_report, write_proof_report
 from ledger.core.errors import Finding
 

@@ -8,8 +8,8 @@ from importlib.metadata import version
 import pytest
 import structlog
 
+from ledger.cli.invocation import Invocation
 from ledger.cli.main import main
-from ledger.cli.terminal.invocation import Invocation
 from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
 from ledger.store.db.sql_files import load_migrations

@@ -14,7 +14,7 @@ from consumers.service import service
 from consumers.service.metrics import ServiceMetrics
 from consumers.service.supervisor import Component, run_components
 from ledger.app import service as serving
-from ledger.cli.commands import service as commands
+from ledger.cli import service as commands
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import BODIES, NewEvent
 from ledger.metrics import catalog

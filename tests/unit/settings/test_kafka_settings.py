@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from ledger.app.commands import validate_command
+from ledger.app.settings import Settings, load_settings
 from ledger.core.errors import ConfigurationError, SecretInTextError
-from ledger.settings.installation import Settings, load_settings
 
 PASSWORD = "canary-5a7f-broker-password"
 

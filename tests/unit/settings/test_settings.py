@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from ledger.app.settings import Settings, load_settings
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
-from ledger.settings.installation import Settings, load_settings
 
 BINDING = DestinationBinding(url="http://one.example:8000", branch="main")
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from ledger.app.settings import load_settings
 from ledger.core.errors import ConfigurationError
-from ledger.settings.installation import load_settings
 
 ENTRY = '[[sync]]\nname = "a"\ndocument = "a.yml"\nschedule = "0 2 * * *"\n'
 

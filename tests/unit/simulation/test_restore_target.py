@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from ledger.app.settings import DestinationSettings, Settings
 from ledger.app.simulation import resolve_restore_target
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
-from ledger.settings.installation import DestinationSettings, Settings
 
 pytestmark = pytest.mark.rules("G12")
 

@@ -10,9 +10,9 @@ import typer
 
 from ledger.app.application import Application
 from ledger.audit.checkpoints.keys import KeyFolder
-from ledger.cli.terminal.invocation import call_app
-from ledger.cli.terminal.options import BranchOption, OutputOption, UrlOption
-from ledger.cli.terminal.output import OutputFormat, format_timestamp, print_next, stderr, write_rows
+from ledger.cli.invocation import call_app
+from ledger.cli.options import BranchOption, OutputOption, UrlOption
+from ledger.cli.output import OutputFormat, format_timestamp, print_next, stderr, write_rows
 from ledger.core.exit_codes import ExitCode
 
 KEY_COLUMNS = ("name", "signs", "key")

@@ -10,9 +10,9 @@ import typer
 
 from ledger.audit.export.layout import EVENT_ROW_GROUP_SIZE
 from ledger.cli.commands.audit.checkpoint import get_keys
-from ledger.cli.terminal.invocation import call_app
-from ledger.cli.terminal.options import BranchOption, OutputOption, RunArgument, UrlOption
-from ledger.cli.terminal.output import OutputFormat, print_line, print_next, print_warning, write_result, write_rows
+from ledger.cli.invocation import call_app
+from ledger.cli.options import BranchOption, OutputOption, RunArgument, UrlOption
+from ledger.cli.output import OutputFormat, print_line, print_next, print_warning, write_result, write_rows
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.storage.files import write_durably

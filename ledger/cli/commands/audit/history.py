@@ -9,9 +9,9 @@ import typer
 
 from ledger.audit.history.lookup import parse_object
 from ledger.audit.history.objects import ObjectHistory
-from ledger.cli.terminal.invocation import call_app
-from ledger.cli.terminal.options import BranchOption, MovedConfigOption, OutputOption, UrlOption
-from ledger.cli.terminal.output import (
+from ledger.cli.invocation import call_app
+from ledger.cli.options import BranchOption, MovedConfigOption, OutputOption, UrlOption
+from ledger.cli.output import (
     OutputFormat,
     format_timestamp,
     print_line,
@@ -20,7 +20,7 @@ from ledger.cli.terminal.output import (
     write_records,
     write_rows,
 )
-from ledger.cli.terminal.ownership import write_conflicts, write_drift
+from ledger.cli.ownership import write_conflicts, write_drift
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.format.describe import format_object, format_value
 

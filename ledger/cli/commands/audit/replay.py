@@ -13,12 +13,11 @@ from ledger.app.audit.models import ChangeRecord, StateRecord
 from ledger.audit.history.lookup import parse_identity
 from ledger.audit.history.window import Bound, parse_bound
 from ledger.audit.model.records import event_to_dict
-from ledger.cli.terminal.invocation import call_app
-from ledger.cli.terminal.options import BranchOption, OutputOption, UrlOption
-from ledger.cli.terminal.output import OutputFormat, stderr, write_document, write_record_line, write_stream_header
+from ledger.cli.invocation import call_app
+from ledger.cli.options import BranchOption, OutputOption, UrlOption, allow_only, require_with
+from ledger.cli.output import OutputFormat, stderr, write_document, write_record_line, write_stream_header
 from ledger.cli.terminal.replay import print_replay_table
 from ledger.cli.terminal.simulation import write_restore_test
-from ledger.cli.terminal.usage import allow_only, require_with
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
 

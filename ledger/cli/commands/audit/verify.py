@@ -8,10 +8,9 @@ from typing import Annotated
 
 import typer
 
-from ledger.cli.terminal.invocation import call_app
-from ledger.cli.terminal.options import BranchOption, OutputOption, UrlOption
-from ledger.cli.terminal.output import OutputFormat, print_warning, write_rows
-from ledger.cli.terminal.usage import allow_only
+from ledger.cli.invocation import call_app
+from ledger.cli.options import BranchOption, OutputOption, UrlOption, allow_only
+from ledger.cli.output import OutputFormat, print_warning, write_rows
 from ledger.cli.terminal.verification import write_comparison, write_proof_report, write_topic_audit, write_verification
 from ledger.core.exit_codes import ExitCode
 

@@ -14,8 +14,7 @@ import pytest
 from ledger.plan.artifact.checksum import plan_checksum
 from ledger.plan.format.canonical import canonical_json_bytes
 from scripts.paths import ROOT
-from tests.e2e.cli.conftest import SCHEMA
-from tests.support.harness.cli import TOKEN, CommandLine, InProcessCli
+from tests.support.harness.cli import SCHEMA, TOKEN, CommandLine, InProcessCli
 from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.integration

@@ -102,13 +102,13 @@ def test_init_writes_valid_configuration_once(cli: CommandLine, here: InProcessC
 
 
 def test_sync_names_objects_only_in_small_plans(cli: CommandLine, here: InProcessCli) -> None:
-    here.monkeypatch.setattr("ledger.cli.commands.sync.MAX_LISTED", 1)
+    here.monkeypatch.setattr("ledger.cli.sync.MAX_LISTED", 1)
     for count, listed in ((1, 1), (3, 0)):
         cli.source(*TAGS[:count])
         assert here.run(*SYNC, "--yes", "--output", "table").stdout.count("+ name=") == listed
 
 
 def test_progress_of_planning_does_not_suggest_writes(cli: CommandLine, here: InProcessCli) -> None:
-    here.monkeypatch.setattr("ledger.cli.terminal.progress.LINE_INTERVAL", 0)
+    here.monkeypatch.setattr("ledger.cli.progress.LINE_INTERVAL", 0)
     cli.source(TAGS[0])
     assert "saving the plan: 1 of 1" in here.run(*SYNC, "--yes").stderr

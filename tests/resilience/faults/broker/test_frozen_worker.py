@@ -15,11 +15,8 @@ import pytest
 
 from scripts.servers.kafka_broker import KafkaCluster, free_ports
 from scripts.servers.sandbox.faults import FaultRule
-from tests.e2e.cli.conftest import cli, cli_database, cli_sandbox
 from tests.support.harness.cli import SHORT_LEASE_VARIABLES, CommandLine
 from tests.support.kafka.topics import new_topics
-
-__all__ = ["cli", "cli_database", "cli_sandbox"]
 
 pytestmark = [pytest.mark.faults, pytest.mark.broker, pytest.mark.integration, pytest.mark.timeout(300)]
 

@@ -17,7 +17,7 @@ from rich.console import Console
 from consumers.writer.admission.admit import Admission, read_committed_plan
 from consumers.writer.errors import RunRefusedError, get_refusal_exit_code
 from consumers.writer.history import RunHistory
-from ledger.cli.terminal.output import format_json, print_error
+from ledger.cli.output import format_json, print_error
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.exit_codes import ExitCode

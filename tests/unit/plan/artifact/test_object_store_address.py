@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from ledger.app.settings import load_settings
 from ledger.core.errors import ConfigurationError
 from ledger.plan.artifact.object_store import ObjectStore
 from ledger.plan.format.errors import PathOutsideRunError
-from ledger.settings.installation import load_settings
 
 
 @pytest.mark.parametrize(

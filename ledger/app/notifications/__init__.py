@@ -1,1 +1,0 @@
-"""Notifications about the plans, runs, conflicts and syncs that need attention."""

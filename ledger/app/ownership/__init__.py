@@ -1,1 +1,0 @@
-"""Use cases about which source owns what."""

@@ -1,1 +1,0 @@
-"""Scheduled syncs, the status of all syncs, and the retention of run directories."""

@@ -1,0 +1,489 @@
+"""Settings of an installation, read from the environment and ``apply-ledger.toml``."""
+
+from __future__ import annotations
+
+import os
+import tomllib
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, Literal, Self, get_args
+from zoneinfo import ZoneInfo
+
+from cronsim import CronSim, CronSimError
+from platformdirs.unix import Unix
+from pydantic import (
+    AliasChoices,
+    BaseModel,
+    ConfigDict,
+    Field,
+    SecretStr,
+    ValidationError,
+    field_validator,
+    model_validator,
+)
+from pydantic.fields import FieldInfo
+from pydantic_settings import (
+    BaseSettings,
+    PydanticBaseSettingsSource,
+    SettingsConfigDict,
+    SettingsError,
+    TomlConfigSettingsSource,
+)
+
+from consumers.writer.settings import WriterTimes
+from ledger.core.binding import DestinationBinding, normalise_url
+from ledger.core.errors import ConfigurationError
+from ledger.core.secret_files import read_secret_file
+from ledger.core.text import with_close_match
+from ledger.events.approval_policy import ApprovalPolicy, ApprovalRules
+from ledger.events.catalog import DEFAULT_MAX_DELETES
+from ledger.events.commit import SourceName
+from ledger.events.precedence import Precedence
+from ledger.plan.artifact.object_store import ObjectStore
+from ledger.settings.api import ApiLimits
+from ledger.settings.kafka import KafkaSettings
+
+_ALIASES = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
+
+
+class SyncSettings(BaseModel):
+    """A ``[[sync]]`` entry of the settings file. ``timeout`` is in seconds."""
+
+    model_config = ConfigDict(extra="forbid", frozen=True)
+
+    name: SourceName
+    config_file: Path | None = None
+    document: Path | None = None
+    schedule: str
+    timezone: ZoneInfo | None = None
+    url: str | None = None
+    branch: str | None = None
+    prune: bool = False
+    approve_deletes: bool = True
+    continue_on_error: bool = False
+    timeout: float = Field(default=3600.0, gt=0, allow_inf_nan=False)
+
+    @field_validator("schedule")
+    @classmethod
+    def _validate_schedule(cls, schedule: str) -> str:
+        schedule = _ALIASES.get(schedule, schedule)
+        try:
+            next(CronSim(schedule, datetime.now(UTC)))
+        except (CronSimError, StopIteration) as exc:
+            problem = str(exc).lower() or "it never matches"
+            raise ValueError(f"{schedule!r} is not a cron expression like '*/5 * * * *' ({problem})") from None
+        return schedule
+
+    @model_validator(mode="after")
+    def _validate_input(self) -> Self:
+        if (self.config_file is None) == (self.document is None):
+            raise ValueError(f"sync '{self.name}' needs either config_file or document")
+        for key in ("prune", "continue_on_error") if self.document else ("url",):
+            if getattr(self, key):
+                raise ValueError(f"{key} does not apply to a {'document' if self.document else 'config_file'}")
+        return self
+
+    def resolve_paths(self, folder: Path) -> Self:
+        """Return a copy whose relative paths start at ``folder``."""
+        paths = {key: folder / value.expanduser() for key, value in self if isinstance(value, Path)}
+        return self.model_copy(update=paths)
+
+    def get_next_pass(self, now: datetime) -> datetime:
+        """Return the first scheduled time after ``now``."""
+        return next(CronSim(self.schedule, now.astimezone(self.timezone or UTC))).astimezone(UTC)
+
+
+Subject = Literal["approval_needed", "run_failed", "new_conflict", "sync_failing"]
+
+
+class NotificationSettings(BaseModel):
+    """One receiver of notifications. Its URL contains credentials, so the settings only say where to find it."""
+
+    model_config = ConfigDict(extra="forbid", frozen=True)
+
+    name: str = Field(pattern=r"^[A-Za-z0-9_.-]{1,64}$")
+    url_env: str = "APPRISE_URL"
+    url_file: Path | None = None
+    subjects: tuple[Subject, ...] = get_args(Subject)
+
+    @model_validator(mode="before")
+    @classmethod
+    def _validate_url_source(cls, table: Any) -> Any:
+        if "://" in str(table):
+            raise ValueError("the URL is a secret, so set url_env or url_file to the variable or file that holds it")
+        if isinstance(table, dict) and table.keys() >= {"url_env", "url_file"}:
+            raise ValueError("set url_env or url_file, not both")
+        return table
+
+    def read_url(self) -> str:
+        """Return the Apprise URL, or "" if it is unset. Raise ``ConfigurationError`` if its file is unreadable."""
+        return read_secret_file("url_file", self.url_file) if self.url_file else os.getenv(self.url_env, "").strip()
+
+
+PREFIX = "APPLY_LEDGER_"
+FILE_NAME = "apply-ledger.toml"
+LogLevel = Literal["error", "warning", "info"]
+"""The lowest level that is logged."""
+
+
+class DestinationSettings(BaseModel):
+    """One destination that this installation may write to."""
+
+    model_config = ConfigDict(extra="forbid", frozen=True)
+
+    url: str
+    branch: str = Field(default="main", min_length=1)
+    token_env: str | None = None
+    token_file: Path | None = None
+    ca_file: Path | None = None
+    verify_tls: bool = True
+    max_deletes: int = Field(default=DEFAULT_MAX_DELETES, ge=0, lt=2**31, strict=True)
+    require_approval: ApprovalPolicy = "never"
+    aliases: tuple[str, ...] = ()
+    precedence: Precedence = Precedence()
+    tenant_relationship: str | None = Field(default=None, min_length=1)
+
+    @model_validator(mode="after")
+    def _validate_token_source(self) -> Self:
+        if self.token_env and self.token_file:
+            raise ValueError("set token_env or token_file, not both")
+        return self
+
+    @property
+    def binding(self) -> DestinationBinding:
+        """The normalised binding of this destination."""
+        return DestinationBinding(url=self.url, branch=self.branch).normalised()
+
+    @property
+    def alias_bindings(self) -> tuple[DestinationBinding, ...]:
+        """The normalised bindings of the aliases."""
+        return tuple(DestinationBinding(url=url, branch=self.branch).normalised() for url in self.aliases)
+
+    def matches(self, binding: DestinationBinding) -> bool:
+        """Return whether ``binding`` is this destination, by its URL or an alias."""
+        return binding.normalised() in (self.binding, *self.alias_bindings)
+
+    def read_token(self, environ: Mapping[str, str]) -> SecretStr:
+        """Return the API token from its file or variable, or raise ``ConfigurationError`` if there is none."""
+        if self.token_file is not None:
+            token = read_secret_file("token_file", self.token_file)
+            if not token:
+                raise _build_token_error(f"{self.token_file} is empty", "write the destination's API token to it")
+            return SecretStr(token)
+        name = self.token_env or "INFRAHUB_API_TOKEN"
+        value = environ.get(name, "").strip()
+        if not value:
+            raise _build_token_error(
+                f"the variable {name} is unset or empty", f"export {name} with the destination's API token"
+            )
+        return SecretStr(value)
+
+
+class ImplicitDestination(DestinationSettings):
+    """A destination from the environment or a sync's file, used when the settings file declares none."""
+
+    fallback_token: SecretStr | None = Field(default=None, exclude=True)
+
+    def read_token(self, environ: Mapping[str, str]) -> SecretStr:
+        """Return ``INFRAHUB_API_TOKEN``, or else the token from the sync's file."""
+        if self.fallback_token and not environ.get("INFRAHUB_API_TOKEN", "").strip():
+            return self.fallback_token
+        return super().read_token(environ)
+
+
+def _build_token_error(found: str, next_action: str) -> ConfigurationError:
+    return ConfigurationError(
+        f"There is no API token for the destination: {found}.",
+        checked="the destination's API token",
+        expected="a token in a file or an environment variable",
+        found=found,
+        next_action=next_action,
+    )
+
+
+class Settings(BaseSettings):
+    """The settings of an installation. Use :func:`load_settings` to include the settings file.
+
+    ``APPLY_LEDGER_<KEY>`` sets a key, and ``APPLY_LEDGER_WRITER__LEASE_TTL`` a nested one. A secret
+    can also be read from the file that ``APPLY_LEDGER_<KEY>_FILE`` names.
+    """
+
+    model_config = SettingsConfigDict(
+        extra="forbid", frozen=True, env_prefix=PREFIX, env_nested_delimiter="__", env_ignore_empty=True
+    )
+
+    dsn: SecretStr | None = None
+    admin_dsn: SecretStr | None = None
+    ledger_url: str | None = None
+    ledger_token: SecretStr | None = None
+    dashboard_url: str = "http://127.0.0.1:8400"
+    data_dir: Path | None = None
+    cache_dir: Path = Field(
+        default=Path(".infrahub-sync-cache"), validation_alias=AliasChoices("INFRAHUB_SYNC_CACHE_DIR", "cache_dir")
+    )
+    artifact_store: str | None = None
+    checkpoint_keys: Path = Field(default_factory=lambda: _get_config_folder() / "keys")
+    checkpoint_dir: Path = Path("checkpoints")
+    checkpoint_events: int | None = Field(default=None, ge=1)
+    checkpoint_seconds: float | None = Field(default=None, gt=0, allow_inf_nan=False)
+    writer: WriterTimes = WriterTimes()
+    kafka: KafkaSettings = KafkaSettings()
+    api: ApiLimits = ApiLimits()
+    replan_configs: tuple[Path, ...] = ()
+    require_reason: bool = False
+    log_level: LogLevel = "warning"
+    destination: tuple[DestinationSettings, ...] = ()
+    sync: tuple[SyncSettings, ...] = ()
+    notification: tuple[NotificationSettings, ...] = ()
+    retention_days: float = Field(default=30.0, ge=0)
+
+    @field_validator("sync", "notification")
+    @classmethod
+    def _reject_duplicate_names(cls, entries: tuple[Any, ...]) -> tuple[Any, ...]:
+        names = [entry.name for entry in entries]
+        if duplicates := [name for name in names if names.count(name) > 1]:
+            raise ValueError(f"the name '{duplicates[0]}' is used twice; give each entry its own")
+        return entries
+
+    @field_validator("cache_dir")
+    @classmethod
+    def _expand_cache_dir(cls, path: Path) -> Path:
+        """Expand variables and ``~``, and reject a path that contains ``..`` (C9)."""
+        from producers.runs.run_directory import CACHE_VARIABLE, get_cache_root
+
+        return get_cache_root({CACHE_VARIABLE: str(path)})
+
+    @field_validator("ledger_url", "dashboard_url")
+    @classmethod
+    def _normalise_url(cls, url: str | None) -> str | None:
+        try:
+            return None if url is None else normalise_url(url)
+        except ConfigurationError as exc:
+            raise ValueError(f"expected {exc.expected}") from None
+
+    @field_validator("artifact_store")
+    @classmethod
+    def _validate_artifact_store(cls, address: str | None) -> str | None:
+        if address is not None:
+            try:
+                ObjectStore.from_url(address)
+            except ConfigurationError as exc:
+                raise ValueError(f"expected {exc.expected}; {exc.next_action}") from None
+        return address
+
+    @property
+    def artifact_root(self) -> Path | ObjectStore:
+        """The folder or bucket in which writers find committed plans."""
+        return self.cache_dir if self.artifact_store is None else ObjectStore.from_url(self.artifact_store)
+
+    @model_validator(mode="after")
+    def _reject_duplicate_destinations(self) -> Self:
+        """Reject a destination that is declared twice, because it would get two writers (G2)."""
+        seen: set[DestinationBinding] = set()
+        for destination in self.destination:
+            names = {destination.binding, *destination.alias_bindings}
+            if duplicates := names & seen:
+                raise ValueError(f"{min(map(str, duplicates))} is declared twice, as url or alias; declare it once")
+            seen |= names
+        return self
+
+    @property
+    def restricts_destinations(self) -> bool:
+        """Whether destinations are declared explicitly, so that a sync's file cannot name another one."""
+        return not all(isinstance(destination, ImplicitDestination) for destination in self.destination)
+
+    def require_destinations(self) -> tuple[DestinationSettings, ...]:
+        """Return the declared destinations, or raise ``ConfigurationError`` if there are none."""
+        if not self.destination:
+            raise ConfigurationError(
+                "No destination is declared.",
+                checked="the declared destinations",
+                expected="at least one",
+                found="none",
+                next_action=f"add a [[destination]] to {FILE_NAME}, or set INFRAHUB_ADDRESS and INFRAHUB_API_TOKEN",
+            )
+        return self.destination
+
+    def resolve_alias(self, binding: DestinationBinding) -> DestinationBinding:
+        """Return the binding under which the ledger records a destination. An undeclared one is only normalised."""
+        bindings = (destination.binding for destination in self.destination if destination.matches(binding))
+        return next(bindings, binding.normalised())
+
+    def build_review_url(self, binding_id: int, run_id: str) -> str:
+        """Return the address of a run's review in the dashboard."""
+        return f"{self.dashboard_url}/bindings/{binding_id}/runs/{run_id}/review"
+
+    def get_precedence(self, binding: DestinationBinding) -> Precedence:
+        """Return the precedence that is declared for a destination. It is empty if there is none."""
+        return next((item.precedence for item in self.destination if item.matches(binding)), Precedence())
+
+    def get_declared_policy(self, binding: DestinationBinding) -> dict[str, Any]:
+        """Return the fields of ``policy.changed`` that a writer with these settings sets. It keeps the others."""
+        declared = next((item for item in self.destination if item.matches(binding)), None)
+        if declared is None or isinstance(declared, ImplicitDestination):
+            return {}
+        names = {"precedence"} | (declared.model_fields_set & {"max_deletes", "require_approval"})
+        return {name: getattr(declared, name) for name in names}
+
+    def get_destination(self, binding: DestinationBinding) -> DestinationSettings:
+        """Return the declared destination for ``binding``, or raise ``ConfigurationError`` if there is none."""
+        for destination in self.destination:
+            if destination.matches(binding):
+                return destination
+        known = ", ".join(str(destination.binding) for destination in self.destination) or "none"
+        raise ConfigurationError(
+            f"The destination {binding.normalised()} is not declared.",
+            checked=f"the destination {binding.normalised()}",
+            expected=f"a declared destination ({known})",
+            found="not declared",
+            next_action=f"add a [[destination]] with this url and branch to {FILE_NAME}, or set "
+            "INFRAHUB_ADDRESS and INFRAHUB_DEFAULT_BRANCH",
+        )
+
+
+_TABLES: Mapping[str, type[BaseModel]] = {
+    "writer": WriterTimes,
+    "kafka": KafkaSettings,
+    "api": ApiLimits,
+    "destination": DestinationSettings,
+    "sync": SyncSettings,
+    "notification": NotificationSettings,
+}
+"""The tables of the settings file. The keys of repeated tables have no environment variables."""
+
+
+def load_settings(*, config: Path | None = None) -> Settings:
+    """Load the settings file and apply the environment's overrides.
+
+    Args:
+        config: The file. Defaults to ``APPLY_LEDGER_CONFIG``, then ``./apply-ledger.toml``, then the user's file.
+
+    Raises:
+        ConfigurationError: The file is unreadable or malformed, or a setting is unknown or invalid.
+    """
+    _reject_unknown_variables()
+    path = _find_file(config, os.environ)
+
+    class FromFile(Settings):
+        @classmethod
+        def settings_customise_sources(
+            cls,
+            settings_cls: type[BaseSettings],
+            init_settings: PydanticBaseSettingsSource,
+            env_settings: PydanticBaseSettingsSource,
+            dotenv_settings: PydanticBaseSettingsSource,
+            file_secret_settings: PydanticBaseSettingsSource,
+        ) -> tuple[PydanticBaseSettingsSource, ...]:
+            return (
+                env_settings,
+                _SecretFileSource(settings_cls),
+                TomlConfigSettingsSource(settings_cls, path),
+                _DefaultDestinationSource(settings_cls),
+            )
+
+    try:
+        settings = FromFile()
+    except ValidationError as exc:
+        # Pydantic's own text includes the input, which may be a secret.
+        problems = "; ".join(_describe_problem(error["type"], error["loc"], error["msg"]) for error in exc.errors())
+        raise _build_settings_error(path, problems) from None
+    except (OSError, UnicodeDecodeError, tomllib.TOMLDecodeError, SettingsError) as exc:
+        raise _build_settings_error(path, f"{type(exc).__name__}: {exc}") from exc
+    folder = path.absolute().parent if path else Path.cwd()
+    return settings.model_copy(update={"sync": tuple(entry.resolve_paths(folder) for entry in settings.sync)})
+
+
+def _describe_problem(error_type: str, location: tuple[int | str, ...], message: str) -> str:
+    """Describe one validation error, with a close match for an unknown key."""
+    message = message.removeprefix("Value error, ")
+    if "require_approval" in location:  # Leave out the tag by which Pydantic names the member of a union.
+        location = tuple(part for part in location if part not in ("value", "rules"))
+    if error_type == "tuple_type" and location in (("sync",), ("destination",), ("notification",)):
+        message = f"write [[{location[0]}]], with double brackets"
+    if error_type != "extra_forbidden":
+        return f"{'.'.join(map(str, location)) or 'settings'}: {message}"
+    *tables, key = (str(part) for part in location)
+    known = (_TABLES[tables[0]] if tables and tables[0] in _TABLES else Settings).model_fields
+    if tables[-1:] == ["precedence"]:
+        known = Precedence.model_fields
+    elif "require_approval" in tables:
+        known = ApprovalRules.model_fields
+    return f"{'.'.join([*tables, with_close_match(key, known)])}: unknown key"
+
+
+def _reject_unknown_variables() -> None:
+    """Reject unknown variables with our prefix, so that a misspelt setting is not ignored."""
+    keys = [*Settings.model_fields, "config", *(f"{key}_file" for key in _SECRET_KEYS)]
+    tables = _TABLES.keys() - {"destination", "sync", "notification"}
+    keys += [f"{table}__{key}" for table in tables for key in _TABLES[table].model_fields]
+    known = sorted(f"{PREFIX}{key.upper()}" for key in keys if key != "cache_dir")
+    unknown = []
+    for name in sorted(name for name, value in os.environ.items() if value and name.upper().startswith(PREFIX)):
+        if name.upper() == f"{PREFIX}CACHE_DIR":
+            unknown.append(f"{name} (did you mean INFRAHUB_SYNC_CACHE_DIR?)")
+        elif name.upper() not in known:
+            unknown.append(with_close_match(name, known))
+    if unknown:
+        raise ConfigurationError(
+            f"The environment contains unknown settings: {', '.join(unknown)}.",
+            checked=f"the variables that begin with {PREFIX}",
+            expected="names of settings",
+            found=", ".join(unknown),
+            next_action="correct or unset them; docs/reference/settings.md lists all settings",
+        )
+
+
+def _build_settings_error(path: Path | None, found: str) -> ConfigurationError:
+    return ConfigurationError(
+        f"The settings in {path or 'the environment'} cannot be loaded: {found}.",
+        checked=f"the settings ({path or 'environment'})",
+        expected="readable TOML in UTF-8 with known keys and values in range",
+        found=found,
+        next_action="correct the file or the variable; docs/reference/settings.md lists all keys",
+    )
+
+
+def _find_file(config: Path | None, environ: Mapping[str, str]) -> Path | None:
+    """Return the settings file, if any. A file that is named explicitly must exist."""
+    explicit = config or (Path(environ[f"{PREFIX}CONFIG"]) if environ.get(f"{PREFIX}CONFIG") else None)
+    if explicit is not None:
+        if not explicit.is_file():
+            raise _build_settings_error(explicit, "no such file")
+        return explicit
+    candidates = (Path(FILE_NAME), _get_config_folder() / FILE_NAME)
+    return next((path for path in candidates if path.is_file()), None)
+
+
+def _get_config_folder() -> Path:
+    return Unix("apply-ledger").user_config_path  # Also on macOS, so that existing signing keys are found.
+
+
+_SECRET_KEYS = ("dsn", "admin_dsn", "ledger_token")
+
+
+class _SecretFileSource(PydanticBaseSettingsSource):
+    """Reads ``APPLY_LEDGER_<KEY>_FILE`` for the settings that are secrets."""
+
+    def get_field_value(self, field: FieldInfo, field_name: str) -> tuple[Any, str, bool]:
+        name = f"{PREFIX}{field_name.upper()}_FILE"
+        path = os.environ.get(name)
+        return (read_secret_file(name, Path(path)) if path else None), field_name, False
+
+    def __call__(self) -> dict[str, Any]:
+        values = {key: self.get_field_value(Settings.model_fields[key], key)[0] for key in _SECRET_KEYS}
+        return {key: value for key, value in values.items() if value is not None}
+
+
+class _DefaultDestinationSource(PydanticBaseSettingsSource):
+    """Declares the destination in ``INFRAHUB_ADDRESS`` if the file declares none."""
+
+    def get_field_value(self, field: FieldInfo, field_name: str) -> tuple[Any, str, bool]:
+        return None, field_name, False
+
+    def __call__(self) -> dict[str, Any]:
+        address = os.environ.get("INFRAHUB_ADDRESS") or os.environ.get("INFRAHUB_URL")
+        if not address:
+            return {}
+        branch = os.environ.get("INFRAHUB_DEFAULT_BRANCH") or "main"
+        return {"destination": [ImplicitDestination(url=address, branch=branch)]}

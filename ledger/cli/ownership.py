@@ -1,0 +1,131 @@
+"""The commands about ownership."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from itertools import groupby
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from ledger.app.drift import ConflictView, DriftView
+from ledger.cli import options
+from ledger.cli.invocation import call_app
+from ledger.cli.options import ask, require_terminal
+from ledger.cli.output import OutputFormat, print_line, stderr, write_result, write_rows
+from ledger.core.exit_codes import ExitCode
+from ledger.plan.format.describe import format_object, format_value
+
+if TYPE_CHECKING:
+    from ledger.app.transfer import Transfer
+
+YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask. Required in scripts.")]
+
+ownership = typer.Typer(help="Release or transfer everything that a source claims.", no_args_is_help=True)
+
+
+def register(app: typer.Typer) -> None:
+    """Add the commands of this module."""
+    app.add_typer(ownership, name="ownership")
+
+
+@ownership.command("release", short_help="Release the claims of a retired source.")
+def release(
+    context: typer.Context,
+    source: Annotated[str, typer.Argument(metavar="SOURCE", help="The name of the retired sync.")],
+    yes: YesOption = False,
+    reason: options.ReasonOption = "",
+    actor: options.ActorOption = None,
+    url: options.UrlOption = None,
+    branch: options.BranchOption = None,
+    output: options.OutputOption = OutputFormat.TABLE,
+) -> int:
+    """Release the claims of a retired source, so that others can write its fields. Infrahub is not changed."""
+    confirm = _build_prompt(yes=yes)
+    result = call_app(
+        context,
+        lambda app: app.ownership.release(source, reason=reason, actor=actor, url=url, branch=branch, confirm=confirm),
+    )
+    return _print_result(result, output)
+
+
+@ownership.command("transfer", short_help="Give the claims of a source to another one.")
+def transfer(
+    context: typer.Context,
+    old: Annotated[str, typer.Argument(metavar="OLD", help="The name of the sync that has the claims.")],
+    new: Annotated[str, typer.Argument(metavar="NEW", help="The name of the sync that takes them over.")],
+    yes: YesOption = False,
+    reason: options.ReasonOption = "",
+    actor: options.ActorOption = None,
+    url: options.UrlOption = None,
+    branch: options.BranchOption = None,
+    output: options.OutputOption = OutputFormat.TABLE,
+) -> int:
+    """Give the claims of a renamed or replaced source to another one. Infrahub is not changed."""
+    confirm = _build_prompt(yes=yes)
+    result = call_app(
+        context,
+        lambda app: app.ownership.transfer(
+            old, new, reason=reason, actor=actor, url=url, branch=branch, confirm=confirm
+        ),
+    )
+    return _print_result(result, output)
+
+
+def _build_prompt(*, yes: bool) -> Callable[[Transfer], bool] | None:
+    if yes:
+        return None
+    require_terminal("the change of ownership", "add --yes to continue without asking")
+    return lambda result: ask(f"{'Transfer' if result.to else 'Release'} {_describe(result)}?")
+
+
+def _describe(result: Transfer) -> str:
+    target = f" to {result.to}" if result.to else ""
+    counts = f"objects: {result.objects:,}, owned fields: {result.fields:,}"
+    return f"the claims of {result.source}{target} at {result.destination} ({counts})"
+
+
+def _print_result(result: Transfer, output: OutputFormat) -> int:
+    write_result(result.model_dump(mode="json"), output, stream="ownership-transfer")
+    if result.position is None:
+        stderr.print("Nothing was changed.")
+        return ExitCode.REFUSED
+    if output is OutputFormat.TABLE:
+        print_line(f"{'Transferred' if result.to else 'Released'} {_describe(result)}.")
+    return ExitCode.DONE
+
+
+_CONFLICT_COLUMNS = ("object", "field", "owner", "owner_value", "source", "value", "status")
+_DRIFT_COLUMNS = ("object", "status", "field", "written", "current", "source", "run_id")
+_FOLDED = ("object", "owner_value", "value", "written", "current")
+
+
+def write_conflicts(conflicts: Sequence[ConflictView], output: OutputFormat) -> None:
+    """Write conflicts. The table format has one table per destination."""
+    if output is not OutputFormat.TABLE:
+        write_rows([item.model_dump() for item in conflicts], form=output, stream="conflicts", columns=())
+        return
+    for (url, branch), group in groupby(conflicts, lambda item: (item.url, item.branch)):
+        print_line(f"{url} [{branch}]")
+        rows = [_build_row(item, "owner_value", "value") for item in group]
+        write_rows(rows, form=output, stream="conflicts", columns=_CONFLICT_COLUMNS, folded=_FOLDED)
+    if any(item.status == "open" for item in conflicts):
+        stderr.print("To resolve one, correct a source, set [destination.precedence], or plan with --force-conflicts.")
+    else:
+        stderr.print("There are no open conflicts.")
+
+
+def write_drift(drift: Sequence[DriftView], output: OutputFormat) -> None:
+    """Write the drift of one destination."""
+    if output is not OutputFormat.TABLE:
+        write_rows([item.model_dump() for item in drift], form=output, stream="drift", columns=())
+    elif drift:
+        rows = [_build_row(item, "written", "current") if item.field else _build_row(item) for item in drift]
+        write_rows(rows, form=output, stream="drift", columns=_DRIFT_COLUMNS, spare=("run_id",), folded=_FOLDED)
+    else:
+        stderr.print("There is no drift.")
+
+
+def _build_row(item: ConflictView | DriftView, *values: str) -> dict[str, object]:
+    row = dict(item, object=format_object(item.kind, item.identity), status=item.status.replace("_", " "))
+    return row | {name: format_value(row[name]) for name in values}

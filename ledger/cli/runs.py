@@ -1,0 +1,321 @@
+"""The ``runs`` command, and the display of a run."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+from rich.text import Text
+
+from ledger.app.application import Application
+from ledger.app.context import describe_ledger
+from ledger.app.lookup import get_replan_command
+from ledger.app.queries.models import BindingHead
+from ledger.app.queries.run_models import RunView
+from ledger.cli.invocation import call_app, get_settings
+from ledger.cli.options import OutputOption, RunArgument
+from ledger.cli.output import (
+    OutputFormat,
+    format_timestamp,
+    get_stdout_console,
+    print_findings,
+    print_next,
+    stderr,
+    write_document,
+    write_records,
+    write_rows,
+)
+from ledger.core.exit_codes import ExitCode
+from ledger.core.text import format_count, format_rate, shorten_text
+
+COLUMNS = (
+    "run",
+    "state",
+    "source",
+    "destination",
+    "planned",
+    "applied",
+    "skipped",
+    "failed",
+    "unknown",
+    "queued",
+    "committed_at",
+)
+OPTIONAL_COLUMNS = ("committed_at", "skipped", "destination", "planned")
+"""Dropped in this order on a narrow terminal. The time goes first, because run IDs start with a timestamp."""
+
+runs = typer.Typer(help="List runs, newest first; `runs show RUN` shows one.", invoke_without_command=True)
+
+
+def register(app: typer.Typer) -> None:
+    """Add the commands of this module."""
+    app.add_typer(runs, name="runs")
+
+
+@runs.callback()
+def list_runs(
+    context: typer.Context,
+    limit: Annotated[int, typer.Option("--limit", min=1, help="Maximum number of runs.")] = 20,
+    output: OutputOption = OutputFormat.TABLE,
+) -> int | None:
+    """List runs, newest first."""
+    if context.invoked_subcommand is not None:
+        return None
+    all_runs, bindings = call_app(context, _load_runs_and_bindings)
+    hidden = set() if len(bindings) > 1 else {"destination"}
+    if output is OutputFormat.TABLE:
+        stderr.print(describe_ledger(get_settings(context)), style="dim")
+        for binding in bindings:
+            open_commands = sum(len(run.open_commands) for run in all_runs if run.binding_id == binding.id)
+            stderr.print(format_binding(binding, open_commands))
+        rows = [_build_table_row(run) for run in all_runs[:limit]]
+        if not any(row["queued"] for row in rows):
+            hidden.add("queued")
+    else:
+        rows = [run.model_dump(mode="json") for run in all_runs[:limit]]
+    columns = [column for column in COLUMNS if column not in hidden]
+    write_rows(rows, form=output, stream="runs", columns=columns, total=len(all_runs), spare=OPTIONAL_COLUMNS)
+    for run in all_runs if output is OutputFormat.TABLE else ():
+        if run.review_url:
+            stderr.print(f"Waiting for approval: {run.review_url}", markup=False, soft_wrap=True)
+    if not rows:
+        stderr.print("Nothing has been committed to this ledger yet.")
+        print_next("apply-ledger plan --config-file FILE")
+    return ExitCode.DONE
+
+
+@runs.command("show", short_help="Show the result of a run.")
+def show_run(context: typer.Context, run: RunArgument, output: OutputOption = OutputFormat.TABLE) -> int:
+    """Show a run with its outcome counts, timeline and errors."""
+    result = call_app(context, lambda app: app.runs.get(run))
+    if output is OutputFormat.JSON:
+        write_document(result.model_dump(mode="json"))
+    elif output is OutputFormat.NDJSON:
+        write_records([result.model_dump(mode="json")], stream="run-summary")
+    else:
+        show_result(result, run, table=True, fresh=get_replan_command(get_settings(context).cache_dir, run))
+    return ExitCode.DONE
+
+
+async def _load_runs_and_bindings(app: Application) -> tuple[Sequence[RunView], Sequence[BindingHead]]:
+    return await app.runs.list(), await app.runs.list_bindings()
+
+
+def _build_table_row(run: RunView) -> dict[str, Any]:
+    queued = ", ".join(f"{item.kind} by {item.by}" for item in run.queued_commands if item.kind != "commit")
+    return {**dict(run), "state": run.status, "queued": queued, "committed_at": format_timestamp(run.committed_at)}
+
+
+if TYPE_CHECKING:
+    from ledger.app.queries.models import BindingHead
+    from ledger.app.queries.run_models import Run
+    from ledger.approvals.model import Approval
+
+STATUS_STYLES = {
+    "applied": "green",
+    "open": "yellow",
+    "running": "cyan",
+    "stalled": "yellow",
+    "stopped": "yellow",
+    "failed": "red",
+    "interrupted": "red",
+    "refused": "red",
+    "waiting": "yellow",
+    "rejected": "red",
+    "superseded": "dim",
+}
+OVERRIDE_OPTIONS = {
+    "StalePlanError": "--allow-stale",
+    "DeletesNotAllowedError": "--allow-deletes",
+    "FieldChangedError": "--freshness none",
+    "ObjectExistsError": "--freshness none",
+    "PlanNotEquivalentError": "--freshness none",
+    "DestinationBindingMismatchError": "--allow-destination-change",
+}
+"""The option of ``resume`` that overrides a finding, by error code."""
+
+COUNTS = ("planned", "applied", "skipped", "failed", "unknown", "not_attempted")
+MAX_ITEMS = 20
+"""Maximum number of steps or retried operations to print."""
+
+
+def print_run(run: Run) -> None:
+    """Print a run to stdout."""
+    console = get_stdout_console()
+    for section in (_format_header, _format_activity, _format_timeline, _format_problems):
+        for line in section(run):
+            console.print(line, soft_wrap=True)
+
+
+def _format_header(run: Run) -> Iterator[Text]:
+    yield Text.assemble(
+        (f"run {run.run_id} ", "bold"),
+        (run.status, f"bold {STATUS_STYLES[run.status]}"),
+        f" (previously {run.state})" if run.running and run.state != "open" else "",
+        f"  source {shorten_text(run.source)}",
+    )
+    counts = [f"{getattr(run, name) or 0:,} {name.replace('_', ' ')}" for name in COUNTS]
+    if run.operations_per_second is not None:
+        counts.append(f"{format_rate(run.operations_per_second)} operations/s")
+    yield Text("  " + " · ".join(counts))
+    yield Text(f"  {_format_positions(run)} · plan {run.plan_checksum}", style="dim")
+    if run.freshness is not None:
+        yield Text(f"  the plan was {run.freshness.result} (--freshness {run.freshness.mode})", style="dim")
+
+
+def _format_positions(run: Run) -> str:
+    if run.committed_position is None:
+        return f"ledger positions up to {run.position:,}"
+    others = run.position - run.committed_position + 1 - run.events
+    breakdown = f" ({run.events:,} events of this run, {others:,} of the writer or other runs)" if others > 0 else ""
+    return f"ledger positions {run.committed_position:,} to {run.position:,}{breakdown}"
+
+
+def _format_activity(run: Run) -> Iterator[Text]:
+    if run.running and run.writer is not None:
+        line = f"  writer: {shorten_text(run.writer.host or '?')}, since {_format_time(run.writer.since)}"
+        if run.progress is not None:
+            line += (
+                f" · {format_rate(run.progress.operations_per_second)}/s, about {run.progress.seconds_to_go:,} s to go"
+            )
+        yield Text(line)
+    elif run.running:
+        yield Text("  no active writer; the next writer will continue this run", style="yellow")
+        if run.in_flight is not None:
+            yield Text(
+                f"  in flight: operation {run.in_flight.ordinal:,}, attempt {run.in_flight.attempt}, counted as not"
+                " attempted; it may have been written, and the next writer records it as unknown",
+                style="yellow",
+            )
+    for command in run.queued_commands:
+        yield Text(f"  waiting: {command.kind}, submitted {command.describe()}", style="yellow")
+
+
+def _format_timeline(run: Run) -> Iterator[Text]:
+    steps = run.happened[-MAX_ITEMS:]
+    yield from _format_omitted(len(run.happened))
+    width = max((len(f"{step.position:,}") for step in steps), default=0)
+    for step in steps:
+        details = ", ".join(text for text in (step.detail, step.by and f"by {step.by}") if text)
+        details += f": {step.reason}" if step.reason else ""
+        line = f"  {step.what:<11}  {_format_time(step.at)}  event {step.position:>{width},}  {details}"
+        yield Text(shorten_text(line).rstrip())
+
+
+def _format_problems(run: Run) -> Iterator[Text]:
+    if run.review_url:
+        yield Text(f"  review and approve: {run.review_url}", style="yellow")
+    if run.status == "refused" and run.started_position is not None:
+        refusal = "the rest of the plan was refused" if run.was_refused_midway else "this attempt wrote nothing"
+        yield Text(f"  {refusal}; earlier writes remain: {run.applied:,} applied", style="yellow")
+    if run.failed_operation is not None:
+        effect = "may have written" if run.may_have_partially_written else "proven to have written nothing"
+        yield Text(f"  failed operation {run.failed_operation}: {effect}", style="red")
+    if run.failure is not None:
+        yield Text(shorten_text(f"  {run.failure.error}: {run.failure.message}"), style="red")
+    operations = [item for item in run.attempts if len(item.attempts) > 1 or item.operation_id != run.failed_operation]
+    for operation in operations[:MAX_ITEMS]:
+        attempts = ", ".join(
+            f"attempt {attempt.attempt} {attempt.outcome}"
+            f" ({attempt.error + ', ' if attempt.error else ''}event {attempt.position:,})"
+            for attempt in operation.attempts
+        )
+        yield Text(shorten_text(f"  operation {operation.ordinal:,} ({operation.operation_id}): {attempts}"))
+    yield from _format_omitted(len(operations))
+    if run.skipped:
+        deletes = "delete was" if run.skipped == 1 else "deletes were"
+        yield Text(f"  warning: {run.skipped:,} recorded {deletes} not executed", style="yellow")
+
+
+def _format_omitted(total: int) -> Iterator[Text]:
+    if total > MAX_ITEMS:
+        yield Text(f"  … {total - MAX_ITEMS:,} more; see --output json", style="dim")
+
+
+def _format_time(value: datetime | None) -> str:
+    return "?" if value is None else f"{value.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+
+def show_result(run: Run, name: str, *, table: bool, fresh: str = "apply-ledger plan --config-file FILE") -> None:
+    """Print a run's findings and the suggested next commands to stderr.
+
+    Args:
+        run: The run.
+        name: The name of the run in the suggested commands.
+        table: Also print the run itself to stdout.
+        fresh: The command that creates a new plan from the same source.
+    """
+    if table:
+        print_run(run)
+    print_findings(run.findings)
+    if run.ending and isinstance(cut := run.ending.body.get("cut"), dict):
+        stderr.print(Text(shorten_text(f"These are the first {len(run.findings)} of {cut.get('total')} problems.")))
+    if run.already_finished and run.state == "applied":
+        stderr.print(f"This run was already applied at {run.ended_at}; nothing was sent again.")
+    if run.already_finished and run.state == "refused":
+        stderr.print("This is the result of the earlier commit. Use `resume` to check the plan again.")
+    for command in suggest_commands(run, name, fresh):
+        print_next(command)
+
+
+def format_apply_command(run: str, checksum: str | None, *, deletes: bool) -> str:
+    """Return the command that applies a plan. Set ``deletes`` if the plan executes any."""
+    return f"apply-ledger apply {run} --expected-checksum {checksum}{' --allow-deletes' if deletes else ''}"
+
+
+def suggest_decision(approval: Approval | None, name: str) -> str | None:
+    """Return the command with which an approver moves a waiting or rejected plan on, or None in other states."""
+    commands = {
+        "waiting": f"apply-ledger approve {name} --reason TEXT   (as an approver; `reject` declines it)",
+        "rejected": f"apply-ledger reopen {name} --reason TEXT   (as an approver; until then, plans skip its changes)",
+    }
+    return commands.get(approval.state) if approval else None
+
+
+def suggest_commands(run: Run, name: str, plan_command: str) -> list[str]:
+    """Return the commands that a user may want to run next, the most likely one first."""
+    if run.status == "running":
+        return [f"apply-ledger runs show {name}   (to check progress; `apply-ledger stop {name}` stops it)"]
+    if run.is_pending or run.state == "open":
+        if run.served:
+            return [f"apply-ledger runs show {name}"]
+        apply = format_apply_command(name, run.plan_checksum, deletes=run.commit.policy.allow_deletes)
+        return ["apply-ledger work   (executes all queued commands)", f"{apply}   (applies the queue up to this run)"]
+    if run.state == "applied":
+        return [f"apply-ledger replay --run {run.run_id}"]
+    if run.duplicate_of:
+        return [f"apply-ledger runs show {run.duplicate_of}"]
+    if run.state in ("waiting", "rejected") and (decision := suggest_decision(run.approval, name)):
+        return [decision]
+    if not run.is_resumable or (run.approval and run.exit_code == ExitCode.STALE):
+        return [f"{plan_command}   (to create a new plan)"]
+    resume = f"apply-ledger resume {name} --reason TEXT"
+    if run.state in ("interrupted", "stopped"):
+        return [resume]
+    codes = {finding.code for finding in run.findings}
+    if codes and codes <= OVERRIDE_OPTIONS.keys():
+        options = " ".join(dict.fromkeys(OVERRIDE_OPTIONS[code] for code in sorted(codes)))
+        return [f"{plan_command}   (to create a new plan)", f"{resume} {options}   (to apply this plan anyway)"]
+    if run.exit_code == ExitCode.STALE:
+        return [f"{plan_command}   (to create a new plan)"]
+    commands = [f"{resume}   (if the cause was fixed outside the plan)", f"{plan_command}   (if the plan is the cause)"]
+    return commands[::-1] if run.new_plan_advice else commands
+
+
+def format_binding(binding: BindingHead, open_commands: int = 0) -> Text:
+    """Return one line with a binding's event count, writer, in-flight operation and open commands."""
+    writer, marker = binding.writer, binding.in_flight
+    parts = [f"{binding.head_position:,} events"]
+    if writer.live:
+        parts.append(f"writer {writer.host}, epoch {writer.epoch}, lease expires in {writer.lease_expires_in:.0f} s")
+    else:
+        parts.append("no active writer")
+    if marker is not None:
+        parts.append(f"in flight: operation {marker.ordinal:,} of run {marker.run_id}, attempt {marker.attempt}")
+    if open_commands:
+        parts.append(format_count(open_commands, "open command"))
+    if binding.settle_for > 0:
+        parts.append(f"settle period ends in {binding.settle_for:.0f} s")
+    return Text.assemble((binding.destination, "bold"), "  " + " · ".join(parts))

@@ -1,0 +1,209 @@
+"""The ``work``, ``up``, ``down``, ``migrate`` and ``kafka init`` commands."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from ledger.cli.invocation import call_app, configure_logging, create_stop_event, get_settings
+from ledger.cli.options import OutputOption, build_unused_option_error
+from ledger.cli.output import OutputFormat, print_next, print_warning, stderr, write_rows
+from ledger.cli.serve import DEFAULT_PORT, run_server
+
+if TYPE_CHECKING:
+    from ledger.app import Application
+
+PortOption = Annotated[
+    int | None,
+    typer.Option("--metrics-port", min=0, max=65535, help="Port for /metrics, /healthz and /readyz. 0 picks one."),
+]
+HostOption = Annotated[
+    str | None, typer.Option("--metrics-host", help="Address for --metrics-port. Default: 127.0.0.1.")
+]
+_COLUMNS = ("topic", "state", "partitions", "replication", "min.insync.replicas", "retention.ms", "max.message.bytes")
+
+
+def register(app: typer.Typer) -> None:
+    """Add the commands of this module."""
+    app.command("work")(work)
+    app.command("up")(up)
+    app.command("down")(down)
+    app.command("migrate")(migrate)
+    kafka = typer.Typer(no_args_is_help=True, help="Manage the topics for plan commits and ledger events.")
+    kafka.command("init")(create_topics)
+    app.add_typer(kafka, name="kafka")
+
+
+def work(
+    context: typer.Context,
+    intake: Annotated[
+        bool, typer.Option("--intake/--no-intake", help="Consume commits from Kafka, if it is configured.")
+    ] = True,
+    writers: Annotated[bool, typer.Option("--writers/--no-writers", help="Apply committed plans.")] = True,
+    relay: Annotated[
+        bool, typer.Option("--relay/--no-relay", help="Publish events to Kafka, if it is configured.")
+    ] = True,
+    schedules: Annotated[
+        bool, typer.Option("--schedules/--no-schedules", help="Run the scheduled syncs and remove old runs.")
+    ] = True,
+    metrics_port: PortOption = None,
+    metrics_host: HostOption = None,
+) -> None:
+    """Run scheduled syncs and apply committed plans until SIGTERM.
+
+    Any number of workers may run on any hosts. They share the destinations, each of which has one writer at a time.
+    """
+    if metrics_host is not None and metrics_port is None:
+        raise build_unused_option_error("--metrics-host", "without --metrics-port")
+
+    async def serve(app: Application) -> None:
+        from ledger.app.scheduler import Scheduler
+
+        scheduler = Scheduler(app, partial(configure_logging, app.settings.log_level))
+        await app.service.run(
+            create_stop_event(),
+            intake=intake,
+            writers=writers,
+            relay=relay,
+            metrics_port=metrics_port,
+            metrics_host=metrics_host or "127.0.0.1",
+            components=scheduler.build_components() if schedules else None,
+        )
+
+    call_app(context, serve, traced=True)
+    stderr.print("The service has stopped; open runs are left for the next writer.")
+
+
+def up(
+    context: typer.Context,
+    host: Annotated[str, typer.Option("--host", help="Address of the dashboard.")] = "127.0.0.1",
+    port: Annotated[int, typer.Option("--port", min=0, max=65535, help="Port; 0 selects a free one.")] = DEFAULT_PORT,
+    local: Annotated[bool, typer.Option("--local", help="Disable the login. Requires a loopback host.")] = False,
+    metrics_port: PortOption = None,
+    metrics_host: HostOption = None,
+) -> None:
+    """Run the database, a worker and the dashboard until Ctrl-C."""
+    from ledger.app.scheduler import Scheduler
+    from ledger.core.http_server import get_listener_url, listen
+
+    if metrics_host is not None and metrics_port is None:
+        raise build_unused_option_error("--metrics-host", "without --metrics-port")
+
+    async def serve(app: Application) -> None:
+        stop, dashboard = create_stop_event(), partial(run_server, app, listener, local=local)
+        async with app.database.stop_if_started():
+            if not app.settings.destination and not app.settings.sync:
+                print_warning("No destination is declared, so only the dashboard runs.")
+                print_next("add a [[destination]] and a [[sync]] to apply-ledger.toml")
+                await dashboard(stop)
+                return
+            scheduler = Scheduler(app, partial(configure_logging, app.settings.log_level))
+            components = dict(scheduler.build_components())
+            components["dashboard"] = dashboard
+            await app.service.run(
+                stop, metrics_port=metrics_port, metrics_host=metrics_host or "127.0.0.1", components=components
+            )
+
+    with listen(host, port, local=local) as listener:
+        if "dashboard_url" not in (settings := get_settings(context)).model_fields_set:
+            context.obj.settings = settings.model_copy(update={"dashboard_url": get_listener_url(listener)})
+        call_app(context, serve, traced=True)
+    stderr.print("Stopped. Open runs continue at the next start.")
+
+
+def down(
+    context: typer.Context,
+    force: Annotated[bool, typer.Option("--force", help="Stop it even if other processes are using it.")] = False,
+) -> None:
+    """Stop the embedded database. Its data is kept, and the next command starts it again."""
+
+    async def stop(app: Application) -> None:
+        state = "is stopped" if await app.database.stop(force=force) else "was not running"
+        stderr.print(f"The embedded database in {app.database.get_embedded_status().folder} {state}.")
+
+    call_app(context, stop)
+
+
+def migrate(
+    context: typer.Context,
+    status: Annotated[
+        bool, typer.Option("--status", help="Show the state of the database and its schema without changing them.")
+    ] = False,
+) -> None:
+    """Update the schema of the ledger's database. An external server needs APPLY_LEDGER_ADMIN_DSN."""
+    call_app(context, _print_status if status else _migrate)
+
+
+async def _migrate(app: Application) -> None:
+    for name in await app.database.migrate():
+        stderr.print(f"Applied {name}")
+    stderr.print("The database is up to date.")
+    if app.settings.admin_dsn is not None:
+        print_next("grant ledger_writer and ledger_projector to the login role of APPLY_LEDGER_DSN")
+
+
+async def _print_status(app: Application) -> None:
+    schema = await app.database.get_schema_state()
+    if schema is None:
+        _print_embedded_status(app)
+        return
+    stderr.print(f"The database is at schema {schema.applied[-1] if schema.applied else 'none'}.")
+    for name in schema.missing:
+        stderr.print(f"  missing: {name}")
+    for name in schema.unknown:
+        stderr.print(f"  unknown to this release: {name}")
+    if schema.unknown:
+        print_next("upgrade apply-ledger")
+    elif schema.missing:
+        print_next("apply-ledger migrate")
+    else:
+        stderr.print("It is up to date.")
+
+
+def _print_embedded_status(app: Application) -> None:
+    server = app.database.get_embedded_status()
+    state = f"runs as process {server.pid}" if server.pid else "is stopped" if server.exists else "does not exist yet"
+    stderr.print(f"The embedded database in {server.folder} {state}.")
+    if server.pid and server.reader:
+        stderr.print(f"To query it: psql '{server.reader}'")
+        stderr.print(f"The password is the value of 'reader' in {server.credentials}")
+
+
+def create_topics(
+    context: typer.Context,
+    partitions: Annotated[
+        int | None, typer.Option("--partitions", min=1, help="Partitions of each new topic. Default: 6.")
+    ] = None,
+    replication: Annotated[
+        int | None,
+        typer.Option("--replication", min=1, help="Replicas of each new topic. Default: 3, at most one per broker."),
+    ] = None,
+    commit_retention_days: Annotated[
+        int | None,
+        typer.Option("--commit-retention-days", min=1, help="Retention of a new commits topic. Default: 30."),
+    ] = None,
+    output: OutputOption = OutputFormat.TABLE,
+) -> None:
+    """Create missing topics and check existing ones. It is safe to run this again."""
+    topics = call_app(
+        context,
+        lambda app: app.service.create_topics(
+            partitions=partitions, replication=replication, commit_retention_days=commit_retention_days
+        ),
+    )
+    rows = [
+        {
+            "topic": topic.name,
+            "state": topic.state,
+            "partitions": topic.partitions,
+            "replication": topic.replication,
+            **topic.settings,
+        }
+        for topic in topics
+    ]
+    write_rows(rows, form=output, stream="topics", columns=_COLUMNS, spare=("max.message.bytes", "retention.ms"))
+    if any(topic.replication == 1 for topic in topics):
+        print_warning("Each message has only one copy, which is lost if its broker's disk fails.")
+    print_next("apply-ledger work")

@@ -1,1 +1,0 @@
-"""The scheduler of a worker, which runs the passes of ``[[sync]]`` entries."""
