@@ -210,7 +210,7 @@ MUTANTS = (
     Mutant(
         "G4 in-flight marker is stored",
         "consumers/writer/apply.py",
-        "await self._recorder.commit(in_flight=marker, on_wait=prepare)",
+        "await self._recorder.commit(in_flight=marker)",
         "await self._recorder.commit(in_flight=None)",
         "tests/unit/consumers/writer/test_apply.py::test_g04_marker_is_durable_before_request",
     ),
@@ -318,13 +318,6 @@ MUTANTS = (
         "and b.writer_epoch = p_epoch",
         "",
         "tests/integration/store/test_applied_and_next.py::test_g02_old_epoch_is_fenced_despite_same_owner",
-    ),
-    Mutant(
-        "G4 request waits for its marker",
-        "ledger/infrahub/transport.py",
-        "await self._guard.ready()",
-        "pass",
-        "tests/unit/infrahub/client/test_transport.py::test_g04_request_waits_for_in_flight_marker",
     ),
     Mutant(
         "G7 commit ids are unique",

@@ -70,7 +70,6 @@ class ApplyLoop:
         operations: Sequence[PlannedOperation],
         observed: ObservedValues | None = None,
         destination: PlannedWriteDestination,
-        prepare_early: bool = False,
         recorder: RunRecorder,
         guard: LeaseGuard,
         control: RunControl,
@@ -93,7 +92,6 @@ class ApplyLoop:
         self._operations = operations
         self._observed = observed
         self._freshness = freshness
-        self._prepare_early = prepare_early
         self._recorder = recorder
         self._history = recorder.history
         self._keeper = recorder.keeper
@@ -114,7 +112,6 @@ class ApplyLoop:
             clock=clock,
         )
         self._current: Attempt | None = None
-        self._prefetched: tuple[int, PlannedOperation] | None = None
 
     async def run(self) -> Ending:
         """Send operations until the plan is complete, an operation fails or the run is stopped.
@@ -135,14 +132,13 @@ class ApplyLoop:
                 await run_to_completion(self._record_abnormal_end(exc))
             raise
         finally:
-            await self._dispatcher.cancel_prepared()
             await self._control.close()
 
     async def _loop(self) -> Ending:
         for ordinal, operation_id in enumerate(iter_operation_ids(self._operations)):
             if self._history.has_success(operation_id):
                 continue
-            operation = self._get_operation(ordinal)
+            operation = self._operations[ordinal]
             if operation.is_recorded_delete:
                 await self._skip(operation, ordinal)
                 continue
@@ -183,11 +179,6 @@ class ApplyLoop:
         if findings:
             raise BatchRefusedError(findings)
         return None
-
-    def _get_operation(self, ordinal: int) -> PlannedOperation:
-        """Return the operation at ``ordinal``, using the prefetched one if it matches."""
-        prefetched, self._prefetched = self._prefetched, None
-        return prefetched[1] if prefetched is not None and prefetched[0] == ordinal else self._operations[ordinal]
 
     def _bind(self, operation: PlannedOperation) -> PlannedOperation:
         """Add what an update's line does not contain: the node that this run created, and the observed values."""
@@ -242,8 +233,6 @@ class ApplyLoop:
         """Append the pending events and set the in-flight marker. Return the ending if the run ends first."""
         marker = self._build_marker(attempt)
         operation = attempt.operation
-        # A prepared operation blocks all requests, which would include those of the delete's check.
-        prepare = partial(self._prepare, attempt) if self._prepare_early and not operation.is_executed_delete else None
         while True:
             ending = await self._wait_until_settled(operation.operation_id) or await self._check_delete(operation)
             if ending is not None:
@@ -252,19 +241,12 @@ class ApplyLoop:
             self._current = attempt
             self._dispatcher.may_have_sent = False
             try:
-                await self._recorder.commit(in_flight=marker, on_wait=prepare)
+                await self._recorder.commit(in_flight=marker)
             except SettlePeriodError as exc:
                 self._current = None
                 self._keeper.extend_settle_period(max(float(exc.facts.get("seconds", 0.0)), _MIN_WAIT))
             else:
                 return None
-
-    def _prepare(self, attempt: Attempt) -> None:
-        """Prepare this operation and parse the next one while the database stores the marker."""
-        self._dispatcher.prepare(attempt.operation)
-        next_ordinal = attempt.ordinal + 1
-        if self._prefetched is None and next_ordinal < len(self._operations):
-            self._prefetched = (next_ordinal, self._operations[next_ordinal])
 
     def _build_marker(self, attempt: Attempt) -> InFlight:
         return InFlight(run_id=self._history.run_id, ordinal=attempt.ordinal, attempt=attempt.number)

@@ -50,26 +50,8 @@ class Dispatcher:
         self._failpoints = failpoints
         self._clock = clock
         self._run_started_at = clock()
-        self._prepared: asyncio.Task[str] | None = None
         self.may_have_sent = False
         """Whether a request of the current attempt may have been sent. The caller resets it for each attempt."""
-
-    def prepare(self, operation: PlannedOperation) -> None:
-        """Start the operation, holding back its first request until :meth:`attempt` is called (G4).
-
-        Use this only if the destination's requests wait for the guard. Repeated calls for one attempt have no effect.
-        """
-        if self._prepared is None:
-            self._guard.begin_blocked()
-            self._prepared = asyncio.create_task(self._write(operation), name="prepared operation")
-
-    async def cancel_prepared(self) -> None:
-        """Cancel a prepared operation that was never attempted. It has sent nothing, so there is no outcome."""
-        prepared, self._prepared = self._prepared, None
-        if prepared is not None:
-            prepared.cancel()
-            await asyncio.gather(prepared, return_exceptions=True)
-            self._guard.unblock()
 
     async def attempt(self, operation: PlannedOperation) -> AttemptOutcome:
         """Send the operation and return its outcome. Its in-flight marker must already be durable.
@@ -96,16 +78,11 @@ class Dispatcher:
         return outcome
 
     async def _call(self, operation: PlannedOperation) -> AttemptOutcome:
-        prepared, self._prepared = self._prepared, None
         self.may_have_sent = True
         sent_at = self._clock()
         try:
-            if prepared is not None:
-                self._guard.unblock()
-                node_id = await prepared
-            else:
-                self._guard.begin()
-                node_id = await self._write(operation)
+            self._guard.begin()
+            node_id = await self._write(operation)
         except OPERATIONAL_FAILURES as failure:
             origin = await asyncio.to_thread(self._describe_origin, operation) if self._describe_origin else ""
             return classify_failure(failure, origin)

@@ -99,22 +99,8 @@ class RunRefusedError(ErrorGroup):
         self.run_id = run_id
 
 
-class DryRunRefusedError(ErrorGroup):
-    """The dry run found that the writer would refuse the plan."""
-
-    def __init__(self, *, run_id: str, findings: Sequence[Finding]) -> None:
-        super().__init__(
-            f"Run {run_id} would be refused before its first write.",
-            checked=f"run {run_id}",
-            findings=findings,
-            next_action="fix the problems, then create a new plan and repeat the dry run",
-        )
 
 
-class StaleDryRunError(DryRunRefusedError):
-    """The dry run found that the plan is out of date."""
-
-    exit_code: ClassVar[ExitCode] = ExitCode.STALE
 
 
 class BatchRefusedError(Exception):

@@ -110,7 +110,6 @@ class LeaseKeeper:
         in_flight: InFlight | Literal["keep"] | None = "keep",
         settle: float | None = None,
         close_commands: Sequence[tuple[int, CommandState]] = (),
-        on_wait: Callable[[], None] | None = None,
     ) -> AppendResult:
         """Append events under the lease. Wrap the call in :func:`run_to_completion`.
 
@@ -129,7 +128,6 @@ class LeaseKeeper:
                 in_flight=in_flight,
                 settle=settle,
                 close_commands=close_commands,
-                on_wait=on_wait,
             )
             if not isinstance(self._failpoints, NoFailpoints):  # Only tests need the extra task.
                 pending = asyncio.ensure_future(pending)
@@ -268,8 +266,6 @@ class LeaseGuard:
     def __init__(self, keeper: LeaseKeeper, failpoints: FailpointHook | None = None) -> None:
         self._keeper = keeper
         self._failpoints = failpoints or NoFailpoints()
-        self._marker_stored = asyncio.Event()
-        self._marker_stored.set()
         self.allowed = 0
         """The number of requests allowed in the current attempt."""
         self.writes = 0
@@ -278,20 +274,6 @@ class LeaseGuard:
     def begin(self) -> None:
         """Start an attempt whose in-flight marker is durable."""
         self.allowed = self.writes = 0
-        self._marker_stored.set()
-
-    def begin_blocked(self) -> None:
-        """Start an attempt whose marker is not durable yet. Its requests wait for :meth:`unblock`."""
-        self.allowed = self.writes = 0
-        self._marker_stored.clear()
-
-    def unblock(self) -> None:
-        """Let waiting requests proceed."""
-        self._marker_stored.set()
-
-    async def ready(self) -> None:
-        """Wait until the attempt's in-flight marker is durable (G4)."""
-        await self._marker_stored.wait()
 
     def before_send(self, *, write: bool = True) -> None:
         """Check the lease and count the request.

@@ -119,7 +119,6 @@ class WriterStorePort(Protocol):
         in_flight: InFlight | Literal["keep"] | None = "keep",
         settle: float | None = None,
         close_commands: Sequence[tuple[int, CommandState]] = (),
-        on_wait: Callable[[], None] | None = None,
     ) -> AppendResult: ...
 
     async def close_command(self, lease: Lease, inbox_id: int, state: CommandState) -> None: ...  # noqa: D102

@@ -127,7 +127,6 @@ class RunRecorder:
         in_flight: InFlight | None,
         settle: float | None = None,
         close_commands: Sequence[tuple[int, CommandState]] = (),
-        on_wait: Callable[[], None] | None = None,
     ) -> AppendResult:
         """Append the pending events and set or clear the in-flight marker, deferring any cancellation.
 
@@ -136,7 +135,7 @@ class RunRecorder:
 
         async def append() -> AppendResult:
             appended = await self.keeper.append(
-                tuple(self.pending), in_flight=in_flight, settle=settle, close_commands=close_commands, on_wait=on_wait
+                tuple(self.pending), in_flight=in_flight, settle=settle, close_commands=close_commands
             )
             for event in self.pending:
                 self.history.fold(event)

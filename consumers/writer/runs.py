@@ -459,7 +459,6 @@ class _Execution:
             describe_origin=admitted.artifact.describe_origin,
             observed=admitted.observed,
             destination=admitted.destination,
-            prepare_early=admitted.waits_for_guard,
             recorder=self._recorder,
             guard=self._guard,
             control=self._control,

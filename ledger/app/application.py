@@ -1,16 +1,17 @@
 """The entry point of the Python API."""
 
 from __future__ import annotations
-
 from collections.abc import AsyncIterator
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing
+from contextlib import asynccontextmanager
 from functools import cached_property
-from typing import TYPE_CHECKING, Self
-
+from ledger.app.context import Context
+from ledger.app.context import Reporter
+from ledger.app.settings import Settings
+from ledger.app.settings import load_settings
+from typing import Self
+from typing import TYPE_CHECKING
 import structlog
-
-from ledger.app.context import Context, Reporter
-from ledger.app.settings import Settings, load_settings
 
 if TYPE_CHECKING:
     from ledger.app.approvals import Approvals
@@ -22,7 +23,6 @@ if TYPE_CHECKING:
     from ledger.app.runs import Runs
     from ledger.app.schedules import Schedules
     from ledger.app.service import ServiceRunner
-    from ledger.app.simulation import Simulation
     from ledger.app.sync import Syncs
     from ledger.app.tokens import Tokens
 
@@ -105,13 +105,6 @@ class Application:
         from ledger.app.audit.service import Audit
 
         return Audit(self.context)
-
-    @cached_property
-    def simulation(self) -> Simulation:
-        """Run dry runs and restore tests."""
-        from ledger.app.simulation import Simulation
-
-        return Simulation(self.context)
 
     @cached_property
     def tokens(self) -> Tokens:

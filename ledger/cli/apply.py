@@ -1,26 +1,31 @@
 """The ``commit``, ``apply``, ``resume`` and ``stop`` commands."""
 
 from __future__ import annotations
-
-import signal
-import sys
-from typing import TYPE_CHECKING, Annotated
-
-import typer
-
 from ledger.app.context import describe_ledger
 from ledger.app.lookup import get_replan_command
 from ledger.cli import options
-from ledger.cli.commands.dry_run import DetailOption, DryRunOption, KindOption, SchemaOption, check_dry_run_options
-from ledger.cli.invocation import call_app, create_stop_event
-from ledger.cli.output import OutputFormat, print_next, print_warning, stderr, write_result
-from ledger.cli.runs import format_apply_command, show_result
-from ledger.cli.terminal.simulation import write_dry_run
+from ledger.cli.invocation import call_app
+from ledger.cli.invocation import create_stop_event
+from ledger.cli.output import OutputFormat
+from ledger.cli.output import print_next
+from ledger.cli.output import print_warning
+from ledger.cli.output import stderr
+from ledger.cli.output import write_result
+from ledger.cli.runs import format_apply_command
+from ledger.cli.runs import show_result
+from ledger.core.errors import format_sentence
 from ledger.core.exit_codes import ExitCode
-from ledger.events.commit import Policy, PolicyChanges
+from ledger.events.commit import Policy
+from ledger.events.commit import PolicyChanges
+from typing import Annotated
+from typing import TYPE_CHECKING
+import signal
+import sys
+import typer
 
 if TYPE_CHECKING:
     from ledger.app import Application
+    from ledger.app.dry_run import DryRunResult
     from ledger.app.queries.models import Receipt
 
 
@@ -92,14 +97,10 @@ def apply(
     branch: options.TargetBranchOption = None,
     config_file: options.MovedConfigOption = None,
     wait_timeout: options.WaitTimeoutOption = None,
-    dry_run: DryRunOption = False,
-    schema: SchemaOption = None,
-    detail: DetailOption = False,
-    kind: KindOption = None,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Run the writer's checks, and stop there.")] = False,
     output: options.OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Commit a reviewed plan and wait for the result. If no worker serves the destination, this process writes it."""
-    check_dry_run_options(context)
     policy = Policy(
         on_unknown=on_unknown,
         on_crash=on_crash,
@@ -122,22 +123,22 @@ def apply(
         )
         return await wait_and_print(app, receipt, run, actor, wait_timeout, output)
 
-    async def simulate(app: Application) -> int:
-        result = await app.simulation.dry_run(
+    async def check(app: Application) -> int:
+        from ledger.app.dry_run import dry_run as check_plan  # Loads the Infrahub client.
+
+        result = await check_plan(
+            app.context,
             run,
+            policy=policy,
             expected_checksum=expected_checksum,
-            config_file=config_file,
-            schema_file=schema,
-            kind=kind,
-            freshness=freshness,
             url=url,
             branch=branch,
-            allow_destination_change=allow_destination_change,
+            config_file=config_file,
         )
-        write_dry_run(result, output, detail=detail)
-        return ExitCode.DONE if result.passed else ExitCode.STOPPED_UNWRITTEN
+        _print_dry_run(result, output)
+        return result.exit_code
 
-    return call_app(context, simulate) if dry_run else call_app(context, submit, traced=True)
+    return call_app(context, check) if dry_run else call_app(context, submit, traced=True)
 
 
 def resume(
@@ -212,6 +213,18 @@ async def wait_and_print(
 def _resolve_checksum(checksum: str | None) -> str | None:
     """Let only an interactive user omit the checksum. A script gets an empty one, which is rejected (G1)."""
     return "" if checksum is None and not sys.stdin.isatty() else checksum
+
+
+def _print_dry_run(result: DryRunResult, output: OutputFormat) -> None:
+    write_result(result.model_dump(mode="json"), output, stream="dry-run")
+    if result.findings:
+        stderr.print(f"Run {result.run_id} would be refused before its first write.")
+        for finding in result.findings:
+            stderr.print(f"  - {finding}", markup=False)
+        return
+    stderr.print(f"Run {result.run_id} passes the writer's checks. Nothing was written.")
+    if result.approval_reasons:
+        stderr.print(f"It will wait for approval, because {' and '.join(result.approval_reasons)}.", markup=False)
 
 
 def _print_commit(receipt: Receipt, run: str, policy: Policy, output: OutputFormat) -> None:

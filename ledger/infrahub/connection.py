@@ -75,7 +75,6 @@ class InfrahubOpener:
                 writes=build_surface(),
                 schema=schema,
                 request_timeout=timeout,
-                waits_for_guard=True,
                 with_lineage=lambda lineage: build_surface(lineage=lineage),
                 reader=InfrahubReader(gateway, schema=schema),
             )
@@ -105,9 +104,6 @@ async def open_gateway(
 
 class _NullGuard:
     """The dispatch guard of a client that only reads."""
-
-    async def ready(self) -> None:
-        """Return at once: a read needs no in-flight marker."""
 
     def before_send(self, *, write: bool = True) -> None:
         """Allow the request: a read needs no lease."""

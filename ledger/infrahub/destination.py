@@ -217,11 +217,7 @@ class DestinationReader(NodeReader, Protocol):
 
 
 class DispatchGuard(Protocol):
-    """Holds a request back until its in-flight marker is durable (G4), and blocks it if the lease is lost (G2)."""
-
-    async def ready(self) -> None:
-        """Wait until the in-flight marker of the current operation is durable."""
-        ...
+    """Blocks a request if the lease is lost (G2)."""
 
     def before_send(self, *, write: bool = True) -> None:
         """Raise if the request must not be sent now.
@@ -239,8 +235,6 @@ class OpenDestination:
         writes: The write surface.
         schema: The schema of the branch at the time of opening.
         request_timeout: The total time limit of one request, in seconds.
-        waits_for_guard: True if every request of ``writes`` awaits :meth:`DispatchGuard.ready`, which lets the writer
-            start an operation while its in-flight marker is still being recorded.
         with_lineage: Returns a write surface that also records a source and an owner, if the destination stores them.
         reader: Reads objects for the freshness check, if the destination can.
     """
@@ -248,7 +242,6 @@ class OpenDestination:
     writes: PlannedWriteDestination | object
     schema: DestinationSchema
     request_timeout: float
-    waits_for_guard: bool = False
     with_lineage: Callable[[Lineage], PlannedWriteDestination] | None = None
     reader: NodeReader | None = None
 

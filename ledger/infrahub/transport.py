@@ -121,7 +121,6 @@ class PooledTransport:
             content=None if payload is None else _encode(payload),
             extensions={"trace": tracker.trace, "timeout": self._timeout},
         )
-        await self._guard.ready()
         async with self._acquire() as transport:
             self._guard.before_send(write=_may_write(method, payload))
             response = await self._send(transport, request, tracker)

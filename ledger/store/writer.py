@@ -134,7 +134,6 @@ class WriterStore:
         settle: float | None = None,
         close_commands: Sequence[tuple[int, CommandState]] = (),
         expected_head: bytes | None = None,
-        on_wait: Callable[[], None] | None = None,
     ) -> AppendResult:
         """Append events, update the in-flight marker and close commands, in one transaction.
 
@@ -147,7 +146,6 @@ class WriterStore:
             settle: Start a settle period of this many seconds.
             close_commands: The inbox ID and final state of each command to close.
             expected_head: Fail unless the chain has this head.
-            on_wait: Called on each attempt while waiting for the database.
 
         Raises:
             FencedWriterError: The lease was lost.
@@ -160,7 +158,7 @@ class WriterStore:
         lease_arguments = (lease.binding_id, lease.owner, lease.epoch)
         if marker is not None and _is_single_success(events) and not close_commands and settle is None is expected_head:
             row = await self._fetch_one(
-                "applied_and_next", *lease_arguments, *_build_success_arguments(events[0], marker), on_wait=on_wait
+                "applied_and_next", *lease_arguments, *_build_success_arguments(events[0], marker)
             )
             return AppendResult(row["first_position"], row["last_position"], row["head_hash"])
         row = await self._fetch_one(
@@ -175,7 +173,6 @@ class WriterStore:
             settle,
             [inbox_id for inbox_id, _ in close_commands],
             [state for _, state in close_commands],
-            on_wait=on_wait,
         )
         return AppendResult(row["first_position"], row["last_position"], row["head_hash"])
 
@@ -231,8 +228,8 @@ class WriterStore:
             settle_for=row["settle_for"],
         )
 
-    async def _fetch_one(self, name: str, *arguments: Any, on_wait: Callable[[], None] | None = None) -> Any:
-        return await _defer_cancellation(self._execute(name, "fetchrow", arguments, on_wait=on_wait))
+    async def _fetch_one(self, name: str, *arguments: Any) -> Any:
+        return await _defer_cancellation(self._execute(name, "fetchrow", arguments))
 
     async def _fetch_value(self, name: str, *arguments: Any) -> Any:
         return await _defer_cancellation(self._execute(name, "fetchval", arguments))
@@ -244,22 +241,19 @@ class WriterStore:
         arguments: Sequence[Any],
         *,
         max_retry_seconds: float = math.inf,
-        on_wait: Callable[[], None] | None = None,
     ) -> Any:
         seconds = min(self._retry_for, max_retry_seconds)
         with translate_errors(describe_query(name)):
             async with self._lock:
-                return await retry_transient(seconds, self._execute_once, method, get_query(name), arguments, on_wait)
+                return await retry_transient(seconds, self._execute_once, method, get_query(name), arguments)
 
     async def _execute_once(
-        self, method: str, text: str, arguments: Sequence[Any], on_wait: Callable[[], None] | None
+        self, method: str, text: str, arguments: Sequence[Any]
     ) -> Any:
         """Run a statement once, terminating the connection on a timeout. The task must not be cancelled."""
         connection = await self._ensure_connection()
         loop = asyncio.get_running_loop()
         timer = loop.call_later(self._timeouts.command, connection.terminate)
-        if on_wait is not None:
-            loop.call_soon(on_wait)  # Runs after the send, because the driver does not yield before it.
         try:
             return await getattr(connection, method)(text, *arguments)
         finally:

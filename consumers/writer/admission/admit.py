@@ -47,8 +47,6 @@ class AdmittedPlan:
 
     artifact: PlanArtifact
     destination: PlannedWriteDestination
-    waits_for_guard: bool
-    """Whether the destination's requests wait for the guard, so that an operation can be prepared early."""
     notes: Mapping[str, str]
     """Notes for the outcomes of creates whose object already exists, by operation id."""
     schema: DestinationSchema
@@ -148,7 +146,6 @@ class Admission:
         return AdmittedPlan(
             artifact=artifact,
             destination=opened.with_lineage(lineage) if lineage and opened.with_lineage else surface,
-            waits_for_guard=opened.waits_for_guard,
             notes=ownership.notes,
             schema=opened.schema,
             observed=await asyncio.to_thread(artifact.read_observed),

@@ -150,32 +150,6 @@ def _check_offline(cli: CommandLine, folder: Path, proof: str, key: str) -> None
     assert cli.run("verify", "--export", str(folder), "--key", key, **offline).returncode == 9
 
 
-@pytest.mark.timeout(300)
-def test_restore_test_rebuilds_applied_state(cli: CommandLine) -> None:
-    first, _ = _apply_two_runs(cli)
-    target = f"{cli.branch}-restore"
-    cli.sandbox.store.create_branch(target)
-    record = ("--url", cli.sandbox.url, "--record-branch", cli.branch)
-    restore = ("replay", "--onto", cli.sandbox.url, "--branch", target, *record)
-    result = _run_json(cli, *restore)
-    assert (result["asserted"], result["equal"], result["different"], result["not_rebuilt_total"]) == (3, 2, 0, 0)
-    content = json.dumps(dump_store(cli.sandbox.store, branch=target))
-    assert all(text in content for text in ("red", "hot", "blue", "cold"))
-    assert "warm" not in content
-    # Restore the state after the first run.
-    yesterday = f"{cli.branch}-yesterday"
-    cli.sandbox.store.create_branch(yesterday)
-    at = str(_run_json(cli, "runs", "show", first["run"])["position"])
-    result = _run_json(cli, "replay", "--onto", cli.sandbox.url, "--branch", yesterday, *record, "--at", at)
-    assert (result["position"], result["asserted"], result["equal"], result["different"]) == (int(at), 2, 2, 0)
-    content = json.dumps(dump_store(cli.sandbox.store, branch=yesterday))
-    assert "warm" in content
-    assert "hot" not in content
-    # The target must be empty and must have no events.
-    assert cli.run(*restore).returncode == 3
-    refused = cli.run("replay", "--onto", cli.sandbox.url, "--branch", cli.branch, *record)
-    assert refused.returncode == 3
-    assert "this ledger writes to it" in refused.stderr
 
 
 @pytest.mark.rules("G8")
@@ -214,21 +188,6 @@ schema_mapping:
 """
 
 
-@pytest.mark.slow
-def test_restore_test_matches_external_peers_by_identity(cli: CommandLine) -> None:
-    """The default namespace exists on both branches, but no run wrote it."""
-    cli.source()
-    (cli.folder / "data" / "prefixes.jsonl").write_text('{"id": "1", "prefix": "198.18.7.0/24"}\n')
-    (cli.folder / "config.yml").write_text(_PREFIXES)
-    planned = cli.plan()
-    assert cli.apply(planned).returncode == 0
-    record = ("--url", cli.sandbox.url, "--record-branch", cli.branch)
-    target = f"{cli.branch}-restore"
-    cli.sandbox.store.create_branch(target)
-    result = _run_json(cli, "replay", "--onto", cli.sandbox.url, "--branch", target, *record)
-    assert (result["asserted"], result["equal"], result["different"], result["not_rebuilt_total"]) == (1, 1, 0, 0)
-    nothing = cli.run("replay", "--onto", cli.sandbox.url, "--branch", target, *record, "--at", "1")
-    assert (nothing.returncode, "NothingToRebuildError" in nothing.stderr) == (1, True), nothing.stderr
 
 
 def test_work_needs_key_to_publish_checkpoints(here: InProcessCli) -> None:

@@ -81,11 +81,6 @@ class LiveProgram:
         """Load a stored plan."""
         return load_plan_artifact(self._artifacts / planned["run"])
 
-    def dry_run(self, planned: dict[str, Any]) -> dict[str, Any]:
-        """Return the result of a dry run that must succeed."""
-        predicted: dict[str, Any] = json.loads(self._run("apply", "--dry-run", planned["run"]))
-        return predicted
-
     def apply(self, planned: dict[str, Any], *, code: int = 0) -> dict[str, Any]:
         """Commit and apply a plan, and return the run summary."""
         options = ("--expected-checksum", planned["plan_checksum"])
@@ -96,8 +91,6 @@ class LiveProgram:
         """Yield the recorded events of a run."""
         yield from json.loads(self._run("replay", "--run", planned["run_id"]))
 
-    def restore_test(self, onto: LiveBranch) -> dict[str, Any]:
-        """Restore this branch's recorded state onto another branch and return the report."""
         record = ("--url", self.branch.url, "--record-branch", self.branch.name)
         output = self._run("replay", "--onto", onto.url, "--branch", onto.name, *record)
         report: dict[str, Any] = json.loads(output)

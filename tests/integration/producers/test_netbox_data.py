@@ -266,32 +266,3 @@ async def test_keyless_kind_is_rejected(tmp_path: Path) -> None:
     assert all("DcimCable" in finding.checked for finding in error.findings)
 
 
-@pytest.mark.rules("P17", "P36", "P40", "P93", "A41")
-async def test_dry_run_of_second_day_succeeds(plans: DailyPlans) -> None:
-    """Outcome counts match the plan, and each update changes exactly the planned fields."""
-    schema = parse_schema(SCHEMA_DOCUMENT)
-    effects: list[Effect] = []
-    observed = list(read_snapshot_objects(plans.day1.run_dir, schema))
-    async with open_dry_run(SCHEMA_DOCUMENT, observed, run_id=plans.day1.run_id, on_effect=effects.append) as opened:
-        binding = plans.day1.manifest.destination_binding
-        assert binding is not None
-        dry_run = DryRun(
-            operations(plans.day1),
-            opened.destination,
-            binding=binding,
-            run_id=plans.day1.run_id,
-            on_skip=opened.destination.report_skip,
-        )
-        await dry_run.run()
-    assert opened.seeded.unknown == set()
-    assert opened.seeded.dangling == {}
-    assert opened.seeded.objects == len(observed) > 3000
-    outcomes = Counter(effect.outcome for effect in effects)
-    counts = plans.day1.counts
-    assert outcomes == {"created": counts["create"], "updated": counts["update"], "skipped": counts["remove"]}
-    raw = read_raw_artifact(plans.day1.run_dir)
-    assert raw.coverage is not None
-    lines = {line.operation_id: line for line in read_coverage(raw.coverage) if line.action == "update"}
-    for effect in effects:
-        if effect.outcome == "updated":
-            assert {item.field for item in effect.fields} == set(lines[effect.operation.operation_id].differences)

@@ -48,12 +48,6 @@ async def _apply(real: RealWriter, run_id: str, operations: list[PlannedOperatio
     return [json.loads(e.body)["node_id"] for e in await real.events(run_id) if e.kind == "operation.applied"]
 
 
-async def _assert_restorable(real: RealWriter, objects: int) -> None:
-    (row,) = await real.ledger.list_bindings()
-    with RunningSandbox(sandbox_schema(), token=TOKEN) as empty:
-        target = settings_for(empty.url, "main", TOKEN, 20)
-        result = await run_restore_test(real.ledger, row, target, until=row.head_position, progress=lambda _: None)
-    assert (result.not_rebuilt, result.differences, result.equal) == ([], [], objects)
 
 
 async def test_swap_and_clear_send_and_record_only_the_changes(real: RealWriter) -> None:
@@ -78,7 +72,6 @@ async def test_swap_and_clear_send_and_record_only_the_changes(real: RealWriter)
     assert blame["name"] == (None, "a"), "only the create sent the name"
     states = {state.node_id: state.fields async for state in iter_states(real.ledger, row, until=row.head_position)}
     assert states[a] == {"name": "a", "asset": "2", "parent": None}
-    await _assert_restorable(real, 2)
 
 
 async def test_peer_is_found_after_its_parent_took_another_key(real: RealWriter) -> None:
@@ -96,7 +89,6 @@ async def test_peer_is_found_after_its_parent_took_another_key(real: RealWriter)
 
     before, _, _, after = (entry.data for entry in real.sent()[4:])
     assert [(data["site"]["id"], data["place"]["id"]) for data in (before, after)] == [(a, rack_a), (b, rack_b)]
-    await _assert_restorable(real, 6)
 
 
 async def test_every_identity_finds_the_node(real: RealWriter) -> None:

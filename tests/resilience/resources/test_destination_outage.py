@@ -12,7 +12,7 @@ from dataclasses import dataclass
 import pytest
 from structlog.testing import capture_logs
 
-from consumers.simulation.destination import NullGuard
+from ledger.infrahub.connection import _NullGuard as NullGuard
 from consumers.writer.runs import RunOutcome
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode

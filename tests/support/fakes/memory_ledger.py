@@ -367,10 +367,7 @@ class MemoryLedger:
         in_flight: InFlight | Literal["keep"] | None = "keep",
         settle: float | None = None,
         close_commands: Sequence[tuple[int, CommandState]] = (),
-        on_wait: Callable[[], None] | None = None,
     ) -> AppendResult:
-        if on_wait is not None:
-            on_wait()
             await asyncio.sleep(0)
         failure = self.fail_next_append.pop(0) if self.fail_next_append else None
         if failure is not None:

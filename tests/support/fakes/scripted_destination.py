@@ -88,7 +88,6 @@ class ScriptedDestination(PlannedWriteDestination):
     resolvers: int = 0
     before_open: Callable[[], None] | None = None
     surface: object | None = None
-    waits_for_guard: bool = True
     request_timeout: float = 0.0
     reads_first: bool = False
     """Whether an attempt starts with a lookup. The scripted response must then call the guard for the write."""
@@ -101,7 +100,6 @@ class ScriptedDestination(PlannedWriteDestination):
     async def apply_planned_operation(self, *, operation: PlannedOperation, peers: PeerResolver) -> str:
         self.begun.append(operation.operation_id)
         if self.guard is not None:
-            await self.guard.ready()
             self.guard.before_send(write=not self.reads_first)
         self.received.append(operation.operation_id)
         script = self.answers.get(operation.operation_id)
@@ -136,5 +134,4 @@ class ScriptedDestination(PlannedWriteDestination):
             writes=self if self.surface is None else self.surface,
             schema=self.schema,
             request_timeout=self.request_timeout,
-            waits_for_guard=self.waits_for_guard,
         )

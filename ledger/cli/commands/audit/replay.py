@@ -1,25 +1,34 @@
 """The ``replay`` command."""
 
 from __future__ import annotations
-
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator
+from collections.abc import Callable
 from contextlib import aclosing
-from typing import Annotated, Any, TypeVar
-
-import typer
-
 from ledger.app.application import Application
-from ledger.app.audit.models import ChangeRecord, StateRecord
+from ledger.app.audit.models import ChangeRecord
+from ledger.app.audit.models import StateRecord
 from ledger.audit.history.lookup import parse_identity
-from ledger.audit.history.window import Bound, parse_bound
+from ledger.audit.history.window import Bound
+from ledger.audit.history.window import parse_bound
 from ledger.audit.model.records import event_to_dict
 from ledger.cli.invocation import call_app
-from ledger.cli.options import BranchOption, OutputOption, UrlOption, allow_only, require_with
-from ledger.cli.output import OutputFormat, stderr, write_document, write_record_line, write_stream_header
+from ledger.cli.options import BranchOption
+from ledger.cli.options import OutputOption
+from ledger.cli.options import UrlOption
+from ledger.cli.options import allow_only
+from ledger.cli.options import require_with
+from ledger.cli.output import OutputFormat
+from ledger.cli.output import stderr
+from ledger.cli.output import write_document
+from ledger.cli.output import write_record_line
+from ledger.cli.output import write_stream_header
 from ledger.cli.terminal.replay import print_replay_table
-from ledger.cli.terminal.simulation import write_restore_test
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
+from typing import Annotated
+from typing import Any
+from typing import TypeVar
+import typer
 
 T = TypeVar("T")
 DEFAULT_TABLE_ROWS = 50
@@ -35,16 +44,11 @@ AfterOption = Annotated[int, typer.Option("--after", min=0, help="Only the event
 FromOption = Annotated[str | None, typer.Option("--from", metavar="WHEN", help="The first event to list.")]
 ToOption = Annotated[str | None, typer.Option("--to", metavar="WHEN", help="The last event to list.")]
 StateOption = Annotated[bool, typer.Option("--state", help="Show the state of each object instead of events.")]
-AtOption = Annotated[str | None, typer.Option("--at", metavar="WHEN", help="The last event for --state or --onto.")]
+AtOption = Annotated[str | None, typer.Option("--at", metavar="WHEN", help="The last event for --state.")]
 DiffOption = Annotated[
     tuple[str, str] | None,
     typer.Option("--diff", metavar="WHEN WHEN", help="Show the objects that changed in between."),
 ]
-OntoOption = Annotated[
-    str | None,
-    typer.Option("--onto", metavar="URL", help="Run a restore test on the empty --branch of this declared server."),
-]
-RecordBranchOption = Annotated[str | None, typer.Option("--record-branch", help="With --onto: the branch to restore.")]
 LimitOption = Annotated[
     int | None, typer.Option("--limit", min=1, help="Maximum number of records. A table shows 50 by default.")
 ]
@@ -69,27 +73,15 @@ def replay(
     state: StateOption = False,
     at: AtOption = None,
     diff: DiffOption = None,
-    onto: OntoOption = None,
-    record_branch: RecordBranchOption = None,
     limit: LimitOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """List the recorded events in order, or the object states that result from them.
 
-    With --onto, send every applied operation to an empty branch and compare the result with the ledger.
-
     WHEN is an event position, or an ISO 8601 date or time (UTC by default).
     """
     _check_options(context)
     as_of = _parse_upper_bound(at, "--at")
-    if onto is not None:
-        target = DestinationBinding(url=onto, branch=branch or "main")
-        result = call_app(
-            context, lambda app: app.simulation.restore_test(target, url=url, branch=record_branch, at=as_of)
-        )
-        write_restore_test(result, output)
-        return ExitCode.DONE if result.passed else ExitCode.ERROR
-
     identities = parse_identity(identity) if identity else []
     if identities and list(identities[0]) != ["id"]:
         require_with(context, "--identity", "--kind")
@@ -121,11 +113,9 @@ def replay(
 
 
 def _check_options(context: typer.Context) -> None:
-    allow_only(context, "--onto", "--url", "--branch", "--record-branch", "--at")
     allow_only(context, "--state", "--url", "--branch", "--kind", "--identity", "--limit", "--at")
     allow_only(context, "--diff", "--url", "--branch", "--kind", "--limit")
-    require_with(context, "--record-branch", "--onto")
-    require_with(context, "--at", "--state", "--onto")
+    require_with(context, "--at", "--state")
     require_with(context, "--kind", "--state", "--diff", "--identity")
 
 

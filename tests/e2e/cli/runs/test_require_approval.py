@@ -34,7 +34,7 @@ def test_waiting_plan_exits_7_with_its_link(cli: CommandLine, here: InProcessCli
     (cli.folder / "apply-ledger.toml").unlink()
     plan = cli.summary(here.run("plan", "--config-file", "config.yml", "--output", "json"), 0)
     assert plan["approval_reasons"] == ["it changes BuiltinTag"]
-    assert "will wait for approval" in here.run("apply", plan["run"], "--dry-run").stdout
+    assert "will wait for approval" in here.run("apply", plan["run"], "--dry-run").stderr
     again = here.run("apply", plan["run"], "--expected-checksum", plan["plan_checksum"])
     assert (again.returncode, link in again.stdout) == (7, True)
 

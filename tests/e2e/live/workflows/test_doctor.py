@@ -133,29 +133,6 @@ def _with_missing_branch(program: LiveProgram) -> dict[str, str]:
     return program.environment | {"INFRAHUB_DEFAULT_BRANCH": "no-such-branch"}
 
 
-@pytest.mark.rules("G1")
-def test_dry_run_predicts_real_result(
-    live_program: LiveProgram,
-    live_branch: LiveBranch,
-    monkeypatch: pytest.MonkeyPatch,
-    capsys: pytest.CaptureFixture[str],
-) -> None:
-    config = _write_source(live_program.folder, {"name": "red", "description": "old"}, {"name": "green"})
-    live_program.apply(live_program.plan(config))
-    _write_source(live_program.folder, {"name": "red", "description": "new"}, {"name": "green"}, {"name": "blue"})
-    planned = live_program.plan(config)
-    before = _read_tags(live_branch)
-    code, document = _run(live_program, monkeypatch, capsys, "apply", "--dry-run", planned["run"])
-    assert code == 0, document
-    assert _read_tags(live_branch) == before
-    outcomes = {effect["identity"]["name"]: effect for effect in document["effects"]}
-    assert {name: effect["outcome"] for name, effect in outcomes.items()} == {"red": "updated", "blue": "created"}
-    live_program.apply(planned)
-    after = _read_tags(live_branch)
-    assert set(after) - set(before) == {"blue"}
-    for field in outcomes["red"]["fields"]:
-        assert before["red"][field["field"]] == field["before"]
-        assert after["red"][field["field"]] == field["after"]
 
 
 def _read_tags(branch: LiveBranch) -> dict[str, dict[str, Any]]:

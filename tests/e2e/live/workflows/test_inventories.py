@@ -11,7 +11,6 @@ import pytest
 
 from ledger.plan.format.model import PlannedOperation
 from tests.e2e.live import inventories
-from tests.e2e.live.dry_run_comparison import compare_with_dry_run
 from tests.e2e.live.infrahub import LiveInfrahub
 from tests.e2e.live.program import LiveProgram, assert_snapshot_restores
 from tests.e2e.live.reading import BranchContent, ObjectKey, count_by_kind, make_object_key
@@ -92,7 +91,7 @@ def assert_peers_come_first(operations: Sequence[PlannedOperation]) -> None:
 
 
 @pytest.mark.rules("P17", "P20", "P34", "P52", "P86", "P93", "H30", "G1", "G3", "G6")
-async def test_netbox_demo_matches_dry_run_and_source_on_both_days(
+async def test_netbox_demo_matches_source_on_both_days(
     live_program: LiveProgram, live_infrahub: LiveInfrahub, tmp_path: Path
 ) -> None:
     day0, day1 = (inventories.write_netbox_config(tmp_path, day) for day in ("day0", "day1"))
@@ -106,12 +105,9 @@ async def test_netbox_demo_matches_dry_run_and_source_on_both_days(
     first = live_program.plan(day0)
     kinds = collect_kinds(all_creates) | collect_kinds(live_program.operations(first))
     initial_counts = count_by_kind(live_program.branch, kinds)
-    predicted = live_program.dry_run(first)
-    assert count_by_kind(live_program.branch, kinds) == initial_counts, "a dry run writes nothing"
     apply(live_program, first, ids)
     after_day0 = await BranchContent.read(live_program.branch, kinds)
     assert differences(after_day0, live_program.operations(first), ids) == []
-    assert compare_with_dry_run(predicted["effects"], live_program.events(first), after_day0) == []
 
     second = live_program.plan(day1, "--allow-rowcount-drop")
     assert count_changes(second)["create"] > 0
@@ -119,13 +115,11 @@ async def test_netbox_demo_matches_dry_run_and_source_on_both_days(
     updates = [operation for operation in live_program.operations(second) if operation.action == "update"]
     assert {operation.destination_id for operation in updates} <= set(ids.values())
     assert live_program.artifact(second).manifest.format_version == 3
-    predicted = live_program.dry_run(second)
     apply(live_program, second, ids)
 
     content = await BranchContent.read(live_program.branch, kinds)
     assert differences(content, all_creates, ids) == []
     assert count_unexpected(live_program, initial_counts, ids) == {}
-    assert compare_with_dry_run(predicted["effects"], live_program.events(second), content, after_day0) == []
     assert count_changes(live_program.plan(day1)) == NO_CHANGES
 
     assert_snapshot_restores(live_program, untouched)

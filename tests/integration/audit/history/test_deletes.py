@@ -134,18 +134,6 @@ async def test_review_lists_everything_that_disappears(scene: Scene) -> None:
     assert ["key"] in [item["not_restorable"] for item in resource["cascade"]]
 
 
-async def test_dry_run_frees_the_keys_of_a_cascade_and_refuses_another_one(scene: Scene) -> None:
-    async def simulate(*operations: PlannedOperation) -> list[str]:
-        effects: list[Effect] = []
-        objects = add_cascades([], collect_removed([scene.delete]), parse_schema(SCHEMA))
-        async with open_dry_run(SCHEMA, objects, run_id="dry", on_effect=effects.append) as opened:
-            target = opened.destination
-            await DryRun(operations, target, binding=scene.real.binding, run_id="dry", on_skip=target.report_skip).run()
-        return [effect.outcome for effect in effects]
-
-    assert await simulate(scene.delete, *CREATES) == ["deleted", "created", "created"]
-    extra = add("LabPort", "extra", 0, one("host", "LabHost", name="sw1"))
-    assert await simulate(extra, scene.delete) == ["created", "refused"]
 
 
 async def test_delete_is_in_the_history_of_each_removed_object(scene: Scene) -> None:
@@ -175,17 +163,12 @@ async def test_delete_drops_claims_on_removed_nodes_and_on_links_to_them(scene: 
     assert await ledger.find_nodes(binding_id, "LabHost", {"name": "sw1"}) == []
 
 
-async def test_object_created_again_is_a_new_node_and_can_be_restored(scene: Scene) -> None:
+async def test_object_created_again_is_a_new_node(scene: Scene) -> None:
     assert await scene.apply("second", scene.delete, *CREATES) == "run.applied"
     for kind_name, name in (("LabHost", "sw1"), ("LabPort", "eth0")):
         new, old = await scene.find(kind_name, name=name)
         assert (old.node.id, old.node.is_deleted, old.owners) == (scene.ids[name], True, {})
         assert ([item.action for item in new.assertions], new.owners["name"]) == (["create"], SOURCE)
-    (row,) = await scene.real.ledger.list_bindings()
-    scene.real.sandbox.store.create_branch("restored")
-    target = settings_for(scene.real.url, "restored", TOKEN, 60)
-    result = await run_restore_test(scene.real.ledger, row, target, until=row.head_position, progress=lambda _: None)
-    assert (result.passed, result.asserted, result.equal, result.passed_over) == (True, 6, 3, 0)
 
 
 @pytest.mark.rules("G5")

@@ -143,11 +143,10 @@ class LoggingStore:
         in_flight: InFlight | Literal["keep"] | None = "keep",
         settle: float | None = None,
         close_commands: Sequence[tuple[int, CommandState]] = (),
-        on_wait: Callable[[], None] | None = None,
     ) -> AppendResult:
         self._state.trail.step("append sent", self._state.branch, events=len(events))
         appended = await self._store.append(
-            lease, events, in_flight=in_flight, settle=settle, close_commands=close_commands, on_wait=on_wait
+            lease, events, in_flight=in_flight, settle=settle, close_commands=close_commands
         )
         if in_flight != "keep":
             self._state.mark = in_flight

@@ -175,17 +175,6 @@ async def test_g02_guard_error_prevents_sending() -> None:
     assert guard.calls == 2
 
 
-@pytest.mark.rules("G4")
-async def test_g04_request_waits_for_in_flight_marker() -> None:
-    guard = Guard(marked=asyncio.Event())
-    async with raw_server() as server, open_transport(server.url, guard) as transport:
-        server.behaviours.append(respond(CLEAN))
-        posting = asyncio.create_task(post(transport, server.url))
-        await guard.waited_for.wait()
-        assert (guard.calls, len(server.requests)) == (0, 0)
-        guard.marked.set()
-        await posting
-        assert (guard.calls, len(server.requests)) == (1, 1)
 
 
 async def test_connections_are_reused() -> None:

@@ -1,1 +1,0 @@
-"""Dry runs and restore tests, which record nothing."""

@@ -1,0 +1,102 @@
+"""The dry run: the writer's admission of a saved plan, without the run that would follow it."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from pathlib import Path
+
+from pydantic import BaseModel
+
+from consumers.freshness.monitor import FreshnessMonitor
+from consumers.writer.admission.admit import Admission, read_committed_plan
+from consumers.writer.errors import RunRefusedError, get_refusal_exit_code
+from consumers.writer.history import read_history
+from ledger.app.context import Context, build_infrahub_settings, get_schema_cache
+from ledger.app.lookup import find_run_directory
+from ledger.app.planning.policy import predict_policy
+from ledger.app.submit import Submitter
+from ledger.approvals.rules import list_approval_reasons
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import Finding
+from ledger.core.exit_codes import ExitCode
+from ledger.events.commit import Policy
+from ledger.infrahub.connection import InfrahubOpener
+from producers.runs.commit import build_commit
+
+
+class DryRunResult(BaseModel):
+    """What the writer would do with a plan if it were committed now.
+
+    Attributes:
+        findings: Why the plan would be refused. Empty if it would be admitted.
+        approval_reasons: Why it would wait for approval, as clauses such as "it deletes 2 objects".
+    """
+
+    run_id: str
+    plan_checksum: str
+    binding: DestinationBinding
+    operations_count: int
+    findings: list[Finding]
+    approval_reasons: list[str]
+
+    @property
+    def exit_code(self) -> ExitCode:
+        """The exit code of ``apply --dry-run``."""
+        return get_refusal_exit_code(self.findings) if self.findings else ExitCode.DONE
+
+
+class _ReadOnlyGuard:
+    def before_send(self, *, write: bool = True) -> None:
+        pass
+
+
+async def dry_run(
+    context: Context,
+    run: str,
+    *,
+    policy: Policy,
+    expected_checksum: str | None = None,
+    url: str | None = None,
+    branch: str | None = None,
+    config_file: Path | None = None,
+) -> DryRunResult:
+    """Check a saved plan as the writer would. Nothing is written or recorded. The arguments are those of a commit."""
+    settings, submitter = context.settings, Submitter(context)
+    commit = build_commit(
+        find_run_directory(settings.cache_dir, run),
+        actor="dry-run",
+        reason="",
+        policy=policy,
+        clock=lambda: datetime.now(UTC),
+        expected_checksum=expected_checksum,
+        configuration=config_file,
+        select_binding=lambda planned: submitter.select_destination(planned, url, branch, policy),
+    )
+    destination = submitter.get_destination(commit.binding, run, config_file)
+    enforced = await predict_policy(context, destination.binding)
+    ledger = await context.get_ledger()
+    row = await ledger.get_binding(destination.binding)
+    binding_id = 0 if row is None else row.id
+    history = await read_history(commit.run_id, ledger.iter_events(binding_id, run_id=commit.run_id))
+    admission = Admission(
+        ledger=ledger,
+        binding_id=binding_id,
+        binding=destination.binding,
+        commit=commit,
+        policy=policy,
+        history=history,
+        aliases=destination.alias_bindings,
+        max_deletes=enforced.max_deletes,
+        freshness=FreshnessMonitor(commit, node_ids=history.node_ids, in_doubt=history.in_doubt),
+    )
+    opener = InfrahubOpener(lambda _: build_infrahub_settings(settings, destination), schema_cache=get_schema_cache())
+    findings, reasons = [], []
+    async with opener(destination.binding, run_id=commit.run_id, guard=_ReadOnlyGuard()) as opened:
+        try:
+            admitted = await admission.admit(read_committed_plan(settings.cache_dir, commit), opened)
+            reasons = list_approval_reasons(admitted.artifact, opened.schema, enforced.require_approval, policy)
+        except RunRefusedError as refusal:
+            findings = list(refusal.findings)
+    return DryRunResult(
+        run_id=commit.run_id, plan_checksum=commit.plan_checksum, binding=destination.binding, operations_count=commit.operations_count, findings=findings, approval_reasons=reasons
+    )
