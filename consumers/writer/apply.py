@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Literal
+from typing import Any, Literal
 
 import structlog
 
@@ -77,7 +77,7 @@ class ApplyLoop:
         settings: WriterSettings,
         freshness: FreshnessMonitor | None = None,
         command_inbox_id: int | None = None,
-        build_note: Callable[[PlannedOperation], str | None] = lambda _: None,
+        annotate: Callable[[PlannedOperation], dict[str, Any]],
         describe_origin: Callable[[PlannedOperation], str] | None = None,
         failpoints: FailpointHook | None = None,
         observe: WriterObserver = ignore_progress,
@@ -87,7 +87,7 @@ class ApplyLoop:
 
         Set ``prepare_early`` only if the destination's requests wait for the guard. An operation is then prepared while
         the database stores its in-flight marker. ``command_inbox_id`` is the command to close with the terminal event.
-        ``build_note`` returns the note for the outcome of an applied operation. ``observed`` makes updates partial.
+        ``annotate`` returns the note for the outcome of an applied operation. ``observed`` makes updates partial.
         """
         self._operations = operations
         self._observed = observed
@@ -106,7 +106,7 @@ class ApplyLoop:
             guard,
             recorder.keeper,
             control,
-            build_note=build_note,
+            annotate=annotate,
             describe_origin=describe_origin,
             failpoints=self._failpoints,
             clock=clock,
@@ -314,7 +314,7 @@ class ApplyLoop:
 
     async def _stop(self, stop: StopRequest) -> None:
         await self._failpoints.reached(Failpoint.BEFORE_TERMINAL)
-        body = RunStopped(by=stop.by, reason=stop.reason, last_ordinal=self._recorder.last_ordinal)
+        body = RunStopped(actor=stop.by, reason=stop.reason, last_ordinal=self._recorder.last_ordinal)
         await self._finish(self._recorder.build_run_event("run.stopped", body), stop=stop)
 
     async def _complete(self) -> Ending:

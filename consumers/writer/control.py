@@ -107,4 +107,6 @@ class RunControl:
         if command is None:
             return None
         body = command.body
-        return StopRequest(by=str(body["by"]), reason=str(body["reason"]), inbox_id=command.inbox_id)
+        return StopRequest(
+            by=str(body.get("actor", body.get("by"))), reason=str(body["reason"]), inbox_id=command.inbox_id
+        )

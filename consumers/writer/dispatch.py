@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from typing import Any
 
 from consumers.writer.control import RunControl
 from consumers.writer.errors import DispatchRefusedError
@@ -34,18 +35,18 @@ class Dispatcher:
         keeper: LeaseKeeper,
         control: RunControl,
         *,
-        build_note: Callable[[PlannedOperation], str | None],
+        annotate: Callable[[PlannedOperation], dict[str, Any]],
         describe_origin: Callable[[PlannedOperation], str] | None = None,
         failpoints: FailpointHook,
         clock: Clock,
     ) -> None:
-        """Set up the dispatcher. ``build_note`` annotates a successful outcome, and ``describe_origin`` a failure."""
+        """Set up the dispatcher. ``annotate`` annotates a successful outcome, and ``describe_origin`` a failure."""
         self._destination = destination
         self._peers = destination.new_peer_resolver()
         self._guard = guard
         self._keeper = keeper
         self._control = control
-        self._build_note = build_note
+        self._annotate = annotate
         self._describe_origin = describe_origin
         self._failpoints = failpoints
         self._clock = clock
@@ -91,7 +92,7 @@ class Dispatcher:
             node_id,
             sent_ms=int((sent_at - self._run_started_at) * 1000),
             duration_ms=int((self._clock() - sent_at) * 1000),
-            note=self._build_note(operation),
+            annotations=self._annotate(operation),
         )
 
     async def _write(self, operation: PlannedOperation) -> str:

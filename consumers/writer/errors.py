@@ -76,7 +76,6 @@ _OWNERSHIP_CODES = (
     OwnershipConflictError.code,
     OwnershipChangedError.code,
     DuplicateCreateError.code,
-    "OverlapRefusedError",  # Recorded by version 0.1.0.
 )
 
 
@@ -97,10 +96,6 @@ class RunRefusedError(ErrorGroup):
             next_action="fix the problems and resume the run, or create and commit a new plan",
         )
         self.run_id = run_id
-
-
-
-
 
 
 class BatchRefusedError(Exception):

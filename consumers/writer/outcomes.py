@@ -7,7 +7,7 @@ propagates: reporting it as a rejection would wrongly blame the destination.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Literal
+from typing import Any, Literal
 
 from consumers.writer.recorder import sanitize_event_text
 from ledger.core.errors import ApplyLedgerError, get_error_code
@@ -48,7 +48,7 @@ class AttemptOutcome:
 
 
 def classify_response(
-    operation: PlannedOperation, node_id: object, *, sent_ms: int, duration_ms: int, note: str | None = None
+    operation: PlannedOperation, node_id: object, *, sent_ms: int, duration_ms: int, annotations: dict[str, Any]
 ) -> AttemptOutcome:
     """Return the outcome for the node id that the destination returned.
 
@@ -64,7 +64,7 @@ def classify_response(
             node_id=sanitize_event_text(node_id),
             sent_ms=sent_ms,
             duration_ms=duration_ms,
-            note=note,
+            **annotations,
             removed=len(operation.cascade or ()),
         ),
     )
@@ -79,20 +79,22 @@ def classify_failure(failure: ApplyLedgerError, origin: str = "") -> AttemptOutc
         message += f" {origin}"
     if isinstance(failure, OutcomeUnknownError):
         body = OperationUnknown(
-            error=failure.code,
+            error=failure.findings[0].code,
             message=sanitize_event_text(f"{message} {_MAY_HAVE_WRITTEN}" if failure.sent else message),
             sent=failure.sent,
             http_status=failure.http_status,
-            code=None if failure.server_code is None else sanitize_event_text(failure.server_code),
+            server_code=None if failure.server_code is None else sanitize_event_text(failure.server_code),
             next_action=sanitize_event_text(failure.next_action),
+            remedy=failure.remedy,
         )
         return AttemptOutcome("operation.unknown", body, settle=failure.sent, final=failure.final)
     return AttemptOutcome(
         "operation.failed",
         OperationFailed(
-            error=failure.code,
+            error=failure.findings[0].code,
             message=sanitize_event_text(message),
             next_action=sanitize_event_text(failure.next_action),
+            remedy=failure.remedy,
         ),
     )
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from itertools import accumulate
 from typing import Literal, TypeVar
 
@@ -80,7 +80,7 @@ class RunRecorder:
         """Build the event for a recorded delete, which is never sent (P111, P145)."""
         return self.build_operation_event(
             "operation.skipped",
-            OperationSkipped(why=RECORDED_DELETE),
+            OperationSkipped(reason=RECORDED_DELETE),
             operation_id=operation.operation_id,
             ordinal=ordinal,
             attempt=1,

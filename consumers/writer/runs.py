@@ -206,16 +206,14 @@ class CommandExecutor:
     ) -> RunOutcome:
         """Record the findings in ``plan.refused`` and close the command in the same transaction."""
         recorded = [
-            finding.model_copy(
-                update={name: sanitize_event_text(text) for name, text in finding}
-            )  # All fields are text.
+            finding.model_copy(update={name: sanitize_event_text(text) for name, text in finding if name != "remedy"})
             for finding in findings
         ]
         kept, truncation = await truncate_list(self.ledger, recorded)
         # A command that has already started the run is attributed in that event.
         has_started = recorder.history.open or command.position < recorder.history.ended_at
         attribution = {} if has_started else _get_attribution(command)
-        refused = PlanRefused(findings=kept, cut=truncation, freshness=freshness, **attribution)
+        refused = PlanRefused(findings=kept, truncation=truncation, freshness=freshness, **attribution)
         recorder.pending.append(recorder.build_run_event("plan.refused", refused))
         await recorder.commit(in_flight=None, close_commands=[(command.inbox_id, "refused")])
         self.observe(WriterProgress("ended", command.run_id, detail="plan.refused"))
@@ -224,7 +222,11 @@ class CommandExecutor:
 
 def _get_attribution(command: RunCommand) -> dict[str, Any]:
     """Return the actor and reason of a resume command. A commit has its own event for them."""
-    return {name: str(command.body[name]) for name in ("by", "reason")} if command.kind == "resume" else {}
+    return (
+        {"actor": command.body.get("actor", command.body.get("by")), "reason": command.body["reason"]}
+        if command.kind == "resume"
+        else {}
+    )
 
 
 def _build_recorded_outcome(history: RunHistory) -> RunOutcome:
@@ -307,7 +309,7 @@ class _Execution:
         """Close the command without starting the run, so that it blocks nobody."""
         recorder = self._recorder
         if self._history.open:  # Ownership takes in a run's writes only when it ends.
-            stopped = RunStopped(by=BY_WRITER, reason="the policy has changed", last_ordinal=recorder.last_ordinal)
+            stopped = RunStopped(actor=BY_WRITER, reason="the policy has changed", last_ordinal=recorder.last_ordinal)
             recorder.pending.append(recorder.build_run_event("run.stopped", stopped))
         recorder.pending.append(recorder.build_run_event(kind, body))
         await recorder.commit(in_flight=None, close_commands=[(self._command.inbox_id, "done")])
@@ -444,9 +446,9 @@ class _Execution:
         by, reason = BY_WRITER, "takeover from the previous writer"
         # A command older than the last terminal event did not request this resumption: a crash interrupted it.
         if self._command.position >= self._history.ended_at and (attribution := _get_attribution(self._command)):
-            by, reason = attribution["by"], attribution["reason"]
+            by, reason = attribution["actor"], attribution["reason"]
         return RunResumed(
-            by=by,
+            actor=by,
             reason=reason,
             from_ordinal=next(remaining, len(operations)),
             policy=policy,
@@ -466,7 +468,7 @@ class _Execution:
             settings=self._executor.settings,
             freshness=self._freshness,
             command_inbox_id=self._command.inbox_id,
-            build_note=admitted.build_note,
+            annotate=admitted.annotate,
             failpoints=self._executor.failpoints,
             observe=self._executor.observe,
             clock=self._executor.clock,

@@ -1,17 +1,16 @@
 """The entry point of the Python API."""
 
 from __future__ import annotations
+
 from collections.abc import AsyncIterator
-from contextlib import aclosing
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from functools import cached_property
-from ledger.app.context import Context
-from ledger.app.context import Reporter
-from ledger.app.settings import Settings
-from ledger.app.settings import load_settings
-from typing import Self
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Self
+
 import structlog
+
+from ledger.app.context import Context, Reporter
+from ledger.app.settings import Settings, load_settings
 
 if TYPE_CHECKING:
     from ledger.app.approvals import Approvals

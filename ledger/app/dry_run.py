@@ -13,7 +13,7 @@ from consumers.writer.errors import RunRefusedError, get_refusal_exit_code
 from consumers.writer.history import read_history
 from ledger.app.context import Context, build_infrahub_settings, get_schema_cache
 from ledger.app.lookup import find_run_directory
-from ledger.app.planning.policy import predict_policy
+from ledger.app.policy import predict_policy
 from ledger.app.submit import Submitter
 from ledger.approvals.rules import list_approval_reasons
 from ledger.core.binding import DestinationBinding
@@ -98,5 +98,10 @@ async def dry_run(
         except RunRefusedError as refusal:
             findings = list(refusal.findings)
     return DryRunResult(
-        run_id=commit.run_id, plan_checksum=commit.plan_checksum, binding=destination.binding, operations_count=commit.operations_count, findings=findings, approval_reasons=reasons
+        run_id=commit.run_id,
+        plan_checksum=commit.plan_checksum,
+        binding=destination.binding,
+        operations_count=commit.operations_count,
+        findings=findings,
+        approval_reasons=reasons,
     )

@@ -322,8 +322,6 @@ class Submitter:
         if earlier is not None:  # A repeat keeps the first actor.
             commit = commit.model_copy(update={"authenticated": earlier.authenticated})
         row = row or await self._get_binding(await ledger.register_binding(commit.binding))
-        if earlier is not None and commit.policy == earlier.policy.model_copy(update={"on_overlap": None}):
-            commit = commit.model_copy(update={"policy": earlier.policy})  # The first commit may be from 0.1.0.
         stored = await ledger.submit_commit(row.id, commit)
         if earlier is not None and commit.policy.allow_deletes and await self._was_refused_for_deletes(row, commit):
             stored = await ledger.submit_resume(

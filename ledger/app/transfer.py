@@ -48,7 +48,7 @@ def build_transfer_event(source: str, to: str | None, *, by: str, reason: str) -
     """Return the body of the event, or raise ``UsageError`` for an invalid or repeated name."""
     try:
         if source != to:
-            return OwnershipTransferred(source=source, to=to, by=by, reason=reason)
+            return OwnershipTransferred(source=source, to=to, actor=by, reason=reason)
         message = "The old and the new source are the same."
     except ValidationError:
         message = "A source's name can contain only letters, digits, dots, dashes and underscores."

@@ -68,7 +68,7 @@ class Approval(BaseModel):
 
     def describe_rejection(self) -> str:
         """Return who rejected the plan, why, and how to reopen it."""
-        who = f"{self.decision.by}: {shorten_text(self.decision.reason)}" if self.decision else "nobody"
+        who = f"{self.decision.actor}: {shorten_text(self.decision.reason)}" if self.decision else "nobody"
         return f"{REJECTED_BY}{who} (undo with `apply-ledger reopen {self.run_id}`)"
 
     def covers(self, fingerprint: str) -> bool:

@@ -1,27 +1,21 @@
 """The ``commit``, ``apply``, ``resume`` and ``stop`` commands."""
 
 from __future__ import annotations
+
+import signal
+import sys
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
 from ledger.app.context import describe_ledger
 from ledger.app.lookup import get_replan_command
 from ledger.cli import options
-from ledger.cli.invocation import call_app
-from ledger.cli.invocation import create_stop_event
-from ledger.cli.output import OutputFormat
-from ledger.cli.output import print_next
-from ledger.cli.output import print_warning
-from ledger.cli.output import stderr
-from ledger.cli.output import write_result
-from ledger.cli.runs import format_apply_command
-from ledger.cli.runs import show_result
-from ledger.core.errors import format_sentence
+from ledger.cli.invocation import call_app, create_stop_event
+from ledger.cli.output import OutputFormat, print_next, print_warning, stderr, write_result
+from ledger.cli.runs import format_apply_command, show_result
 from ledger.core.exit_codes import ExitCode
-from ledger.events.commit import Policy
-from ledger.events.commit import PolicyChanges
-from typing import Annotated
-from typing import TYPE_CHECKING
-import signal
-import sys
-import typer
+from ledger.events.commit import Policy, PolicyChanges
 
 if TYPE_CHECKING:
     from ledger.app import Application
@@ -46,7 +40,6 @@ def commit(
     on_unknown: options.OnUnknownOption = "stop",
     on_crash: options.OnCrashOption = "resume",
     freshness: options.FreshnessOption = None,
-    _on_overlap: options.OnOverlapOption = None,
     allow_stale: options.AllowStaleOption = False,
     allow_deletes: options.AllowDeletesOption = False,
     allow_destination_change: options.AllowChangeOption = False,
@@ -89,7 +82,6 @@ def apply(
     on_unknown: options.OnUnknownOption = "stop",
     on_crash: options.OnCrashOption = "resume",
     freshness: options.FreshnessOption = None,
-    _on_overlap: options.OnOverlapOption = None,
     allow_stale: options.AllowStaleOption = False,
     allow_deletes: options.AllowDeletesOption = False,
     allow_destination_change: options.AllowChangeOption = False,
@@ -149,7 +141,6 @@ def resume(
     on_unknown: options.OnUnknownOverride = None,
     on_crash: options.OnCrashOverride = None,
     freshness: options.FreshnessOverride = None,
-    _on_overlap: options.OnOverlapOption = None,
     allow_stale: options.AllowStaleOverride = None,
     allow_deletes: options.AllowDeletesOverride = None,
     allow_destination_change: options.AllowChangeOverride = None,

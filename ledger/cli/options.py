@@ -10,18 +10,13 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from ledger.cli.output import OutputFormat, print_warning, stderr
+from ledger.cli.output import OutputFormat, stderr
 from ledger.core.errors import UsageError
 
 if TYPE_CHECKING:
     from ledger.app import Application, DocumentSource
 
 _AS_COMMITTED = "See `apply`. Default: as committed."
-
-
-def _warn_about_on_overlap(value: str | None) -> None:
-    if value is not None:
-        print_warning("--on-overlap is ignored: a plan that overwrites another source is always refused.")
 
 
 def _require_finite(seconds: float | None) -> float | None:
@@ -130,7 +125,6 @@ OnUnknownOption = Annotated[
 OnCrashOption = Annotated[
     OnCrash, typer.Option("--on-crash", help="If the writer dies during the run: resume it, or stop it.")
 ]
-OnOverlapOption = Annotated[str | None, typer.Option("--on-overlap", hidden=True, callback=_warn_about_on_overlap)]
 Freshness = Literal["objects", "replan", "none"]
 FreshnessOption = Annotated[
     Freshness | None,

@@ -250,7 +250,7 @@ def show_result(run: Run, name: str, *, table: bool, fresh: str = "apply-ledger 
     if table:
         print_run(run)
     print_findings(run.findings)
-    if run.ending and isinstance(cut := run.ending.body.get("cut"), dict):
+    if run.ending and isinstance(cut := run.ending.body.get("truncation"), dict):
         stderr.print(Text(shorten_text(f"These are the first {len(run.findings)} of {cut.get('total')} problems.")))
     if run.already_finished and run.state == "applied":
         stderr.print(f"This run was already applied at {run.ended_at}; nothing was sent again.")

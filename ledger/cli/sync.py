@@ -66,7 +66,6 @@ def sync(
     on_crash: options.OnCrashOption = "resume",
     freshness: options.FreshnessOption = None,
     allow_deletes: options.AllowDeletesOption = False,
-    _on_overlap: options.OnOverlapOption = None,
     wait_timeout: options.WaitTimeoutOption = None,
     output: options.OutputOption = OutputFormat.TABLE,
 ) -> int:

@@ -10,11 +10,11 @@ import uuid
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, Literal, NamedTuple
+from typing import Literal, NamedTuple
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import AliasChoices, BaseModel, ConfigDict, Field
 
-from ledger.core.errors import Finding
+from ledger.core.errors import Finding, Remedy
 from ledger.events.approval_policy import ApprovalPolicy
 from ledger.events.commit import NAMESPACE, FreshnessMode, PlanCommit, Policy, SourceName
 from ledger.events.precedence import Precedence
@@ -71,70 +71,56 @@ class PlanCommitted(Body):
 
 
 class PlanRefused(Body):
-    """A run, or the rest of it, was refused. ``by`` and ``reason`` are set if a resume command was refused."""
+    """A run, or the rest of it, was refused. ``actor`` and ``reason`` are set if a resume command was refused."""
 
     findings: list[Finding]
-    cut: Truncation | None = None
-    by: str | None = None
+    truncation: Truncation | None = None
+    actor: str | None = None
     reason: str | None = None
-    freshness: Freshness | None = Field(default=None, exclude_if=lambda value: value is None)
-
-
-class Overlap(BaseModel):
-    """An object that another source wrote between plan and run. Only version 0.1.0 recorded these."""
-
-    model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
-
-    kind: str
-    identity: dict[str, Any]
-    operation_id: str
-    fields: list[str]
-    source: str
-    run_id: str
-    position: int
+    freshness: Freshness | None = None
 
 
 class RunStarted(Body):
-    """A run passed admission. ``by`` and ``reason`` are set if a resume command started a previously refused run."""
+    """A run passed admission. ``actor`` and ``reason`` are set if a resume command started a previously refused run."""
 
     plan_checksum: str
     operations_count: int
     policy: Policy
     source: str
-    overlaps: list[Overlap] = []
-    cut: Truncation | None = None
-    by: str | None = None
+    actor: str | None = None
     reason: str | None = None
-    freshness: Freshness | None = Field(default=None, exclude_if=lambda value: value is None)
+    freshness: Freshness | None = None
 
 
 class RunResumed(Body):
     """A stopped or interrupted run was resumed."""
 
-    by: str
+    actor: str
     reason: str
     from_ordinal: int
     policy: Policy
-    freshness: Freshness | None = Field(default=None, exclude_if=lambda value: value is None)
+    freshness: Freshness | None = None
 
 
 class OperationApplied(Body):
     """The destination confirmed the write. ``sent_ms`` is relative to the run's latest start or resumption.
 
-    ``removed`` is the number of objects that a delete removed, its cascade included.
+    ``removed`` is the number of objects that a delete removed, its cascade included. ``omitted_fields`` are the
+    relationships that are null in the payload and were therefore not sent. Only the schema tells them from attributes.
     """
 
     node_id: str
     sent_ms: int
     duration_ms: int
     note: str | None = None
-    removed: int = Field(default=0, exclude_if=lambda value: not value)
+    removed: int = 0
+    omitted_fields: list[str] = []
 
 
 class OperationSkipped(Body):
     """The operation was recorded but not sent."""
 
-    why: str
+    reason: str
 
 
 class OperationFailed(Body):
@@ -144,6 +130,7 @@ class OperationFailed(Body):
     message: str
     wrote: Literal[False] = False
     next_action: str
+    remedy: Remedy = Field(default=Remedy.RETRY, strict=False)
 
 
 class OperationUnknown(Body):
@@ -154,14 +141,15 @@ class OperationUnknown(Body):
     wrote: None = None
     sent: bool
     http_status: int | None = None
-    code: str | None = None
+    server_code: str | None = None
     next_action: str
+    remedy: Remedy = Field(default=Remedy.RETRY, strict=False)
 
 
 class RunStopped(Body):
     """A run was stopped between two operations."""
 
-    by: str
+    actor: str
     reason: str
     last_ordinal: int | None
 
@@ -212,8 +200,8 @@ class PolicyChanged(Body):
     """The writer's settings for the destination differ from the last recorded ones, and apply from here on."""
 
     precedence: Precedence
-    max_deletes: int = Field(default=DEFAULT_MAX_DELETES, exclude_if=lambda value: value == DEFAULT_MAX_DELETES)
-    require_approval: ApprovalPolicy = Field(default="never", exclude_if=lambda value: value == "never")
+    max_deletes: int = DEFAULT_MAX_DELETES
+    require_approval: ApprovalPolicy = "never"
 
 
 class ApprovalRequested(Body):
@@ -232,10 +220,10 @@ class ApprovalRequested(Body):
 
 
 class PlanDecided(Body):
-    """The body of ``plan.approved``, ``plan.rejected`` and ``plan.reopened``. ``by`` is the name of the token."""
+    """The body of ``plan.approved``, ``plan.rejected`` and ``plan.reopened``. ``actor`` is the name of the token."""
 
     plan_checksum: str
-    by: str
+    actor: str = Field(validation_alias=AliasChoices("actor", "by"))
     token_id: str
     reason: str
 
@@ -253,7 +241,7 @@ class OwnershipTransferred(Body):
 
     source: SourceName
     to: SourceName | None
-    by: str
+    actor: str
     reason: str
 
 

@@ -24,10 +24,6 @@ LedgerPosition = Annotated[int, Field(ge=0, lt=2**63)]
 """A position in a binding's log. 0 precedes the first event."""
 
 FreshnessMode = Literal["objects", "replan", "none"]
-_OnOverlap = Annotated[
-    Literal["warn", "refuse"] | None,
-    Field(exclude_if=lambda value: value is None, description="Ignored. Commits of version 0.1.0 have this key."),
-]
 
 
 class Policy(BaseModel):
@@ -37,7 +33,6 @@ class Policy(BaseModel):
 
     on_unknown: Literal["stop", "converge"] = "stop"
     on_crash: Literal["resume", "stop"] = "resume"
-    on_overlap: _OnOverlap = None
     allow_destination_change: bool = False
     allow_stale: bool = False
     allow_deletes: bool = Field(
@@ -62,7 +57,6 @@ class PolicyChanges(BaseModel):
 
     on_unknown: Literal["stop", "converge"] | None = None
     on_crash: Literal["resume", "stop"] | None = None
-    on_overlap: _OnOverlap = None
     allow_destination_change: bool | None = None
     allow_stale: bool | None = None
     allow_deletes: bool | None = None

@@ -14,9 +14,7 @@ from ledger.events.catalog import (
     OUTCOME_KINDS,
     OperationFailed,
     OperationUnknown,
-    Overlap,
     PlanCommitted,
-    RunStarted,
     StoredEvent,
 )
 from ledger.plan.format.canonical import canonical_json_bytes
@@ -88,8 +86,6 @@ class RunState(State):
         commitment: The run's commit.
         starts: Its starts and resumptions, in order.
         ends: Its terminal events and its approval, in order.
-        overlaps: The conflicting writes of other sources, as listed in ``run.started``.
-        overlaps_total: The number of overlaps before truncation.
         unrecognised: The number of its events that this version cannot read.
     """
 
@@ -97,8 +93,6 @@ class RunState(State):
     commitment: CommitInfo | None = None
     starts: tuple[Transition, ...] = ()
     ends: tuple[Transition, ...] = ()
-    overlaps: tuple[Overlap, ...] = ()
-    overlaps_total: int = 0
     unrecognised: int = 0
 
     @property
@@ -174,10 +168,6 @@ def _run_step(state: RunState | None, event: StoredEvent) -> RunState:
         changes["ends"] = (*before.ends, _build_transition(event))
     elif event.kind in ("run.started", "run.resumed"):
         changes["starts"] = (*before.starts, _build_transition(event))
-        body = parse_body(event)
-        if isinstance(body, RunStarted):
-            changes["overlaps"] = tuple(body.overlaps)
-            changes["overlaps_total"] = body.cut.total if body.cut else len(body.overlaps)
     return before.model_copy(update=changes)
 
 

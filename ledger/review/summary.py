@@ -107,7 +107,7 @@ def print_approval(page: Page, approval: Approval | None) -> None:
     verdict = "Rejected" if approval.state in ("rejected", "reopened") else "Approved"
     for action, decision in ((verdict, approval.decision), ("Reopened", approval.reopened)):
         if decision:
-            page.add_line(Text(shorten_text(f"{action} by {decision.by}: {decision.reason}")), 2)
+            page.add_line(Text(shorten_text(f"{action} by {decision.actor}: {decision.reason}")), 2)
     if approval.superseded_by:
         page.add_line(Text(f"Superseded by run {format_name(approval.superseded_by)}."), 2)
     page.add_blank()

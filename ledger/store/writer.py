@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Coroutine, Sequence
 from contextlib import suppress
 from typing import Any, Literal, Self, TypeVar
 
@@ -247,9 +247,7 @@ class WriterStore:
             async with self._lock:
                 return await retry_transient(seconds, self._execute_once, method, get_query(name), arguments)
 
-    async def _execute_once(
-        self, method: str, text: str, arguments: Sequence[Any]
-    ) -> Any:
+    async def _execute_once(self, method: str, text: str, arguments: Sequence[Any]) -> Any:
         """Run a statement once, terminating the connection on a timeout. The task must not be cancelled."""
         connection = await self._ensure_connection()
         loop = asyncio.get_running_loop()

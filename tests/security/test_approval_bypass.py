@@ -255,7 +255,7 @@ async def test_concurrent_decisions_record_one_event(site: Site) -> None:
     commit, reason = await site.request(), 'CHG "1"\n\\ é'
     decisions = (site.decide(commit, state, reason=reason) for state in ("approved", "rejected") * 2)
     assert (await asyncio.gather(*decisions, return_exceptions=True)).count(None) == 2
-    body = PlanDecided(plan_checksum=commit.plan_checksum, by="grace", token_id=site.token[4:20], reason=reason)
+    body = PlanDecided(plan_checksum=commit.plan_checksum, actor="grace", token_id=site.token[4:20], reason=reason)
     assert [item.body async for item in site.ledger.iter_events(1, run_id="run")][2:] == [body.canonical_bytes()]
 
 

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from consumers.freshness.monitor import FreshnessMonitor, lacks_observed_values
 from consumers.writer.admission.approval import check_rejections
@@ -26,7 +27,6 @@ from ledger.core.errors import Finding
 from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import DEFAULT_MAX_DELETES, ApprovalRequested
 from ledger.events.commit import PlanCommit, Policy
-from ledger.events.notes import add_omitted_fields
 from ledger.infrahub.destination import OpenDestination, PlannedWriteDestination
 from ledger.plan.artifact.reader import (
     ObservedValues,
@@ -52,11 +52,11 @@ class AdmittedPlan:
     schema: DestinationSchema
     observed: ObservedValues | None
 
-    def build_note(self, operation: PlannedOperation) -> str | None:
+    def annotate(self, operation: PlannedOperation) -> dict[str, Any]:
         """Return the note for an applied operation, including the null relationships that were not sent."""
         kind = self.schema.kinds.get(operation.kind)
         omitted = () if kind is None else find_unsent_nulls(operation, kind)
-        return add_omitted_fields(self.notes.get(operation.operation_id), omitted)
+        return {"note": self.notes.get(operation.operation_id), "omitted_fields": list(omitted)}
 
 
 def read_committed_plan(root: Path, commit: PlanCommit) -> RawPlanArtifact:

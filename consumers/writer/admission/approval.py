@@ -100,10 +100,10 @@ def check_rejections(
         if rejection and (decision := rejection.decision):
             subject = f"{operation.action} of {format_object(operation.kind, operation.identity, secrets=secrets)}"
             findings += OperationRejectedError(
-                f"The {subject} was rejected by {decision.by}.",
+                f"The {subject} was rejected by {decision.actor}.",
                 checked=f"the {subject}",
                 expected="a change that has not been rejected",
-                found=f"rejected by {decision.by} in run {rejection.run_id}: {decision.reason}",
+                found=f"rejected by {decision.actor} in run {rejection.run_id}: {decision.reason}",
                 next_action=f"create a new plan, or ask an approver to run `apply-ledger reopen {rejection.run_id}`",
             ).findings
     return findings

@@ -18,7 +18,7 @@ from ledger.approvals.model import Approval
 from ledger.core.errors import Finding
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import shorten_text
-from ledger.events.catalog import Freshness, Overlap
+from ledger.events.catalog import Freshness
 from ledger.events.commit import Policy, format_utc
 from ledger.projections.runs import Attempt
 
@@ -207,8 +207,6 @@ class RunDetail(RunView):
     happened: list[RunStep] = Field(description="The timeline, oldest first.")
     attempts: list[OperationAttempts] = Field(description="The operations whose first attempt did not succeed.")
     unsettled: list[UnsettledView] = Field(description="The last entry is the operation that stopped the run.")
-    overlaps: list[Overlap] = Field(description="Recorded only by version 0.1.0.")
-    overlaps_total: int
     events: int = Field(description="The number of events that belong to the run.")
     unrecognised_events: int
     plan_stored: bool = Field(description="Whether a writer has verified and stored the plan.")

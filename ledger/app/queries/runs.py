@@ -135,8 +135,6 @@ async def load_run_detail(
         happened=_build_steps(lifecycle[::-1]),
         attempts=[models.OperationAttempts.model_validate(operation) for operation in operations],
         unsettled=unsettled,
-        overlaps=list(state.overlaps),
-        overlaps_total=state.overlaps_total,
         events=len(lifecycle) + view.applied + view.skipped + unsuccessful + state.unrecognised,
         unrecognised_events=state.unrecognised,
         plan_stored=await ledger.get_plan(run.commit.plan_checksum) is not None,

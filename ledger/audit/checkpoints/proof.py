@@ -123,7 +123,7 @@ async def _load_events(ledger: Ledger, row: BindingRow, run_id: str, operation_i
 
 def _is_resumed_start(event: StoredEvent) -> bool:
     body = (try_parse_object(event.body) or {}) if event.kind == "run.started" else {}
-    return body.get("by") is not None and not body.get("overlaps")
+    return body.get("actor") is not None and not body.get("overlaps")
 
 
 async def _find_checkpoint(ledger: Ledger, row: BindingRow, checksum: str, last: int) -> tuple[str, int, int]:

@@ -348,7 +348,7 @@ def _collect_facts(contents: _ProofContents, checkpoint: Checkpoint, signers: Se
         "actor": commit.actor,
         "reason": commit.reason,
         "resumptions": [
-            {"position": item.event.position, "by": item.body.by, "reason": item.body.reason}
+            {"position": item.event.position, "by": item.body.actor, "reason": item.body.reason}
             for item in contents.resumptions
             if isinstance(item.body, RunResumed | RunStarted)
         ],

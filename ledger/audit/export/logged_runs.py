@@ -12,7 +12,7 @@ from ledger.approvals.model import APPROVAL_KINDS, fold_approval
 from ledger.audit.export.columns import APPROVAL_COLUMNS, to_int64
 from ledger.audit.export.reader import ExportedLedger
 from ledger.audit.model.records import try_parse_object
-from ledger.events.catalog import PlanRefused, RunStarted, StoredEvent
+from ledger.events.catalog import PlanRefused, StoredEvent
 from ledger.events.commit import format_utc
 from ledger.plan.format.canonical import canonical_json_text
 
@@ -20,7 +20,7 @@ _COMMIT_KEYS = ("source", "actor", "reason", "committed_at", "commit_id", "opera
 COMMIT_COLUMNS = ("run_id", "committed_position", "commit", *_COMMIT_KEYS, "artifact_digest")
 """The columns of the runs table that derive from ``plan.committed``. The ``plans`` level checks the others."""
 
-_TRUNCATABLE: Mapping[str, type[PlanRefused | RunStarted]] = {"plan.refused": PlanRefused, "run.started": RunStarted}
+_TRUNCATABLE: Mapping[str, type[PlanRefused]] = {"plan.refused": PlanRefused}
 
 
 class LoggedRuns:
@@ -53,7 +53,7 @@ def build_approval_columns(events: Iterable[StoredEvent]) -> dict[str, str | Non
     if approval := fold_approval("", events):
         values.append(approval.state)
         if decision := approval.decision:
-            values += [decision.by, decision.reason, format_utc(decision.at.astimezone(UTC))]
+            values += [decision.actor, decision.reason, format_utc(decision.at.astimezone(UTC))]
     return dict(zip_longest(APPROVAL_COLUMNS, values))
 
 
@@ -62,7 +62,7 @@ def get_detail_digest(event: StoredEvent) -> str | None:
     if event.kind not in _TRUNCATABLE:
         return None
     try:
-        truncation = _TRUNCATABLE[event.kind].model_validate_json(event.body).cut
+        truncation = _TRUNCATABLE[event.kind].model_validate_json(event.body).truncation
     except ValueError:
         return None  # Reported by the catalogue level.
     return None if truncation is None else truncation.sha256

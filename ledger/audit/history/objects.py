@@ -274,7 +274,9 @@ def build_assertions(node: Node) -> list[Assertion]:
     operations = {line: try_parse_object(line) or {} for line in {outcome.line for outcome in outcomes}}
     relationships: set[str] = set()
     for outcome in outcomes:
-        relationships |= find_relationships(operations[outcome.line], get_text(try_parse_json(outcome.body), "note"))
+        body = try_parse_json(outcome.body)
+        omitted = body.get("omitted_fields", ()) if isinstance(body, dict) else ()
+        relationships |= find_relationships(operations[outcome.line], omitted)
     fields = {line: get_written_fields(operation, relationships) for line, operation in operations.items()}
     assertions = []
     written: dict[str, dict[str, Any]] = {}
@@ -343,7 +345,11 @@ def _attribute(assertion: Assertion, resumptions: Sequence[Resumption], approval
     before = assertion.outcome.position
     grant = approval.grant if approval and approval.grant and approval.grant.position < before else None
     earlier = [entry for entry in resumptions if entry.position < before and _describe_resumption(entry)["by"]]
-    if grant and earlier and itemgetter("by", "reason")(_describe_resumption(earlier[-1])) == (grant.by, grant.reason):
+    if (
+        grant
+        and earlier
+        and itemgetter("by", "reason")(_describe_resumption(earlier[-1])) == (grant.actor, grant.reason)
+    ):
         earlier = []
     return replace(assertion, approval=grant, resumed=earlier[-1] if earlier else None)
 
@@ -387,9 +393,12 @@ def _format_matches(kind: str, matches: Sequence[Mapping[str, Any]]) -> str:
 
 
 def _describe_approval(grant: Decision) -> dict[str, Any]:
-    return grant.model_dump(include={"position", "by", "reason"}) | {"at": format_utc(grant.at.astimezone(UTC))}
+    return grant.model_dump(include={"position", "reason"}) | {
+        "by": grant.actor,
+        "at": format_utc(grant.at.astimezone(UTC)),
+    }
 
 
 def _describe_resumption(resumed: Resumption) -> dict[str, Any]:
     body = try_parse_object(resumed.body) or {}
-    return {"position": resumed.position, "by": get_text(body, "by"), "reason": get_text(body, "reason")}
+    return {"position": resumed.position, "by": get_text(body, "actor"), "reason": get_text(body, "reason")}

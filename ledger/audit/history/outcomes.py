@@ -10,7 +10,6 @@ from ledger.audit.model.errors import StoredPlanMissingError
 from ledger.audit.model.records import get_text, try_parse_json
 from ledger.audit.model.source import Progress
 from ledger.events.commit import format_utc
-from ledger.events.notes import parse_omitted_fields
 from ledger.plan.format.asserted import asserted_fields
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow, OutcomeRow
@@ -29,6 +28,7 @@ class OperationOutcome(NamedTuple):
     object_key: str
     node_id: str
     note: str | None
+    omitted_fields: list[str]
 
 
 async def iter_outcomes(
@@ -55,13 +55,13 @@ async def iter_outcomes(
             progress(page[-1].position, until)
 
 
-def find_relationships(operation: Mapping[str, Any], note: str | None) -> set[str]:
+def find_relationships(operation: Mapping[str, Any], omitted: Collection[str] = ()) -> set[str]:
     """Return the fields that an operation, or the note of its outcome, shows to be relationships.
 
     Collect these over all outcomes of an object: only applied outcomes have a note, and version 0.1.0 did not list
     omitted fields in it.
     """
-    names = set(parse_omitted_fields(note))
+    names = set(omitted)
     if isinstance(references := operation.get("relationships"), list):
         names.update(name for reference in references if (name := get_text(reference, "field")))
     return names
@@ -69,7 +69,7 @@ def find_relationships(operation: Mapping[str, Any], note: str | None) -> set[st
 
 def get_written_fields(operation: Mapping[str, Any], relationships: Collection[str]) -> dict[str, Any]:
     """Return the values that an operation asserts. A clear is None, and a null in the payload is omitted (P88)."""
-    references = find_relationships(operation, None)
+    references = find_relationships(operation)
     return {
         name: value
         for name, value in asserted_fields(operation).items()
@@ -87,6 +87,7 @@ def _decode_outcome(event: OutcomeRow, object_key: bytes) -> OperationOutcome:
         object_key=object_key.hex(),
         node_id=get_text(body, "node_id") or "",
         note=get_text(body, "note"),
+        omitted_fields=body.get("omitted_fields") or [],
     )
 
 

@@ -109,7 +109,7 @@ class ObjectState:
             return
         if is_delete:
             self.is_deleted, self.fields, self.in_doubt = True, {}, {}
-        discovered = find_relationships(operation, outcome.note) - self._relationships
+        discovered = find_relationships(operation, outcome.omitted_fields) - self._relationships
         self._relationships |= discovered
         for position, uncertain in self.in_doubt.items():
             # Earlier nulls in these fields looked like attributes, but were never sent.

@@ -92,7 +92,7 @@ def _format_detail(body: Mapping[str, Any]) -> str:
         return f"from operation {first:,} on"
     if failed and type(last) is int:
         return f"at operation {last:,} ({failed})"
-    if type(last) is int and "by" in body:
+    if type(last) is int and "actor" in body:
         return f"after operation {last:,}"
     return ""
 

@@ -34,7 +34,7 @@ def report_missing_commands(events: Sequence[UnmatchedEvent], report: LevelRepor
     After a crash, the next writer resumes or refuses a run under its original command, so those events are exempt.
     """
     for event in events:
-        actor = _parse_body(event.body).get("by")
+        actor = _parse_body(event.body).get("actor")
         if (event.kind == "run.resumed" and actor == BY_WRITER) or (event.kind == "plan.refused" and actor is None):
             continue
         report.add(
@@ -100,7 +100,7 @@ def _check_content(command: AuditedCommand, report: LevelReport) -> None:
         return
     requested, recorded = _parse_body(command.body), _parse_body(command.first_body)
     # run.started has an actor only if it resumed a refused run, and never in older logs.
-    names = ("by", "reason") if start_kind == "run.resumed" or recorded.get("by") is not None else ()
+    names = ("reason",) if start_kind == "run.resumed" or recorded.get("actor") is not None else ()
     differing = [name for name in names if requested.get(name) != recorded.get(name)]
     if not _includes_policy(requested.get("policy"), recorded.get("policy")):
         differing.append("policy")

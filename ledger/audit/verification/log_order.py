@@ -14,7 +14,6 @@ from ledger.events.catalog import (
     TERMINAL_KINDS,
     CheckpointPublished,
     PlanCommitted,
-    RunStarted,
     StoredEvent,
     WriterOpened,
 )
@@ -109,8 +108,6 @@ def check_references(event: StoredEvent, body: object) -> Iterator[Contradiction
     references: list[tuple[str, int]] = []
     if isinstance(body, PlanCommitted) and body.commit.ledger_position is not None:
         references = [("the end of the log when the plan was made", body.commit.ledger_position)]
-    elif isinstance(body, RunStarted):
-        references = [(f"the overlap with run {overlap.run_id}", overlap.position) for overlap in body.overlaps]
     elif isinstance(body, CheckpointPublished):
         references = [("the event that was signed", body.position)]
     for label, position in references:

@@ -75,7 +75,7 @@ class RunAudits:
             return f"its request was {approval.state}"
         if approval.grant.plan_checksum != commit.plan_checksum:
             return "the approval is for another plan"
-        is_own = commit.actor.partition(" (token ")[0] == approval.grant.by
+        is_own = commit.actor.partition(" (token ")[0] == approval.grant.actor
         return "its committer approved it" if is_own else ""
 
     async def _list_reasons(self, commit: CommitSummary, required: ApprovalPolicy) -> list[str]:

@@ -10,7 +10,7 @@ from ledger.audit.model.records import try_parse_object
 from ledger.audit.verification.log_order import RunLifecycle
 from ledger.audit.verification.plan_lines import OutcomeDigest
 from ledger.events.approval_policy import ApprovalPolicy
-from ledger.events.catalog import BODIES, OUTCOME_KINDS, PlanCommitted, PlanRefused, RunStarted, StoredEvent, Truncation
+from ledger.events.catalog import BODIES, OUTCOME_KINDS, PlanCommitted, PlanRefused, StoredEvent, Truncation
 from ledger.events.commit import Policy
 from ledger.plan.format.canonical import canonical_json_bytes
 
@@ -62,8 +62,8 @@ class RunTrace:
                 commit.policy,
             )
             self.committed_at = event.position
-        if isinstance(body, PlanRefused | RunStarted) and body.cut is not None:
-            self.truncations.append(body.cut)
+        if isinstance(body, PlanRefused) and body.truncation is not None:
+            self.truncations.append(body.truncation)
         if event.kind in APPROVAL_KINDS:
             self.approval_events.append(event)
         elif event.kind == "run.started":

@@ -24,7 +24,7 @@ _COLUMNS = {
     "state": ("kind", "identity", "position", "recorded_at", "run_id", "in_doubt", "fields"),
     "state-diff": ("change", "kind", "identity", "position", "recorded_at", "run_id", "fields"),
 }
-_ORIGIN_KEYS = ("source", "actor", "by", "reason")
+_ORIGIN_KEYS = ("source", "actor", "reason")
 
 
 def print_replay_table(records: Sequence[Mapping[str, Any]], stream: str) -> None:
@@ -58,7 +58,7 @@ def summarize_event(kind: str, body: object) -> str:
     if kind == "writer.opened":
         return _format_values(body, ("host", "process_id", "role"))
     if kind == "ownership.transferred":
-        return _format_values(body, ("source", "to", "by", "reason"))
+        return _format_values(body, ("source", "to", "actor", "reason"))
     if kind == "plan.refused":
         findings = body.get("findings")
         codes = [_get_text(finding, "name") for finding in findings[:3]] if isinstance(findings, list) else []
@@ -70,7 +70,7 @@ def summarize_event(kind: str, body: object) -> str:
     if kind.startswith(("plan.", "run.")):
         commit = body.get("commit")
         return _format_values(commit if isinstance(commit, Mapping) else body, _ORIGIN_KEYS)
-    return _format_values(body, ("node_id", "error", "why"))
+    return _format_values(body, ("node_id", "error", "reason"))
 
 
 def _format_values(body: Mapping[str, Any], keys: Sequence[str]) -> str:

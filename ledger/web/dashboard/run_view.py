@@ -69,7 +69,7 @@ class Refusal:
 
 def parse_refusal(body: Mapping[str, Any]) -> Refusal:
     """Parse the body of a ``plan.refused`` event, tolerating malformed content."""
-    findings, truncation = parse_findings(body), body.get("cut")
+    findings, truncation = parse_findings(body), body.get("truncation")
     total, digest = (truncation.get("total"), truncation.get("sha256")) if isinstance(truncation, dict) else (0, None)
     omitted = total - len(findings) if isinstance(total, int) else 0
     return Refusal(findings, max(0, omitted), digest if isinstance(digest, str) else None)

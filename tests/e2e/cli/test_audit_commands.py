@@ -13,7 +13,6 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from ledger.audit.checkpoints.signed_note import SigningKey
 from tests.support.harness.cli import CommandLine, InProcessCli
-from tests.support.servers.sandbox import dump_store
 
 pytestmark = pytest.mark.integration
 
@@ -150,8 +149,6 @@ def _check_offline(cli: CommandLine, folder: Path, proof: str, key: str) -> None
     assert cli.run("verify", "--export", str(folder), "--key", key, **offline).returncode == 9
 
 
-
-
 @pytest.mark.rules("G8")
 def test_g08_options_apply_across_two_bindings(cli: CommandLine, here: InProcessCli) -> None:
     cli.source({"name": "red"})
@@ -186,8 +183,6 @@ schema_mapping:
       - {name: prefix, mapping: prefix}
       - {name: ip_namespace, static: default, reference: IpamNamespace}
 """
-
-
 
 
 def test_work_needs_key_to_publish_checkpoints(here: InProcessCli) -> None:

@@ -91,11 +91,6 @@ class LiveProgram:
         """Yield the recorded events of a run."""
         yield from json.loads(self._run("replay", "--run", planned["run_id"]))
 
-        record = ("--url", self.branch.url, "--record-branch", self.branch.name)
-        output = self._run("replay", "--onto", onto.url, "--branch", onto.name, *record)
-        report: dict[str, Any] = json.loads(output)
-        return report
-
     def verify(self) -> bool:
         """Return whether the ledger passes verification."""
         return all(report["holds"] for report in json.loads(self._run("verify")))

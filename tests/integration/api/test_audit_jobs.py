@@ -123,7 +123,7 @@ async def test_stalled_client_is_dropped(
     postgres18_ledger_dsns: dict[str, str], recording: Recorder, temporary: Path
 ) -> None:
     await recording.commit(make_plan("run-1", creates=1))
-    body = RunStopped(by="somebody", reason="x" * 60_000, last_ordinal=None)
+    body = RunStopped(actor="somebody", reason="x" * 60_000, last_ordinal=None)
     for number in range(200):
         await recording.event("run.stopped", body, "run-1", n=number)
     limits = LIMITS.model_copy(update={"stream_send_seconds": 0.3})

@@ -188,7 +188,7 @@ async def test_matching_etag_returns_304(api: Served, recording: Recorder) -> No
         tag = first.headers["etag"]
         again = await client.get(f"{BASE}/bindings/1/runs/run-1", headers={"If-None-Match": f'"other", W/{tag}'})
         assert (again.status_code, again.content, again.headers["etag"]) == (304, b"", tag)
-        resumed = RunResumed(by="somebody", reason="again", from_ordinal=0, policy=Policy())
+        resumed = RunResumed(actor="somebody", reason="again", from_ordinal=0, policy=Policy())
         await recording.event("run.resumed", resumed, "run-1", n="again")
         changed = await client.get(f"{BASE}/bindings/1/runs/run-1", headers={"If-None-Match": tag})
         assert changed.status_code == 200

@@ -181,7 +181,7 @@ async def _has_no_streams(server: Served) -> bool:
 async def test_slow_reader_is_disconnected(postgres18_ledger_dsns: dict[str, str], recording: Recorder) -> None:
     plan = make_plan("run-1", creates=1)
     await recording.commit(plan)
-    body = RunStopped(by="somebody", reason="x" * 60_000, last_ordinal=None)
+    body = RunStopped(actor="somebody", reason="x" * 60_000, last_ordinal=None)
     for number in range(200):
         await recording.event("run.stopped", body, "run-1", n=number)
     limits = ApiLimits(stream_send_seconds=0.3, stream_poll_seconds=0.02)

@@ -175,7 +175,7 @@ async def test_g05_failure_and_next_action_come_first(site: Served) -> None:
         assert refused.count("PeerNotFoundError") == 13  # Twelve findings and one timeline entry.
         # Truncated findings are counted, and the page points to the full list.
         ending = (await user.get(f"{BASE}/bindings/1/runs/run-refused")).json()["ending"]["body"]
-        assert f"48 more did not fit into an event: {_FULL_LIST} {ending['cut']['sha256']}" in refused
+        assert f"48 more did not fit into an event: {_FULL_LIST} {ending['truncation']['sha256']}" in refused
         assert "Stopped at" not in _extract_text((await user.get("/bindings/1/runs/run-create")).text)
 
 

@@ -10,10 +10,6 @@ from typing import Any
 
 import pytest
 
-from consumers.simulation.destination import open_dry_run
-from consumers.simulation.dry_run import DryRun, Effect
-from consumers.simulation.observed import read_snapshot_objects
-from ledger.core.schema import parse_schema
 from ledger.plan.artifact.coverage import read_coverage
 from ledger.plan.artifact.reader import read_raw_artifact
 from ledger.plan.artifact.verify import verify_plan
@@ -264,5 +260,3 @@ async def test_keyless_kind_is_rejected(tmp_path: Path) -> None:
     error = await _plan_expecting_error(tmp_path, edit)
     assert "UnkeyedCreateRefusedError" in {finding.code for finding in error.findings}
     assert all("DcimCable" in finding.checked for finding in error.findings)
-
-

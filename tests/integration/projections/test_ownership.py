@@ -67,7 +67,7 @@ class Scenario:
         await self.recording.ended(plan, "run.applied", n=1)
 
     async def transfer(self, source: str, to: str | None) -> None:
-        body = OwnershipTransferred(source=source, to=to, by="ada", reason="retired")
+        body = OwnershipTransferred(source=source, to=to, actor="ada", reason="retired")
         event = new_event("ownership.transferred", body, url=URL, branch=BRANCH, n=source)
         await self.recording.ledger.append_control(1, [event])
 

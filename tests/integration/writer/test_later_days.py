@@ -9,14 +9,13 @@ from typing import Any
 
 import pytest
 
-from consumers.simulation.restore_test import run_restore_test
 from ledger.app.settings import DestinationSettings, Settings
 from ledger.app.tokens import Role
 from ledger.audit.history.objects import load_history, require_histories
 from ledger.audit.history.state import iter_states
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.ledger import Ledger
-from tests.support.harness.real_writer import TOKEN, RealWriter, settings_for
+from tests.support.harness.real_writer import TOKEN, RealWriter
 from tests.support.plans.committed import commit_of, cover, in_order, save
 from tests.support.plans.operations import clear, create, many, one, step, update
 from tests.support.plans.sandbox_schema import sandbox_schema
@@ -46,8 +45,6 @@ async def _apply(real: RealWriter, run_id: str, operations: list[PlannedOperatio
     await real.submit(commit_of(real.root, run_dir, binding=real.binding, ledger_position=await real.head()))
     assert (await real.writer().drain(run_id, by="ada")).ending == "run.applied"
     return [json.loads(e.body)["node_id"] for e in await real.events(run_id) if e.kind == "operation.applied"]
-
-
 
 
 async def test_swap_and_clear_send_and_record_only_the_changes(real: RealWriter) -> None:

@@ -12,11 +12,11 @@ from dataclasses import dataclass
 import pytest
 from structlog.testing import capture_logs
 
-from ledger.infrahub.connection import _NullGuard as NullGuard
 from consumers.writer.runs import RunOutcome
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
 from ledger.infrahub.connection import InfrahubOpener
+from ledger.infrahub.connection import _NullGuard as NullGuard
 from ledger.infrahub.destination import DestinationOpener, DestinationUnavailableError, DispatchGuard, OpenDestination
 from ledger.infrahub.errors import TransientReadError
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule

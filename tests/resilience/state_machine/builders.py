@@ -32,13 +32,13 @@ POLICIES = (Policy(), Policy(on_unknown="converge"))
 
 _OUTCOMES: dict[str, Body] = {
     "operation.applied": OperationApplied(node_id="node", sent_ms=1, duration_ms=2),
-    "operation.skipped": OperationSkipped(why="recorded delete"),
+    "operation.skipped": OperationSkipped(reason="recorded delete"),
     "operation.failed": OperationFailed(error="PeerNotFoundError", message="no such peer", next_action="plan again"),
     "operation.unknown": OperationUnknown(error="ReadTimeout", message="no answer", sent=True, next_action="resume"),
 }
 _OTHER_OUTCOMES: dict[str, Body] = {
     "operation.applied": OperationApplied(node_id="another node", sent_ms=1, duration_ms=2),
-    "operation.skipped": OperationSkipped(why="another reason"),
+    "operation.skipped": OperationSkipped(reason="another reason"),
     "operation.failed": OperationFailed(error="SchemaError", message="no such field", next_action="plan again"),
     "operation.unknown": OperationUnknown(error="ReadTimeout", message="no answer", sent=False, next_action="resume"),
 }
@@ -49,8 +49,8 @@ _LIFECYCLE_BODIES: dict[str, Body] = {
     "run.started": RunStarted(
         plan_checksum="c" * 64, operations_count=len(OPERATIONS), policy=Policy(), source="netbox"
     ),
-    "run.resumed": RunResumed(by="somebody", reason="again", from_ordinal=0, policy=Policy()),
-    "run.stopped": RunStopped(by="somebody", reason="lunch", last_ordinal=None),
+    "run.resumed": RunResumed(actor="somebody", reason="again", from_ordinal=0, policy=Policy()),
+    "run.stopped": RunStopped(actor="somebody", reason="lunch", last_ordinal=None),
     "run.applied": _ENDED,
     "run.failed": _ENDED,
     "run.interrupted": _ENDED,

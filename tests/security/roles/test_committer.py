@@ -27,7 +27,6 @@ TEXT = 'é\U0001f600"\\/\u2028\x7f' + "".join(map(chr, range(1, 32)))
 POLICY = Policy(
     on_unknown="converge",
     on_crash="stop",
-    on_overlap="warn",
     allow_deletes=True,
     freshness="none",
     require_approval="always",

@@ -6,11 +6,10 @@ unique events and atomic closing of commands.
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 import json
 import uuid
-from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
@@ -137,10 +136,10 @@ class MemoryLedger:
     def decide(self, kind: str, run_id: str) -> None:
         """Record an approver's decision without validation. An approval queues the run."""
         (request,) = (item.request for item in self._list_approvals(None) if item.run_id == run_id)
-        body = PlanDecided(plan_checksum=request.plan_checksum, by="grace", token_id=uuid.uuid4().hex, reason="seen")
+        body = PlanDecided(plan_checksum=request.plan_checksum, actor="grace", token_id=uuid.uuid4().hex, reason="seen")
         self._store(new_event(kind, body, url=self.url, branch=self.branch, run_id=run_id, n=0))
         if kind == "plan.approved":
-            self.resume(run_id, request.policy, by=body.by, reason=body.reason)
+            self.resume(run_id, request.policy, by=body.actor, reason=body.reason)
 
     def _add_command(self, kind: CommandKind, run_id: str, body: dict[str, Any]) -> RunCommand:
         command = RunCommand(
@@ -368,7 +367,6 @@ class MemoryLedger:
         settle: float | None = None,
         close_commands: Sequence[tuple[int, CommandState]] = (),
     ) -> AppendResult:
-            await asyncio.sleep(0)
         failure = self.fail_next_append.pop(0) if self.fail_next_append else None
         if failure is not None:
             raise failure

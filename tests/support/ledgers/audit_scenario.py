@@ -168,7 +168,7 @@ async def _record_update(recording: Recorder) -> None:
     await recording.outcome(UPDATED, 0, "unknown")
     await recording.ended(UPDATED, "run.interrupted")
     await recording.submit_resume(UPDATED, by="eve", reason="looked, it is safe")
-    body = RunResumed(by="eve", reason="looked, it is safe", from_ordinal=0, policy=Policy())
+    body = RunResumed(actor="eve", reason="looked, it is safe", from_ordinal=0, policy=Policy())
     await recording.event("run.resumed", body, UPDATED.run_id, n="resume")
     await recording.outcome(UPDATED, 0, "applied", attempt=2)
     await recording.outcome(UPDATED, 1, "failed")

@@ -111,7 +111,7 @@ async def _record_refused_run(recording: Recorder) -> None:
     cut = Truncation(
         total=len(all_findings), sha256=await recording.ledger.store_detail(canonical_json_bytes(all_findings))
     )
-    await recording.event("plan.refused", PlanRefused(findings=findings, cut=cut), REFUSED_RUN.run_id, n=0)
+    await recording.event("plan.refused", PlanRefused(findings=findings, truncation=cut), REFUSED_RUN.run_id, n=0)
 
 
 def _make_finding(text: str) -> Finding:

@@ -15,7 +15,6 @@ from ledger.events.catalog import (
     OperationFailed,
     OperationSkipped,
     OperationUnknown,
-    Overlap,
     PlanCommitted,
     RunEnded,
     RunResumed,
@@ -105,7 +104,7 @@ class EventLog:
 
     def skipped(self, ordinal: int, *, attempt: int = 1, run_id: str = RUN) -> StoredEvent:
         """Append ``operation.skipped``."""
-        body = OperationSkipped(why="recorded delete")
+        body = OperationSkipped(reason="recorded delete")
         return self.append("operation.skipped", body, ordinal=ordinal, attempt=attempt, run_id=run_id)
 
     def failed(self, ordinal: int, *, attempt: int = 1, run_id: str = RUN) -> StoredEvent:
@@ -118,20 +117,19 @@ class EventLog:
         body = OperationUnknown(error="ReadTimeout", message="no answer", sent=True, next_action="resume")
         return self.append("operation.unknown", body, ordinal=ordinal, attempt=attempt, run_id=run_id)
 
-    def started(self, planned: int, *, run_id: str = RUN, overlaps: Sequence[Overlap] = ()) -> StoredEvent:
+    def started(self, planned: int, *, run_id: str = RUN) -> StoredEvent:
         """Append ``run.started``."""
         body = RunStarted(
             plan_checksum="c" * 64,
             operations_count=planned,
             policy=Policy(),
             source="netbox",
-            overlaps=list(overlaps),
         )
         return self.append("run.started", body, run_id=run_id)
 
     def resumed(self, ordinal: int, *, run_id: str = RUN) -> StoredEvent:
         """Append ``run.resumed``."""
-        body = RunResumed(by="somebody", reason="again", from_ordinal=ordinal, policy=Policy())
+        body = RunResumed(actor="somebody", reason="again", from_ordinal=ordinal, policy=Policy())
         return self.append("run.resumed", body, run_id=run_id)
 
     def ended(self, kind: str, *, run_id: str = RUN) -> StoredEvent:
@@ -148,7 +146,7 @@ class EventLog:
 
     def stopped(self, *, run_id: str = RUN) -> StoredEvent:
         """Append ``run.stopped``."""
-        return self.append("run.stopped", RunStopped(by="somebody", reason="lunch", last_ordinal=0), run_id=run_id)
+        return self.append("run.stopped", RunStopped(actor="somebody", reason="lunch", last_ordinal=0), run_id=run_id)
 
 
 def rechained(events: Sequence[StoredEvent], *, start: int) -> list[StoredEvent]:

@@ -31,10 +31,10 @@ async def record_inbox_scenario(recording: Recorder) -> None:
     await recording.started(STOPPED)
     await recording.outcome(STOPPED, 0, "applied")
     await recording.ledger.submit_stop(recording.binding_id, run_id=STOPPED.run_id, by="bob", reason="lunch")
-    stopped = RunStopped(by="bob", reason="lunch", last_ordinal=0)
+    stopped = RunStopped(actor="bob", reason="lunch", last_ordinal=0)
     await recording.event("run.stopped", stopped, STOPPED.run_id, n=0)
     await recording.submit_resume(STOPPED, by="eve", reason="it is safe")
-    resumed = RunResumed(by="eve", reason="it is safe", from_ordinal=1, policy=Policy())
+    resumed = RunResumed(actor="eve", reason="it is safe", from_ordinal=1, policy=Policy())
     await recording.event("run.resumed", resumed, STOPPED.run_id, n="resume")
     await recording.crashed(STOPPED, 1, n=1, keep_command_open=True)
 

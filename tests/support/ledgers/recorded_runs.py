@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -21,7 +21,6 @@ from ledger.events.catalog import (
     OperationFailed,
     OperationSkipped,
     OperationUnknown,
-    Overlap,
     PlanRefused,
     RunEnded,
     RunResumed,
@@ -164,7 +163,6 @@ class Recorder:
         *,
         by: str | None = None,
         reason: str | None = None,
-        overlaps: Sequence[Overlap] = (),
     ) -> AppendResult:
         """Append ``run.started``. Pass ``by`` and ``reason`` for a refused run that was resumed."""
         body = RunStarted(
@@ -172,8 +170,7 @@ class Recorder:
             operations_count=len(plan.operations),
             policy=Policy(),
             source=plan.source,
-            overlaps=list(overlaps),
-            by=by,
+            actor=by,
             reason=reason,
         )
         return await self.event("run.started", body, plan.run_id, n=0)
@@ -204,7 +201,7 @@ class Recorder:
     async def resumed(self, plan: RecordedPlan, ordinal: int) -> AppendResult:
         """Submit a resume command and append ``run.resumed``."""
         await self.submit_resume(plan, by="somebody", reason="again")
-        body = RunResumed(by="somebody", reason="again", from_ordinal=ordinal, policy=Policy())
+        body = RunResumed(actor="somebody", reason="again", from_ordinal=ordinal, policy=Policy())
         return await self.event("run.resumed", body, plan.run_id, n=f"resume-{ordinal}")
 
     async def outcome(
@@ -217,7 +214,7 @@ class Recorder:
         node_id = node_id or operation.destination_id or f"node-{name if is_plain else operation.operation_id}"
         bodies: Mapping[str, Body] = {
             "applied": OperationApplied(node_id=node_id, sent_ms=1, duration_ms=2),
-            "skipped": OperationSkipped(why="recorded delete"),
+            "skipped": OperationSkipped(reason="recorded delete"),
             "failed": OperationFailed(error="PeerNotFoundError", message="no such peer", next_action="plan again"),
             "unknown": OperationUnknown(error="ReadTimeout", message="no answer", sent=True, next_action="resume"),
         }
@@ -238,7 +235,7 @@ class Recorder:
         """Append a terminal event."""
         if kind == "run.stopped":
             return await self.event(
-                kind, RunStopped(by="somebody", reason="lunch", last_ordinal=None), plan.run_id, n=n
+                kind, RunStopped(actor="somebody", reason="lunch", last_ordinal=None), plan.run_id, n=n
             )
         return await self.event(kind, _ENDED, plan.run_id, n=n)
 

@@ -14,7 +14,7 @@ _TIME = "2026-11-30T03:00:00.000000+00:00"
 
 def make_run(**changes: Any) -> Run:
     """Return a stopped run of three operations without a writer or open commands, with ``changes`` applied."""
-    lists = ("overlaps", "happened", "attempts", "open_commands", "findings", "unsettled")
+    lists = ("happened", "attempts", "open_commands", "findings", "unsettled")
     counts = ("skipped", "failed", "unknown", "skipped_delete_count", "overlaps_total", "unrecognised_events")
     fields: dict[str, Any] = {
         **dict.fromkeys(Run.model_fields),

@@ -115,8 +115,6 @@ class RunSummary:
             "started_at": starts[0].at if starts else None,
             "ended_position": ends[-1].position if ends else None,
             "ended_at": ends[-1].at if ends else None,
-            "overlaps": [overlap.model_dump(mode="json") for overlap in self.run.overlaps],
-            "overlaps_total": self.run.overlaps_total,
             "unrecognised_events": self.run.unrecognised,
             "position": max([self.run.position, *(operation.position for operation in self.operations)]),
         }

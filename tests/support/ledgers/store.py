@@ -100,13 +100,13 @@ def run_started(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
 
 def run_resumed(lease: Lease, *, run_id: str = RUN, n: int) -> NewEvent:
     """Build ``run.resumed``."""
-    body = RunResumed(by="somebody", reason="test", from_ordinal=1, policy=Policy())
+    body = RunResumed(actor="somebody", reason="test", from_ordinal=1, policy=Policy())
     return new_event("run.resumed", body, url=lease.url, branch=lease.branch, run_id=run_id, n=n)
 
 
 def run_stopped(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
     """Build ``run.stopped``."""
-    body = RunStopped(by="somebody", reason="test", last_ordinal=None)
+    body = RunStopped(actor="somebody", reason="test", last_ordinal=None)
     return new_event("run.stopped", body, url=lease.url, branch=lease.branch, run_id=run_id, n=n)
 
 

@@ -109,9 +109,9 @@ def test_g05_truncated_findings_are_counted() -> None:
     cases: dict[tuple[int, int, str | None], Any] = {
         (100, 0, None): {"findings": [actual] * 100},
         (101, 0, None): {"findings": [actual] * 101},
-        (3, 247, "ab"): {"findings": [actual] * 3, "cut": cut},
-        (1, 249, None): {"findings": [actual, "text", 1], "cut": {"total": 250, "sha256": 7}},
-        (0, 0, None): {"findings": "text", "cut": "text"},
+        (3, 247, "ab"): {"findings": [actual] * 3, "truncation": cut},
+        (1, 249, None): {"findings": [actual, "text", 1], "truncation": {"total": 250, "sha256": 7}},
+        (0, 0, None): {"findings": "text", "truncation": "text"},
     }
     for expected, body in cases.items():
         refusal = parse_refusal(body)

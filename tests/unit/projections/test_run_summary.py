@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from ledger.app.queries.run_models import SummaryView
-from ledger.events.catalog import Overlap
 from ledger.projections.run_lines import RUN_LINE_FOLD, RunLine
 from tests.support.ledgers.events import RUN, EventLog, operation_id
 from tests.support.ledgers.run_summary import SUMMARY_KEYS, RunSummary, fold_run
@@ -244,23 +243,3 @@ def test_derived_values_are_not_stored() -> None:
     stored = {*type(summary.run).model_fields, *type(summary.operations[0]).model_fields}
     derived = {*SUMMARY_KEYS, "applied", "skipped", "failed", "unknown", "not_attempted", "state"}
     assert stored.isdisjoint(derived)
-
-
-def test_summary_includes_overlaps() -> None:
-    overlap = Overlap(
-        kind="OrganizationManufacturer",
-        identity={"name": "Cisco"},
-        operation_id=operation_id(0),
-        fields=["description"],
-        source="device-library",
-        run_id="20261129T1800-00000000",
-        position=7,
-    )
-    log = EventLog()
-    log.commit(1)
-    log.started(1, overlaps=[overlap])
-    log.resumed(0)
-
-    document = _summary(log).to_dict()
-    assert document["overlaps"] == [overlap.model_dump(mode="json")]
-    assert document["overlaps_total"] == 1

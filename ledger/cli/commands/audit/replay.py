@@ -1,34 +1,23 @@
 """The ``replay`` command."""
 
 from __future__ import annotations
-from collections.abc import AsyncGenerator
-from collections.abc import Callable
+
+from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
+from typing import Annotated, Any, TypeVar
+
+import typer
+
 from ledger.app.application import Application
-from ledger.app.audit.models import ChangeRecord
-from ledger.app.audit.models import StateRecord
+from ledger.app.audit.models import ChangeRecord, StateRecord
 from ledger.audit.history.lookup import parse_identity
-from ledger.audit.history.window import Bound
-from ledger.audit.history.window import parse_bound
+from ledger.audit.history.window import Bound, parse_bound
 from ledger.audit.model.records import event_to_dict
 from ledger.cli.invocation import call_app
-from ledger.cli.options import BranchOption
-from ledger.cli.options import OutputOption
-from ledger.cli.options import UrlOption
-from ledger.cli.options import allow_only
-from ledger.cli.options import require_with
-from ledger.cli.output import OutputFormat
-from ledger.cli.output import stderr
-from ledger.cli.output import write_document
-from ledger.cli.output import write_record_line
-from ledger.cli.output import write_stream_header
+from ledger.cli.options import BranchOption, OutputOption, UrlOption, allow_only, require_with
+from ledger.cli.output import OutputFormat, stderr, write_document, write_record_line, write_stream_header
 from ledger.cli.terminal.replay import print_replay_table
-from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
-from typing import Annotated
-from typing import Any
-from typing import TypeVar
-import typer
 
 T = TypeVar("T")
 DEFAULT_TABLE_ROWS = 50

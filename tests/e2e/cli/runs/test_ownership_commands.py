@@ -58,9 +58,8 @@ def test_transfer_and_release_change_who_may_write(cli: CommandLine, here: InPro
     assert (result["objects"], result["fields"]) == (1, 2)
     dry_run = here.run("apply", late["run"], "--dry-run")
     assert (dry_run.returncode, "owned by new" in dry_run.stderr) == (6, True), dry_run.stderr
-    refused = cli.apply(late, "--on-overlap", "warn")
+    refused = cli.apply(late)
     assert {item["code"] for item in cli.summary(refused, 6)["findings"]} == {"StalePlanError", "OwnershipChangedError"}
-    assert "--on-overlap is ignored" in refused.stderr
     assert '\n    found    "a" owned by new\n' in refused.stderr
     assert "did you mean new?" in here.run("ownership", "release", "neww", *options).stderr
     assert cli.summary(here.run("ownership", "release", "new", *options), 0)["to"] is None

@@ -133,8 +133,6 @@ def _with_missing_branch(program: LiveProgram) -> dict[str, str]:
     return program.environment | {"INFRAHUB_DEFAULT_BRANCH": "no-such-branch"}
 
 
-
-
 def _read_tags(branch: LiveBranch) -> dict[str, dict[str, Any]]:
     data = branch.query("query { BuiltinTag { edges { node { name { value } description { value } } } } }")
     nodes = [edge["node"] for edge in data["BuiltinTag"]["edges"]]

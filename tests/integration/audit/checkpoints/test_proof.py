@@ -22,7 +22,6 @@ from ledger.audit.model.errors import (
     NoTrustedKeyError,
     OperationNotProvableError,
 )
-from ledger.events.catalog import Overlap
 from ledger.events.chain import event_hash
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.audit_scenario import CREATED, DOUBTED, UPDATED
@@ -92,28 +91,6 @@ async def test_proof_discloses_no_other_operation(ledger: Ledger) -> None:
         assert operation.operation_id not in text or operation.operation_id == RED
     assert "cold" not in text
     assert "blue" not in text
-
-
-async def test_proof_omits_start_event_with_overlaps(recording: Recorder) -> None:
-    plan = make_plan("run-renewed", creates=1, deletes=0)
-    other = Overlap(
-        kind="BuiltinTag",
-        identity={"name": "undisclosed"},
-        operation_id="op_0123456789abcdef",
-        fields=["description"],
-        source="library",
-        run_id="run-before",
-        position=1,
-    )
-    await recording.commit(plan)
-    await recording.started(plan, by="on-call", reason="token renewed", overlaps=[other])
-    await recording.outcome(plan, 0, "applied")
-    await recording.ended(plan, "run.applied")
-    proof = await _make_proof(recording.ledger, "run-renewed", plan.operations[0].operation_id)
-    assert "undisclosed" not in json.dumps(proof)
-    report = _check(proof)
-    assert (report.findings, report.facts["resumptions"]) == ([], [])
-    assert any("lists other objects" in text for text in report.facts["not_proven"])
 
 
 def _set(*path: Any, to: Any) -> Callable[[dict[str, Any]], None]:

@@ -13,10 +13,6 @@ import pytest
 from rich.console import Console
 
 from consumers.service.metrics import ServiceMetrics
-from consumers.simulation.destination import open_dry_run
-from consumers.simulation.dry_run import DryRun, Effect
-from consumers.simulation.observed import add_cascades
-from consumers.simulation.restore_test import run_restore_test
 from ledger.audit.history.objects import ObjectHistory, require_histories
 from ledger.audit.history.state import iter_state_changes, iter_states
 from ledger.core.schema import parse_schema
@@ -26,7 +22,6 @@ from ledger.infrahub.cascades import read_graph_for_review
 from ledger.infrahub.connection import open_reader
 from ledger.infrahub.destination import PeerPointer
 from ledger.plan import read_saved_plan
-from ledger.plan.artifact.stored_operations import collect_removed
 from ledger.plan.format.asserted import encode_old_and_new
 from ledger.plan.format.model import PlannedOperation
 from ledger.review.document import build_review_document
@@ -35,7 +30,7 @@ from ledger.store.ledger import Ledger
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.cli import CommandOnLedger
 from tests.support.harness.lab import BY_NAME, NAME
-from tests.support.harness.real_writer import TOKEN, RealWriter, settings_for
+from tests.support.harness.real_writer import TOKEN, RealWriter
 from tests.support.plans.committed import SOURCE, save
 from tests.support.plans.operations import create, executed_delete, many, one
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
@@ -132,8 +127,6 @@ async def test_review_lists_everything_that_disappears(scene: Scene) -> None:
     (resource,) = document["resources"]
     assert (document["deletes"], document["removed_objects"], resource["executed"]) == ("executed", 3, True)
     assert ["key"] in [item["not_restorable"] for item in resource["cascade"]]
-
-
 
 
 async def test_delete_is_in_the_history_of_each_removed_object(scene: Scene) -> None:

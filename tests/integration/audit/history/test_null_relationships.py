@@ -53,7 +53,7 @@ async def test_readers_omit_null_relationship_but_keep_null_attribute(
             operation = update(KIND, IDENTITY, PAYLOAD, destination_id=node_id)
             await real.commit("run-update", [operation], position=await real.head())
             await real.writer().drain("run-update", by="ada")
-            assert (await real.body("run-update", "operation.applied"))["note"] == "null relationships not sent: site"
+            assert (await real.body("run-update", "operation.applied"))["omitted_fields"] == ["site"]
             await _assert_readers_report(ledger, SENT)
 
 

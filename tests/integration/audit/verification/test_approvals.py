@@ -76,7 +76,7 @@ async def test_start_needs_a_matching_approval(
     await recording.requested(PLAN)
     await recording.refused(PLAN)
     await recording.started(PLAN)
-    body = PlanDecided(plan_checksum=checksum, by=by, token_id="0" * 16, reason="seen").canonical_bytes().decode()
+    body = PlanDecided(plan_checksum=checksum, actor=by, token_id="0" * 16, reason="seen").canonical_bytes().decode()
     await edit(ledger_dsns, f"update ledger.event set kind = '{kind}', body = '{body}' where kind = 'plan.refused'")
     assert await list_problems(recording, tmp_path) == problems
 

@@ -249,7 +249,7 @@ async def test_g08_missing_detail_of_truncated_list_is_detected(
     finding = Finding(code="N", message="M.", checked="c", expected="e", found="f", next_action="n")
     full_list = canonical_json_bytes([finding.model_dump(mode="json")] * 3)
     sha256 = await recording.ledger.store_detail(full_list)
-    body = PlanRefused(findings=[finding], cut=Truncation(total=3, sha256=sha256))
+    body = PlanRefused(findings=[finding], truncation=Truncation(total=3, sha256=sha256))
     await recording.ledger.submit_resume(
         recording.binding_id, run_id="run-2", by="somebody", reason="again", policy=Policy()
     )

@@ -298,6 +298,7 @@ async def test_g03_outcome_mismatch_prevents_run_applied(harness: WriterHarness)
     # Forge a success for an operation that is not in the plan.
     history = RunHistory("run-1", started=True, open=True, applied=["op_" + "0" * 16])
     application = ApplyLoop(
+        annotate=lambda _: {},
         operations=operations,
         destination=harness.destination,
         recorder=RunRecorder(keeper, history, operations_count=1),

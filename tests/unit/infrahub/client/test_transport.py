@@ -175,8 +175,6 @@ async def test_g02_guard_error_prevents_sending() -> None:
     assert guard.calls == 2
 
 
-
-
 async def test_connections_are_reused() -> None:
     async with raw_server() as server, open_transport(server.url) as transport:
         server.behaviours.extend([respond(CLEAN)] * 3)
