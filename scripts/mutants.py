@@ -48,7 +48,7 @@ MUTANTS = (
     ),
     Mutant(
         "a delete is never planned from cached values",
-        "producers/planning/run.py",
+        "producers/planner/run.py",
         'if deletes_count and self.cache.mode == "incremental":',
         "if False:",
         "tests/integration/incremental/test_cache.py::test_document_never_deletes_by_a_cached_value",
@@ -132,7 +132,7 @@ MUTANTS = (
     ),
     Mutant(
         "a reconcile does not cascade to an object that the document matches",
-        "producers/planning/state.py",
+        "producers/planner/declared_planner.py",
         'last.kept[item.id] = "is matched by this plan"',
         "pass",
         "tests/integration/documents/test_deletes.py::test_reconcile_does_not_cascade_to_a_matched_object",

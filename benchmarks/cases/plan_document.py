@@ -7,7 +7,6 @@ import json
 import time
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -19,8 +18,9 @@ from ledger.plan.artifact.reader import load_plan_artifact
 from ledger.plan.format.canonical import canonical_operation_id
 from producers.documents.parser import parse_document
 from producers.documents.reader import read_files
-from producers.planning.document import make_document_plan
-from producers.planning.run import PlannedRun, PlanOptions, reduce_gc_frequency
+from producers.planner.document import make_document_plan
+from producers.planner.request import PlanOptions, PlanRequest
+from producers.planner.run import PlannedRun, reduce_gc_frequency
 from tests.support.fakes.reader import real_schema
 
 _DOCUMENT = "library.ndjson"
@@ -81,11 +81,8 @@ async def _plan_document(scratch: Path) -> PlannedRun:
         document = parse_document(read_files(scratch / _DOCUMENT), real_schema())
     return await make_document_plan(
         document,
-        FileDestination(scratch / "destination"),
+        PlanRequest(FileDestination(scratch / "destination"), scratch / "runs", PlanOptions(full_extract=True)),
         name="document",
-        root=scratch / "work",
-        options=PlanOptions(full_extract=True),
-        clock=lambda: datetime.now(UTC),
     )
 
 

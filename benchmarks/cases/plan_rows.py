@@ -12,7 +12,6 @@ import logging
 import time
 import uuid
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -33,7 +32,9 @@ from producers.config.loader import LoadedConfiguration, load_configuration
 from producers.config.transforms import apply_transforms
 from producers.extract.mapping import CompiledMapping, compile_mapping
 from producers.extract.source import get_path_value
-from producers.planning.sync import PlannedRun, PlanOptions, make_plan
+from producers.planner.request import LedgerState, PlanOptions, PlanRequest
+from producers.planner.run import PlannedRun
+from producers.planner.sync import make_plan
 from tests.support.fakes.reader import DATA, real_schema
 
 _LIBRARY = DATA / "devicetype-library" / "day1"
@@ -215,10 +216,12 @@ async def run_planner(
     silence_logs()
     return await make_plan(
         _write_configuration(scratch),
-        FileDestination(scratch / destination),
-        root=scratch / _WORK,
-        options=PlanOptions(allow_rowcount_drop=True, full_extract=True, ownership=ownership),
-        clock=lambda: datetime.now(UTC),
+        PlanRequest(
+            FileDestination(scratch / destination),
+            scratch / _WORK,
+            PlanOptions(allow_rowcount_drop=True, full_extract=True),
+            LedgerState(ownership=ownership),
+        ),
         environ={},
     )
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Sequence
-from datetime import UTC, datetime
 from pathlib import Path
 
 from benchmarks.cases.plan_rows import silence_logs
@@ -22,7 +21,8 @@ from ledger.plan.format.model import PlannedOperation
 from ledger.store.embedded.server import Dsns
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore
-from producers.planning.sync import PlanOptions, make_plan
+from producers.planner.request import LedgerState, PlanRequest
+from producers.planner.sync import make_plan
 from scripts.paths import ROOT
 from tests.support.fakes.reader import FakeDestination, real_schema
 from tests.support.fakes.scripted_destination import ScriptedDestination
@@ -80,10 +80,11 @@ class _Inventory:
         binding_id = await self._ledger.register_binding(binding)
         run = await make_plan(
             write_config(self._folder, {"makers": self._makers, "types": self._types}, _MAPPING),
-            self._destination.reader,
-            root=root,
-            options=PlanOptions(ownership=await self._ledger.read_ownership(binding_id)),
-            clock=lambda: datetime.now(UTC),
+            PlanRequest(
+                self._destination.reader,
+                root,
+                ledger=LedgerState(ownership=await self._ledger.read_ownership(binding_id)),
+            ),
             environ={},
         )
         artifact, (row,) = load_plan_artifact(run.run_dir), await self._ledger.list_bindings()

@@ -12,13 +12,13 @@ from pydantic import TypeAdapter, ValidationError
 
 from ledger.core.errors import UsageError
 from ledger.events.commit import SourceName
-from ledger.infrahub.destination import DestinationReader
 from ledger.plan.storage.files import write_durably
+from producers.planner.request import PlanRequest
 from producers.runs.run_directory import STDIN_COPY, read_run_record, write_run_record
 
 if TYPE_CHECKING:
     from producers.documents.reader import DocumentFile
-    from producers.planning.run import PlannedRun
+    from producers.planner.run import PlannedRun
 
 _DOCUMENT_ARGUMENTS = ("on_conflict", "force_conflicts", "concurrent_load", "full_extract")
 
@@ -62,17 +62,15 @@ def validate_document_source(source: DocumentSource, arguments: Mapping[str, obj
         ) from None
 
 
-async def plan_document(
-    path: Path, files: list[DocumentFile], reader: DestinationReader, **arguments: Any
-) -> PlannedRun:
+async def plan_document(path: Path, files: list[DocumentFile], request: PlanRequest, **arguments: Any) -> PlannedRun:
     """Plan the files of ``path`` and record where to find them again. The arguments go to ``make_document_plan``."""
     from producers.documents.parser import parse_document
-    from producers.planning.document import make_document_plan
-    from producers.planning.run import reduce_gc_frequency
+    from producers.planner.document import make_document_plan
+    from producers.planner.run import reduce_gc_frequency
 
     with reduce_gc_frequency():
-        document = await asyncio.to_thread(parse_document, files, await reader.schema())
-    planned = await make_document_plan(document, reader, **arguments)
+        document = await asyncio.to_thread(parse_document, files, await request.reader.schema())
+    planned = await make_document_plan(document, request, **arguments)
     await asyncio.to_thread(_record_location, planned.run_dir, path, files)
     return planned
 

@@ -7,7 +7,7 @@ import os
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime
+from datetime import UTC
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal, TypedDict, Unpack
@@ -63,12 +63,13 @@ from ledger.store.queries.records import BindingRow
 from producers.config.binding import resolve_binding, resolve_file_token
 from producers.config.loader import LoadedConfiguration, find_configuration, load_configuration
 from producers.errors import RunDirectoryError
+from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.runs.guards import count_snapshot_rows
 from producers.runs.run_directory import RUN_FILE, EndpointRows, read_run_record
 
 if TYPE_CHECKING:
     from producers.documents.snapshot import Snapshot
-    from producers.planning.sync import PlannedRun
+    from producers.planner.run import PlannedRun
 
 _RECENT_EVENTS = 1_000
 """Number of events that are searched for a run that wrote during planning."""
@@ -224,7 +225,7 @@ class Plans:
         """
         # A review needs neither the Infrahub SDK nor the planner, which take a second to import.
         from producers.documents.reader import read_files
-        from producers.planning.sync import make_plan
+        from producers.planner.sync import make_plan
         from producers.sources import require_source
 
         if isinstance(source, DocumentSource):
@@ -262,7 +263,6 @@ class Plans:
     ) -> Plan:
         """Read the ledger and call ``make``. The caller has already shown the first ``reported`` warnings."""
         from ledger.infrahub.connection import open_reader
-        from producers.planning.sync import PlanOptions
 
         async with open_reader(infrahub, schema_cache=get_schema_cache()) as reader:
             # A writer with this mistake would leave the run queued, and a scheduled sync would not report it.
@@ -271,25 +271,27 @@ class Plans:
             # Take the position first, so that writes during the read count as newer than the plan.
             position, baseline = await self._read_baseline(reader.binding, name)
             ownership = await self._read_ownership(reader.binding, name, apply_here=apply_here)
-            options = PlanOptions(
+            options = PlanOptions(**arguments)
+            state = LedgerState(
                 baseline=baseline,
-                ledger_position=ownership.position if position is None and ownership else position,
+                position=ownership.position if position is None and ownership else position,
                 ownership=ownership,
                 rejected=await read_rejection_notes(self._context, reader.binding, name) if ownership else {},
-                **arguments,
             )
             if options.prune_mode and position:
                 ledger = await self._context.get_ledger()
                 if row := await ledger.get_binding(reader.binding):
-                    options = replace(options, history=await ledger.list_manifests(row.id, name))
+                    state = replace(state, history=await ledger.list_manifests(row.id, name))
             with self._reporter.progress("objects") as report:
                 planned = await make(
-                    reader,
-                    root=self._settings.cache_dir,
-                    options=options,
-                    clock=lambda: datetime.now(UTC),
-                    progress=lambda state: report(state.phase, state.done, state.total),
-                    explain=partial(self._explain_incomplete_read, reader.binding, position),
+                    PlanRequest(
+                        reader,
+                        root=self._settings.cache_dir,
+                        options=options,
+                        ledger=state,
+                        progress=lambda step: report(step.phase, step.done, step.total),
+                        explain=partial(self._explain_incomplete_read, reader.binding, position),
+                    )
                 )
         for warning in planned.warnings[reported:]:
             self._reporter.warning(warning)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
 from pathlib import Path
 
 from consumers.writer.history import read_history
@@ -13,7 +12,8 @@ from ledger.infrahub.destination import DestinationReader
 from ledger.infrahub.mutations import derive_client_id
 from ledger.plan.format.manifest import decode_manifest, parse_manifest
 from ledger.store.ledger import Ledger
-from producers.planning.run import PlannedRun, PlanOptions, open_run
+from producers.planner.request import LedgerState, PlanOptions, PlanRequest
+from producers.planner.run import PlannedRun, open_run
 from producers.revert.changes import StoredRun
 from producers.revert.planning import make_revert_plan
 
@@ -57,14 +57,14 @@ async def plan_revert(
         outcomes={**dict.fromkeys(history.in_doubt), **history.node_ids},
         derive_id=lambda operation_id: derive_client_id(reader.binding, run_id=run_id, operation_id=operation_id),
     )
-    with open_run(
-        artifact.source,
+    request = PlanRequest(
         reader,
-        root=root,
-        options=PlanOptions(continue_on_error=True, ledger_position=ownership.position),
-        clock=lambda: datetime.now(UTC),
+        root,
+        PlanOptions(continue_on_error=True),
+        LedgerState(position=ownership.position),
         progress=lambda state: report(state.phase, state.done, state.total),
-    ) as run:
+    )
+    with open_run(artifact.source, request) as run:
         run.details["configuration"] = configuration and str(Path.cwd() / configuration)
         if history.in_doubt:
             run.warnings.append("One outcome of the run is unknown. If that write arrives late, revert the run again.")

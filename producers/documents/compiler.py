@@ -24,7 +24,7 @@ from producers.documents.model import (
 )
 from producers.errors import AmbiguousDestinationObjectError, PlanningError, UnresolvedReferenceError
 from producers.extract.mapping import NAMESPACE_FIELD, has_namespace
-from producers.planning.stated import StatedObject
+from producers.planner.declared import StatedObject
 
 
 class _CompileError(Exception):

@@ -14,7 +14,7 @@ from ledger.plan.validation.normal_form import normalise_text
 from producers.extract.destination import DestinationSide
 from producers.extract.mapping import NAMESPACE_FIELD, CompiledMapping
 from producers.extract.records import ObservedRecord
-from producers.planning.stated import StatedObject, list_friendly_ids
+from producers.planner.declared import StatedObject, list_friendly_ids
 
 Fields = Mapping[str, Any]
 """Attribute values and, for relationships, tuples of ids."""

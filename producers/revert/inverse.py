@@ -17,7 +17,7 @@ from ledger.plan.format.model import NODE_ID, RemovedObject
 from ledger.plan.validation.normal_form import normal_form
 from producers.extract.mapping import NAMESPACE_FIELD
 from producers.extract.records import ObservedRecord
-from producers.planning.stated import StatedObject
+from producers.planner.declared import StatedObject
 from producers.revert.changes import RunChanges
 from producers.revert.ownership import OwnershipHistory
 

@@ -17,8 +17,8 @@ from ledger.plan.format.errors import DestinationIdentityCollisionError
 from producers.diff.delete_order import schedule_deletes
 from producers.diff.planner import ComputedPlan
 from producers.ownership.index import OwnershipIndex
-from producers.planning.run import PlannedRun, Run
-from producers.planning.state import StatePlanner
+from producers.planner.declared_planner import StatePlanner
+from producers.planner.run import PlannedRun, Run
 from producers.revert.changes import ChangeReader, RunChanges, StoredRun
 from producers.revert.inverse import Inverse
 from producers.revert.ownership import OwnershipHistory

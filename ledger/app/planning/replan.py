@@ -12,7 +12,6 @@ import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -34,6 +33,7 @@ from ledger.plan.storage.private_copy import get_temp_folder
 from ledger.store.errors import StoreError
 from producers.config.loader import LoadedConfiguration, load_configuration
 from producers.documents.reader import DocumentFile, compute_digest, read_files
+from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.runs.run_directory import read_run_record
 
 _Input = LoadedConfiguration | tuple[Path, list[DocumentFile]]
@@ -98,7 +98,7 @@ class SourceReplanner:
         yield from ((path, {}) for path in settings.replan_configs)
 
     async def _plan(self, name: str, loaded: _Input, reviewed: PlanArtifact) -> Sequence[PlannedOperation]:
-        from producers.planning.sync import PlanOptions, make_plan  # Takes a second to import.
+        from producers.planner.sync import make_plan
 
         # These guards protect a plan that will be applied. Here, whatever they let through shows as a difference.
         options = PlanOptions(
@@ -111,6 +111,8 @@ class SourceReplanner:
             prune_adopted=reviewed.manifest.prune == "adopted",
             rebind_rows=reviewed.manifest.rebind_rows,
             force_conflicts=await asyncio.to_thread(_has_forced_conflict, reviewed),
+        )
+        state = LedgerState(
             ownership=None if reviewed.claims is None else await OwnershipService(self.context).read(self.binding),
             rejected=await read_rejection_notes(self.context, self.binding, name),
         )
@@ -125,7 +127,7 @@ class SourceReplanner:
             else:
                 make = partial(plan_document, *loaded, name=name, tenant_relationship=destination.tenant_relationship)
             with TemporaryDirectory(prefix="replan-", dir=get_temp_folder()) as root:
-                planned = await make(reader, root=Path(root), options=options, clock=lambda: datetime.now(UTC))
+                planned = await make(PlanRequest(reader, Path(root), options, state))
                 return await asyncio.to_thread(_read_operations, planned.run_dir)
 
 

@@ -9,7 +9,7 @@ from rich.console import Console
 
 from ledger.plan import read_saved_plan
 from ledger.review.render import render_review
-from producers.planning.run import PlannedRun
+from producers.planner.run import PlannedRun
 from tests.support.harness.documents import DocumentLab, create, destroy, reconcile, update, upsert
 from tests.support.harness.pipeline import operations
 

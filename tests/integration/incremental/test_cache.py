@@ -17,7 +17,7 @@ from ledger.core.schema import parse_schema
 from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.reader import InfrahubReader
 from producers.extract.cache import CACHE_FILE
-from producers.planning.run import PlannedRun
+from producers.planner.run import PlannedRun
 from tests.support.harness.documents import DocumentLab, destroy, upsert
 from tests.support.harness.lab import BY_NAME, NAME, Inventory
 from tests.support.harness.pipeline import Pipeline

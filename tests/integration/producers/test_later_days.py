@@ -16,7 +16,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.plan.artifact.coverage import read_coverage
 from ledger.plan.format.coverage import CoverageLine
 from producers.errors import PlanRefusedError
-from producers.planning.sync import PlannedRun
+from producers.planner.run import PlannedRun
 from tests.support.harness.pipeline import Pipeline, names, operations
 from tests.support.plans.planning import Rows, entry, mapped, write_config
 from tests.support.plans.sandbox_schema import attribute, kind, relationship

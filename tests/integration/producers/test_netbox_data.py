@@ -15,7 +15,7 @@ from ledger.plan.artifact.reader import read_raw_artifact
 from ledger.plan.artifact.verify import verify_plan
 from ledger.plan.format.model import PlannedOperation
 from producers.errors import PlanRefusedError
-from producers.planning.sync import PlannedRun
+from producers.planner.run import PlannedRun
 from scripts.paths import ROOT
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import NETBOX, edit_config, entries, netbox, operations, plan

@@ -10,7 +10,7 @@ import pytest
 from ledger.core.exit_codes import ExitCode
 from ledger.events.precedence import Precedence
 from producers.errors import ConflictsRefusedError
-from producers.planning.sync import PlannedRun
+from producers.planner.run import PlannedRun
 from tests.support.harness.lab import Inventory, Lab, is_settled, review
 from tests.support.harness.pipeline import operations
 from tests.support.plans.reviewed import render_text

@@ -22,7 +22,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.precedence import Precedence
 from ledger.projections.ownership.documents import MemoryStore
 from ledger.projections.ownership.fold import fold_event
-from producers.planning.sync import PlannedRun
+from producers.planner.run import PlannedRun
 from tests.integration.producers.ownership_model import SOURCES, TAGS, Cell, Cells, Model, put
 from tests.support.fakes.memory_ledger import MemoryLedger
 from tests.support.harness.lab import Inventory, Lab, is_settled

@@ -15,7 +15,7 @@ from ledger.plan.artifact.coverage import read_coverage
 from ledger.plan.format.coverage import DELETE_BLOCKED
 from ledger.plan.format.layout import COVERAGE_FILE
 from producers.errors import PlanRefusedError, PruneRefusedError
-from producers.planning.sync import PlannedRun
+from producers.planner.run import PlannedRun
 from tests.support.harness.lab import BY_NAME, NAME, REFERENCES, Inventory, Lab
 from tests.support.harness.pipeline import Pipeline, operations
 from tests.support.plans.sandbox_schema import attribute, kind, relationship

@@ -11,7 +11,7 @@ import pytest
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan import read_saved_plan
-from producers.planning.run import PlannedRun
+from producers.planner.run import PlannedRun
 from tests.integration.producers.test_later_days import open_branch
 from tests.support.harness.documents import SCHEMA, DocumentLab, Operation, create, destroy, reconcile, upsert
 from tests.support.harness.lab import REFERENCES, Inventory, is_settled

@@ -6,7 +6,7 @@ import pytest
 
 from ledger.core.exit_codes import ExitCode
 from producers.errors import PlanRefusedError
-from producers.planning.sync import PlannedRun
+from producers.planner.run import PlannedRun
 from tests.support.harness.lab import Inventory, Lab, is_settled, review
 
 TRACKED = {"track_renames": True}

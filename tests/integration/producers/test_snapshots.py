@@ -16,8 +16,9 @@ from ledger.infrahub.connection import open_reader
 from producers.documents.parser import parse_document
 from producers.documents.reader import DocumentFile
 from producers.documents.snapshot import Snapshot, take_snapshot
-from producers.planning.document import make_document_plan
-from producers.planning.run import PlannedRun, PlanOptions
+from producers.planner.document import make_document_plan
+from producers.planner.request import LedgerState, PlanRequest
+from producers.planner.run import PlannedRun
 from scripts.paths import ROOT
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.lab import Lab, is_settled
@@ -71,10 +72,12 @@ def on_new_branch(pipeline: Pipeline) -> Pipeline:
 
 
 async def plan(pipeline: Pipeline, text: str) -> PlannedRun:
-    options = PlanOptions(ownership=await pipeline.ledger.read_ownership(1))
+    ledger = LedgerState(ownership=await pipeline.ledger.read_ownership(1))
     async with open_reader(pipeline.settings()) as reader:
         document = parse_document([DocumentFile("doc.ndjson", text.encode())], await reader.schema())
-        return await make_document_plan(document, reader, name="doc", root=pipeline.root, options=options, clock=CLOCK)
+        return await make_document_plan(
+            document, PlanRequest(reader, pipeline.root, ledger=ledger, clock=CLOCK), name="doc"
+        )
 
 
 async def sync(pipeline: Pipeline, text: str) -> PlannedRun:

@@ -12,7 +12,7 @@ from ledger.events.commit import Policy
 from ledger.infrahub.connection import open_reader
 from ledger.plan import read_saved_plan
 from ledger.store.ledger import Ledger
-from producers.planning.run import PlannedRun
+from producers.planner.run import PlannedRun
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.documents import DocumentLab
 from tests.support.harness.lab import Inventory

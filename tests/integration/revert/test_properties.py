@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from producers.planning.run import PlannedRun
+from producers.planner.run import PlannedRun
 from tests.integration.revert.lab import RevertLab, list_reasons
 from tests.support.harness.documents import destroy, reconcile
 from tests.support.harness.lab import Inventory

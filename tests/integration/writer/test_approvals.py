@@ -18,7 +18,7 @@ from ledger.events.commit import Policy
 from ledger.events.precedence import Precedence
 from ledger.projections.runs import replay_run
 from ledger.store.errors import LedgerUnavailableError
-from producers.planning.sync import PlannedRun
+from producers.planner.run import PlannedRun
 from tests.integration.producers.test_later_days import open_branch
 from tests.support.harness.lab import SCHEMA, Inventory, Lab
 from tests.support.plans.committed import commit_of, cover, save

@@ -14,7 +14,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.infrahub.destination import DestinationUnavailableError
 from ledger.plan.format.model import PlannedOperation
-from producers.planning.sync import PlannedRun
+from producers.planner.run import PlannedRun
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.integration.producers.test_later_days import NODES, Inventory, host, open_branch, plan, ports, sync
 from tests.support.harness.pipeline import Pipeline, operations

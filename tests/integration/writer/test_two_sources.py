@@ -16,7 +16,7 @@ from ledger.events.commit import Policy
 from ledger.events.precedence import Precedence
 from ledger.ownership.model import Ownership
 from ledger.plan.format.model import PlannedOperation, RelationshipReference
-from producers.planning.sync import PlannedRun
+from producers.planner.run import PlannedRun
 from tests.support.harness.real_writer import RealWriter
 from tests.support.harness.sync import SyncHarness
 from tests.support.plans.inventory_operations import changed_manufacturer, device_type, interface_template, manufacturer

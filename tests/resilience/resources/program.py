@@ -25,7 +25,6 @@ from ledger import (
 )
 from ledger.cli import main
 from ledger.store import projections  # noqa: F401
-from producers.planning import sync as planning  # noqa: F401
 from tests.support.harness.cli import TOKEN, CommandLine
 from tests.support.harness.processes import RealProcess
 

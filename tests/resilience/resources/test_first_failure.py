@@ -25,7 +25,7 @@ def _raise_disk_full(*_: object) -> None:
 async def test_plan_refusal_is_raised_when_run_record_cannot_be_written(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("producers.planning.run.write_run_record", _raise_disk_full)
+    monkeypatch.setattr("producers.planner.run.write_run_record", _raise_disk_full)
     loaded = write_config(tmp_path, {"tags": [{"id": "1", "name": None}]}, [TAGS])
     with capture_logs() as logs, pytest.raises(PlanRefusedError):
         await plan(loaded, FakeDestination(namespaces=()), tmp_path)

@@ -24,11 +24,10 @@ from ledger.plan import read_saved_plan
 from producers.documents.model import DocumentRefusedError
 from producers.documents.parser import OPERATION_KEYS, parse_document
 from producers.documents.reader import DocumentFile
-from producers.planning.document import make_document_plan
-from producers.planning.run import PlanOptions
+from producers.planner.document import make_document_plan
 from tests.support.harness.pipeline import Pipeline
 from tests.support.plans.document_syntax import SCHEMA, SCHEMA_DOCUMENT, operation
-from tests.support.plans.planning import CLOCK
+from tests.support.plans.planning import build_request
 from tests.support.servers.sandbox import RunningSandbox
 
 COUNT = int(os.environ.get("APPLY_LEDGER_TEST_DOCUMENTS", "200"))
@@ -92,7 +91,7 @@ async def plan(file: DocumentFile, destination: DestinationReader, root: Path) -
     try:
         document = parse_document([file], SCHEMA)
         stage = "compiler"
-        run = await make_document_plan(document, destination, name="doc", root=root, options=PlanOptions(), clock=CLOCK)
+        run = await make_document_plan(document, build_request(destination, root), name="doc")
     except DocumentRefusedError as exc:
         message = str(exc)
     else:

@@ -13,10 +13,10 @@ from ledger.infrahub.connection import open_reader
 from producers.documents.model import DocumentRefusedError
 from producers.documents.parser import parse_document
 from producers.documents.reader import DocumentFile
-from producers.planning.document import make_document_plan
-from producers.planning.run import PlannedRun, PlanOptions
+from producers.planner.document import make_document_plan
+from producers.planner.run import PlannedRun
 from tests.support.harness.lab import BY_NAME, NAME, Lab, is_settled
-from tests.support.plans.planning import CLOCK
+from tests.support.plans.planning import build_request
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
 
 Operation = dict[str, Any]
@@ -87,11 +87,8 @@ class DocumentLab(Lab):
         async with open_reader(self.pipeline.settings()) as reader:
             return await make_document_plan(
                 parse_document([file], await reader.schema()),
-                reader,
+                build_request(reader, self.pipeline.root, ownership=await self.read_ownership(), **options),
                 name=source,
-                root=self.pipeline.root,
-                options=PlanOptions(ownership=await self.read_ownership(), **options),
-                clock=CLOCK,
                 tenant_relationship=self.tenant,
             )
 

@@ -12,9 +12,10 @@ from pydantic import SecretStr
 from ledger.infrahub.connection import InfrahubSettings, open_reader
 from ledger.infrahub.schema import SchemaCache
 from ledger.plan.artifact.reader import read_raw_artifact
-from producers.planning.sync import PlannedRun, PlanOptions, make_plan
+from producers.planner.run import PlannedRun
+from producers.planner.sync import make_plan
 from tests.e2e.live.infrahub import LiveBranch
-from tests.support.plans.planning import CLOCK, entry, mapped, operations, write_config
+from tests.support.plans.planning import build_request, entry, mapped, operations, write_config
 
 SITE, GROUP, TAG, MAKER = "LocationSite", "LocationSiteGroup", "BuiltinTag", "OrganizationManufacturer"
 Edit = Callable[[], object]
@@ -106,8 +107,9 @@ class HandEdits:
         loaded = write_config(self._folder, self._rows, _MAPPING, incremental={"full_resync_every": 0})
         settings = InfrahubSettings(url=self.branch.url, branch=self.branch.name, token=SecretStr(self.branch.token))
         async with open_reader(settings, schema_cache=SchemaCache(self._folder / "schemas")) as reader:
-            chosen = PlanOptions(continue_on_error=True, **options)  # A device type cannot lose its manufacturer.
-            return await make_plan(loaded, reader, root=self._folder, options=chosen, clock=CLOCK)
+            # A device type cannot lose its manufacturer.
+            request = build_request(reader, self._folder, continue_on_error=True, **options)
+            return await make_plan(loaded, request)
 
     async def assert_plans_agree(self, expected_read: str = "incremental") -> None:
         cached, full = await self.plan(), await self.plan(use_cache=False)

@@ -9,7 +9,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.ownership.model import ObjectOwnership, Ownership
 from ledger.plan import read_saved_plan
 from ledger.review.document import build_review_document
-from producers.planning.sync import PlannedRun
+from producers.planner.run import PlannedRun
 from tests.support.harness.pipeline import Pipeline
 from tests.support.plans.planning import entry, mapped, write_config
 from tests.support.plans.sandbox_schema import attribute, kind, relationship

@@ -29,13 +29,14 @@ from ledger.plan.artifact.reader import load_plan_artifact
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.model import PlannedOperation
 from producers.config.loader import LoadedConfiguration
-from producers.planning.sync import PlannedRun, PlanOptions, make_plan
+from producers.planner.run import PlannedRun
+from producers.planner.sync import make_plan
 from scripts.servers.sandbox import JournalEntry
 from tests.support.fakes.memory_ledger import MemoryLedger
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, ScriptedInfrahub
 from tests.support.plans.artifacts import manifest_document
 from tests.support.plans.committed import commit_of, in_order, save
-from tests.support.plans.planning import CLOCK, write_config
+from tests.support.plans.planning import build_request, write_config
 from tests.support.servers.sandbox import RunningSandbox, build_settings_lookup, dump_store
 
 Rows = Mapping[str, Sequence[Mapping[str, Any]]]
@@ -119,9 +120,7 @@ class Pipeline:
     async def plan_loaded(self, loaded: LoadedConfiguration, *, page_size: int = 50, **options: Any) -> PlannedRun:
         """Plan a configuration whose rows are in place."""
         async with open_reader(self.settings(page_size=page_size)) as reader:
-            return await make_plan(
-                loaded, reader, root=self.root, options=PlanOptions(**options), clock=CLOCK, environ={}
-            )
+            return await make_plan(loaded, build_request(reader, self.root, **options), environ={})
 
     def saved_plans(self) -> list[Path]:
         """Return the paths of all saved manifests."""

@@ -10,10 +10,11 @@ from consumers.writer.runs import RunOutcome
 from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.connection import open_reader
 from ledger.infrahub.settings import InfrahubSettings
-from producers.planning.sync import PlannedRun, PlanOptions, make_plan
+from producers.planner.run import PlannedRun
+from producers.planner.sync import make_plan
 from producers.runs.commit import build_commit
 from tests.support.harness.real_writer import TOKEN, RealWriter
-from tests.support.plans.planning import CLOCK, Rows, write_config
+from tests.support.plans.planning import CLOCK, Rows, build_request, write_config
 
 
 @dataclass
@@ -30,9 +31,9 @@ class SyncHarness:
         settings = InfrahubSettings.model_validate(
             {"url": self.real.sandbox.url, "branch": self.real.branch, "token": TOKEN}
         )
-        chosen = PlanOptions(**{"ledger_position": await self.real.head(), **options})
+        options = {"ledger_position": await self.real.head(), **options}
         async with open_reader(settings) as reader:
-            return await make_plan(loaded, reader, root=self.real.root, options=chosen, clock=CLOCK, environ={})
+            return await make_plan(loaded, build_request(reader, self.real.root, **options), environ={})
 
     def build_commit(self, run: PlannedRun, policy: Policy | None = None) -> PlanCommit:
         """Build the commit of a planned run."""

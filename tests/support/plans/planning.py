@@ -13,7 +13,9 @@ import yaml
 from ledger.plan.artifact.reader import load_plan_artifact
 from ledger.plan.format.model import PlannedOperation
 from producers.config.loader import LoadedConfiguration, load_configuration
-from producers.planning.sync import PlannedRun, PlanOptions, make_plan
+from producers.planner.request import LedgerState, PlanOptions, PlanRequest
+from producers.planner.run import PlannedRun
+from producers.planner.sync import make_plan
 from tests.support.fakes.reader import DATA, FakeDestination
 
 Rows = dict[str, list[dict[str, Any]]]
@@ -37,9 +39,15 @@ class SteppingClock:
 CLOCK = SteppingClock()
 
 
+def build_request(reader: Any, root: Path, *, ledger_position: int | None = None, **options: Any) -> PlanRequest:
+    """Build a request from the fields of ``PlanOptions`` and ``LedgerState``."""
+    known = {name: options.pop(name) for name in ("baseline", "ownership", "history", "rejected") if name in options}
+    return PlanRequest(reader, root, PlanOptions(**options), LedgerState(position=ledger_position, **known), CLOCK)
+
+
 async def plan(loaded: LoadedConfiguration, destination: FakeDestination, root: Path, **options: Any) -> PlannedRun:
     """Make a plan with these options."""
-    return await make_plan(loaded, destination, root=root, options=PlanOptions(**options), clock=CLOCK, environ={})
+    return await make_plan(loaded, build_request(destination, root, **options), environ={})
 
 
 def netbox(day: str = "day0") -> LoadedConfiguration:

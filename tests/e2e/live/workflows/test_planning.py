@@ -10,11 +10,12 @@ from pydantic import SecretStr
 
 from ledger.infrahub.connection import InfrahubSettings, open_reader
 from producers.errors import PlanRefusedError
-from producers.planning.sync import PlannedRun, PlanOptions, make_plan
+from producers.planner.run import PlannedRun
+from producers.planner.sync import make_plan
 from tests.e2e.live.infrahub import LiveBranch
 from tests.e2e.live.objects import put_cable_ends
 from tests.e2e.live.writing import create
-from tests.support.plans.planning import CLOCK, entry, mapped, write_config
+from tests.support.plans.planning import build_request, entry, mapped, write_config
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
@@ -37,7 +38,7 @@ async def plan(
     settings = InfrahubSettings(url=branch.url, branch=branch.name, token=SecretStr(branch.token))
     async with open_reader(settings) as reader:
         loaded = write_config(folder, {"addresses": rows}, [mapping])
-        return await make_plan(loaded, reader, root=folder, options=PlanOptions(), clock=CLOCK, environ={})
+        return await make_plan(loaded, build_request(reader, folder), environ={})
 
 
 @pytest.mark.rules("P40", "P61", "P62", "G11")

@@ -22,10 +22,10 @@ from ledger.plan.artifact.reader import load_plan_artifact
 from ledger.plan.format.canonical import object_key
 from ledger.plan.format.model import PlannedOperation
 from producers.config.loader import LoadedConfiguration
-from producers.planning.sync import PlanOptions, make_plan
+from producers.planner.sync import make_plan
 from tests.support.fakes.reader import DATA, real_schema
 from tests.support.harness.real_writer import TOKEN, opener_for
-from tests.support.plans.planning import CLOCK, LIBRARY, NETBOX, edit_config
+from tests.support.plans.planning import LIBRARY, NETBOX, build_request, edit_config
 from tests.support.servers.sandbox import RunningSandbox
 
 Operations = Sequence[PlannedOperation]
@@ -145,9 +145,7 @@ async def _plan(
 ) -> tuple[PlannedOperation, ...]:
     settings = InfrahubSettings(url=sandbox.url, branch="main", token=TOKEN, read_timeout=_SECONDS, page_size=1000)
     async with open_reader(settings) as reader:
-        run = await make_plan(
-            loaded, reader, root=folder / "planned", options=PlanOptions(**options), clock=CLOCK, environ={}
-        )
+        run = await make_plan(loaded, build_request(reader, folder / "planned", **options), environ={})
     return tuple(load_plan_artifact(run.run_dir).operations)
 
 

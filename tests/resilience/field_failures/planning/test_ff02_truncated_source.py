@@ -11,7 +11,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.plan.artifact.saved_plan import read_saved_plan
 from ledger.review.render import render_review
 from producers.errors import PlanRefusedError, SourceUnreadableError
-from producers.planning.sync import PlannedRun
+from producers.planner.run import PlannedRun
 from producers.runs.guards import count_snapshot_rows
 from tests.support.fakes.memory_source import MemorySource
 from tests.support.harness.cli import CommandLine

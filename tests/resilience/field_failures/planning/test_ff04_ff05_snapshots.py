@@ -14,7 +14,7 @@ import pytest
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.format.errors import SnapshotCorruptError
 from producers.errors import PlanRefusedError
-from producers.planning.sync import PlannedRun
+from producers.planner.run import PlannedRun
 from tests.support.fakes.memory_source import MemorySource
 from tests.support.harness.pipeline import Pipeline, operations
 from tests.support.plans.planning import Rows, entry, mapped, write_config

@@ -13,7 +13,7 @@ import pytest
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.format.layout import OPERATIONS_FILE
 from ledger.plan.format.model import PlannedOperation
-from producers.planning.sync import PlannedRun
+from producers.planner.run import PlannedRun
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.cli import SHORT_LEASE_VARIABLES, CommandLine
 from tests.support.harness.real_writer import RealWriter

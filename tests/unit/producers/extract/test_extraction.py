@@ -12,11 +12,12 @@ from ledger.core.errors import ApplyLedgerError
 from ledger.infrahub.destination import FieldSelection, IncompleteExtractionError, ObservedObject, PeerPointer
 from ledger.plan.format.errors import UnserializablePayloadValueError
 from producers.errors import PlanRefusedError, SourceUnreadableError
-from producers.planning.sync import PlanOptions, make_plan
+from producers.planner.request import PlanOptions, PlanRequest
+from producers.planner.sync import make_plan
 from producers.runs.run_directory import read_run_record
 from producers.sources.jsonl import JsonLinesSource
 from tests.support.fakes.reader import FakeDestination, StoredObject
-from tests.support.plans.planning import CLOCK, Rows, entry, mapped, operations, plan, write_config
+from tests.support.plans.planning import Rows, entry, mapped, operations, plan, write_config
 
 TAGS = entry("BuiltinTag", "tags", ["name"], mapped("name"))
 SITES = entry("LocationSite", "sites", ["name"], mapped("name"), mapped("tags", "tags", "BuiltinTag"))
@@ -105,7 +106,7 @@ async def test_ff01_explain_hook_applies_only_to_destination_errors(
 
     async def plan_expecting_error(destination: FakeDestination) -> IncompleteExtractionError:
         with pytest.raises(IncompleteExtractionError) as caught:
-            await make_plan(loaded, destination, root=tmp_path, options=options, clock=CLOCK, explain=explain)
+            await make_plan(loaded, PlanRequest(destination, tmp_path, options, explain=explain))
         return caught.value
 
     assert (await plan_expecting_error(PagedDestination(repeated=True))).found == "run x writes"

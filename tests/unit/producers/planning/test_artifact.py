@@ -13,7 +13,7 @@ from ledger.plan.artifact.reader import read_raw_artifact
 from ledger.plan.artifact.verify import verify_plan
 from ledger.plan.format.coverage import CoverageLine
 from ledger.plan.storage.snapshot_digest import snapshot_digest
-from producers.planning.sync import PlannedRun
+from producers.planner.run import PlannedRun
 from producers.runs.run_directory import read_run_record
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import Rows, entry, mapped, operations, plan, write_config

@@ -10,7 +10,7 @@ import yaml
 
 from producers.config.loader import load_configuration
 from producers.config.model import FilterOperation
-from producers.planning.sync import PlannedRun
+from producers.planner.run import PlannedRun
 from scripts.paths import ROOT
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import operations, plan

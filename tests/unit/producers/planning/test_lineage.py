@@ -15,7 +15,7 @@ from ledger.plan.artifact.saved_plan import read_saved_plan
 from ledger.plan.format.model import Account
 from ledger.review.document import build_review_document
 from ledger.review.render import render_review
-from producers.planning.sync import PlannedRun
+from producers.planner.run import PlannedRun
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import entry, mapped, plan, write_config
 

@@ -16,7 +16,7 @@ from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.errors import ManifestInvalidError, PlanArtifactAbsentError
 from producers.config.loader import load_configuration
 from producers.errors import ConfigurationChangedError, RunDirectoryError, UnexpectedChecksumError
-from producers.planning.sync import PlannedRun
+from producers.planner.run import PlannedRun
 from producers.runs.commit import build_commit
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import CLOCK, entry, mapped, plan, write_config

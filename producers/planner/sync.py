@@ -9,16 +9,13 @@ from __future__ import annotations
 import asyncio
 import os
 from collections import Counter
-from collections.abc import Callable, Mapping
-from datetime import datetime
+from collections.abc import Mapping
 from functools import partial
-from pathlib import Path
 from typing import NoReturn
 
 from diffsync.enum import DiffSyncFlags
 
 from ledger.infrahub.cascades import read_graph_for_review
-from ledger.infrahub.destination import DestinationReader
 from ledger.plan.format.coverage import Providers
 from producers.config.loader import LoadedConfiguration
 from producers.config.model import IncrementalTable, SyncConfiguration
@@ -28,31 +25,24 @@ from producers.errors import PruneRefusedError
 from producers.extract.destination import DestinationSide
 from producers.extract.loading import Explainer, load_sides
 from producers.extract.mapping import CompiledMapping, compile_mapping
-from producers.extract.progress import PlanProgress
 from producers.extract.snapshots import SnapshotSet
 from producers.extract.source import SourceSide
 from producers.ownership.pruning import Pruning
-from producers.planning.lineage import mark_protected, resolve_lineage
-from producers.planning.run import PlannedRun, PlanOptions, Run, open_run
+from producers.planner.lineage import mark_protected, resolve_lineage
+from producers.planner.request import PlanRequest
+from producers.planner.run import PlannedRun, Run, open_run
 from producers.runs.guards import require_no_rowcount_drop
 from producers.runs.run_directory import read_rowcounts
 from producers.runs.source_view import compute_view, find_view_changes
 from producers.sources import Source, close_source, get_location, open_source
 from producers.sources.context import InfrahubConnector, SourceContext
 
-__all__ = ["PlanOptions", "PlanProgress", "PlannedRun", "make_plan"]
-
 
 async def make_plan(
     loaded: LoadedConfiguration,
-    reader: DestinationReader,
+    request: PlanRequest,
     *,
-    root: Path,
-    options: PlanOptions,
-    clock: Callable[[], datetime],
-    progress: Callable[[PlanProgress], None] | None = None,
     environ: Mapping[str, str] | None = None,
-    explain: Explainer | None = None,
     infrahub: InfrahubConnector | None = None,
 ) -> PlannedRun:
     """Plan one source against one destination and write the run directory.
@@ -75,7 +65,7 @@ async def make_plan(
             written to ``errors.parquet``.
     """
     environ = os.environ if environ is None else environ
-    with open_run(loaded.config.name, reader, root=root, options=options, clock=clock, progress=progress) as run:
+    with open_run(loaded.config.name, request) as run:
         run.details.update(configuration=str(loaded.path), source_settings=dict(loaded.source_settings))
         run.warnings += loaded.warnings
 
@@ -89,7 +79,7 @@ async def make_plan(
                 context=SourceContext(environ, loaded.config.schema_mapping, infrahub),
             )
             try:
-                return await _plan_source(run, loaded, source, explain, environ)
+                return await _plan_source(run, loaded, source, request.explain, environ)
             finally:
                 close_source(source)
 
@@ -134,7 +124,7 @@ async def _plan_source(
 def _check_row_counts(run: Run, desired: SourceSide, mapping: CompiledMapping) -> None:
     options = run.options
     if not options.allow_rowcount_drop:
-        baseline = read_rowcounts(run.directory.parent) if options.baseline is None else options.baseline
+        baseline = read_rowcounts(run.directory.parent) if run.ledger.baseline is None else run.ledger.baseline
         causes = {
             entry.kind: f"Its filter uses '{path}', which no row of {entry.endpoint} has."
             for entry, path in desired.list_missing_filter_paths(mapping)
@@ -158,17 +148,17 @@ async def _prepare_pruning(run: Run, config: SyncConfiguration, view: Mapping[st
         message, expected = f"Cannot prune {run.name}: {found}.", "evidence that missing rows were deleted"
         raise PruneRefusedError(message, checked="--prune", expected=expected, found=found, next_action=next_action)
 
-    options = run.options
-    if options.ownership is None:
+    options, ledger = run.options, run.ledger
+    if ledger.ownership is None:
         refuse("the ledger cannot be reached to find out what it owns", "plan again later, or without --prune")
     if config.flags & DiffSyncFlags.SKIP_UNMATCHED_DST:
         refuse("diffsync_flags tells it to ignore objects without a row", "remove that flag, or --prune")
     if not options.confirm_prune:
         advice = "check that the missing rows are deleted and not only hidden, and add --confirm-prune"
-        states = options.ownership.objects.values()
-        if not options.history and any(run.name in (state.orphan_of, *state.claims) for state in states):
+        states = ledger.ownership.objects.values()
+        if not ledger.history and any(run.name in (state.orphan_of, *state.claims) for state in states):
             refuse("its earlier address, user, filters and mapped kinds are not known here", advice)
-        if changes := find_view_changes(view, options.history):
+        if changes := find_view_changes(view, ledger.history):
             refuse(f"a change of its {' and '.join(changes)} has not been confirmed", advice)
     read, loop = partial(read_graph_for_review, run.reader, await run.reader.schema()), asyncio.get_running_loop()
     return Pruning(lambda roots: asyncio.run_coroutine_threadsafe(read(roots), loop).result(), options.prune_adopted)
@@ -191,7 +181,7 @@ def _compute(
         continue_on_error=run.options.continue_on_error,
         providers=Providers(source=config.source.name, destination=config.destination.name),
         progress=run.reporter.report,
-        ownership=run.options.ownership,
+        ownership=run.ledger.ownership,
         force_conflicts=run.options.force_conflicts,
         track_renames=config.is_tracking_renames,
         confirm_renames=run.options.confirm_renames,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import gc
 import shutil
 from collections import Counter
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -18,13 +18,12 @@ import structlog
 from ledger.approvals.model import REJECTED_BY
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.infrahub.destination import DestinationReader
-from ledger.ownership.model import Ownership
 from ledger.plan.artifact.stored_operations import collect_removed
 from ledger.plan.artifact.writer import write_plan_artifact
-from ledger.plan.format.coverage import OnConflict, count_by_action, encode_coverage
+from ledger.plan.format.coverage import count_by_action, encode_coverage
 from ledger.plan.format.describe import format_object
 from ledger.plan.format.layout import COVERAGE_FILE, DESTINATION_SIDE, OPERATIONS_FILE, SOURCE_SIDE
-from ledger.plan.format.model import PlanManifest, PruneMode
+from ledger.plan.format.model import PlanManifest
 from ledger.plan.storage.files import write_durably
 from ledger.plan.storage.plan_table import write_plan_table
 from producers.config.model import FULL_RESYNC_EVERY
@@ -32,8 +31,9 @@ from producers.diff.planner import ComputedPlan
 from producers.diff.rejections import Rejections
 from producers.extract.cache import CACHE_FILE, CachePolicy, CachingReader, FullReadRequiredError
 from producers.extract.mapping import CompiledMapping, compute_schema_hash
-from producers.extract.progress import PlanProgress, ProgressReporter
+from producers.extract.progress import ProgressReporter
 from producers.ownership.conflicts import require_no_conflicts
+from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.runs.run_directory import (
     EndpointRows,
     RunRecord,
@@ -63,56 +63,6 @@ def reduce_gc_frequency() -> Iterator[None]:
         yield
     finally:
         gc.set_threshold(*before)
-
-
-@dataclass(frozen=True, slots=True)
-class PlanOptions:
-    """Options for planning.
-
-    Attributes:
-        continue_on_error: Skip invalid rows instead of failing (C56).
-        allow_rowcount_drop: Plan even if a kind lost more than half of its rows (C55).
-        allow_rowcount_drop_of: Allow such a drop for these kinds only.
-        concurrent_load: Read both sides at the same time (C57).
-        full_extract: Read the whole destination, and refill the cache.
-        use_cache: False neither reads nor fills the cache.
-        baseline: Rows per kind in the source's last applied plan. None reads them from the sync directory.
-        ledger_position: The binding's position before the destination was read. None without a ledger.
-        ownership: The claims of all sources, read before the destination. None plans as if this were the only source.
-        on_conflict: Whether an open conflict is left out of the plan or refuses it.
-        force_conflicts: Take over the fields of open conflicts.
-        confirm_renames: Accept renames that look like reassigned row ids.
-        rebind_rows: Forget the tracked row ids and match rows by key.
-        prune: Delete the objects that were created through this ledger and that this source was the last to map.
-        prune_adopted: Prune, and include objects that existed before a source mapped them.
-        confirm_prune: Prune even if the source's address, user, filters or mapped kinds have changed.
-        history: The manifests of the source's started runs, newest first. Only pruning needs them.
-        rejected: Who rejected each change that the plan must skip, and why, by fingerprint.
-    """
-
-    continue_on_error: bool = False
-    allow_rowcount_drop: bool = False
-    allow_rowcount_drop_of: Collection[str] = ()
-    concurrent_load: bool = True
-    full_extract: bool = False
-    use_cache: bool = True
-    baseline: Mapping[str, int] | None = None
-    ledger_position: int | None = None
-    ownership: Ownership | None = None
-    on_conflict: OnConflict = "skip"
-    force_conflicts: bool = False
-    confirm_renames: bool = False
-    rebind_rows: bool = False
-    prune: bool = False
-    prune_adopted: bool = False
-    confirm_prune: bool = False
-    history: Sequence[PlanManifest] = ()
-    rejected: Mapping[str, str] = field(default_factory=dict)
-
-    @property
-    def prune_mode(self) -> PruneMode | None:
-        """The objects to prune, as the manifest records it."""
-        return "adopted" if self.prune_adopted else "created" if self.prune else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,6 +103,7 @@ class Run:
     cache: CachingReader
     directory: Path
     options: PlanOptions
+    ledger: LedgerState
     clock: Callable[[], datetime]
     reporter: ProgressReporter
     warnings: list[str] = field(default_factory=list)
@@ -160,7 +111,7 @@ class Run:
     rejections: Rejections = field(init=False)
 
     def __post_init__(self) -> None:
-        self.rejections = Rejections(self.options.rejected)
+        self.rejections = Rejections(self.ledger.rejected)
 
     async def plan_incrementally(
         self, plan: Callable[[], Awaitable[PlannedRun]], full_resync_every: int = FULL_RESYNC_EVERY
@@ -243,7 +194,7 @@ class Run:
             destination_read=self.cache.describe(),
             summary=dict(summary),
             finished_at=self.clock().astimezone(UTC).isoformat(timespec="microseconds"),
-            ledger_position=self.options.ledger_position,
+            ledger_position=self.ledger.position,
             warnings=self.warnings,
             prune=self.options.prune_mode,
             **self.details,
@@ -259,23 +210,25 @@ class Run:
 
 
 @contextmanager
-def open_run(
-    name: str,
-    reader: DestinationReader,
-    *,
-    root: Path,
-    options: PlanOptions,
-    clock: Callable[[], datetime],
-    progress: Callable[[PlanProgress], None] | None = None,
-) -> Iterator[Run]:
+def open_run(name: str, request: PlanRequest) -> Iterator[Run]:
     """Lock a source's directory under ``root`` and yield a new run. An error in the block marks the run as failed.
 
     Raises:
         SyncBusyError: Another process is planning this source.
     """
+    reader, root, clock = request.reader, request.root, request.clock
     with reduce_gc_frequency(), lock_sync_directory(root / name):
         directory = create_run_directory(root / name, clock())
-        run = Run(name, reader, CachingReader(reader), directory, options, clock, ProgressReporter(progress))
+        run = Run(
+            name,
+            reader,
+            CachingReader(reader),
+            directory,
+            request.options,
+            request.ledger,
+            clock,
+            ProgressReporter(request.progress),
+        )
         try:
             yield run
         except ApplyLedgerError as exc:

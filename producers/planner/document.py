@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from datetime import datetime
 from functools import partial
-from pathlib import Path
 
 from ledger.core.errors import Finding
-from ledger.infrahub.destination import DestinationReader
 from producers.diff.planner import ComputedPlan
 from producers.documents.compiler import Compiler, locate, select_fields
 from producers.documents.graph import Graph
@@ -18,25 +15,20 @@ from producers.documents.model import Document, DocumentRefusedError
 from producers.documents.tenants import check_tenants, find_tenant_links
 from producers.errors import PlanRefusedError
 from producers.extract.loading import Explainer
-from producers.extract.progress import PlanProgress
 from producers.extract.records import SourceRecord
-from producers.planning.run import PlannedRun, PlanOptions, Run, open_run
-from producers.planning.state import StatePlanner
+from producers.planner.declared_planner import StatePlanner
+from producers.planner.request import PlanRequest
+from producers.planner.run import PlannedRun, Run, open_run
 
 _MAPPING_ADVICE = re.compile(r"\b(map|mapping|filter|source|rows)\b")
 
 
 async def make_document_plan(
     document: Document,
-    reader: DestinationReader,
+    request: PlanRequest,
     *,
     name: str,
-    root: Path,
-    options: PlanOptions,
-    clock: Callable[[], datetime],
     tenant_relationship: str | None = None,
-    progress: Callable[[PlanProgress], None] | None = None,
-    explain: Explainer | None = None,
 ) -> PlannedRun:
     """Plan a checked document as the source ``name``. The other arguments are those of ``make_plan``.
 
@@ -45,12 +37,14 @@ async def make_document_plan(
         IncompleteExtractionError: The destination could not be read completely.
         DocumentRefusedError: The document does not fit the destination's objects, or a delete is blocked.
     """
-    options = replace(options, continue_on_error=False)  # A reconcile would delete the object of a skipped entry.
-    with open_run(name, reader, root=root, options=options, clock=clock, progress=progress) as run:
+    options = replace(
+        request.options, continue_on_error=False
+    )  # A reconcile would delete the object of a skipped entry.
+    with open_run(name, replace(request, options=options)) as run:
         run.warnings += document.warnings
 
         async def plan() -> PlannedRun:
-            planner, computed = await _compute(run, document, tenant_relationship or "", explain)
+            planner, computed = await _compute(run, document, tenant_relationship or "", request.explain)
             return await planner.save(computed, config_version=document.digest)
 
         return await run.plan_incrementally(plan)

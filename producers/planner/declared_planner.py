@@ -27,9 +27,9 @@ from producers.extract.mapping import CompiledMapping
 from producers.extract.records import ObservedRecord, SourceRecord
 from producers.extract.snapshots import SnapshotSet
 from producers.ownership.index import End, OwnershipIndex
-from producers.planning.lineage import mark_protected
-from producers.planning.run import PlannedRun, Run
-from producers.planning.stated import RecordBuilder, StatedObject, build_mapping
+from producers.planner.declared import RecordBuilder, StatedObject, build_mapping
+from producers.planner.lineage import mark_protected
+from producers.planner.run import PlannedRun, Run
 
 Keep = Callable[[str, RemovedObject], str | None]
 """Given a root and a member of its cascade, returns why the member must stay, such as "is outside the scope"."""
@@ -90,7 +90,7 @@ class StatePlanner:
         namespace = self.destination.find_default_namespace()
         self._gone -= {namespace.id} if namespace else set()  # It stays, so that its delete is found to be blocked.
         if roots and self._run.options.continue_on_error:
-            owners = OwnershipIndex(self._run.name, self._run.options.ownership, self.mapping.schema, self.destination)
+            owners = OwnershipIndex(self._run.name, self._run.ledger.ownership, self.mapping.schema, self.destination)
             self._gone = set(self._plan_first(owners, restated, ()).removed)
         self._gone_nodes = [self.nodes.pop(node_id) for node_id in self._gone & self.nodes.keys()]
         for node in self._gone_nodes:
@@ -152,7 +152,7 @@ class StatePlanner:
             continue_on_error=True,  # Blocked deletes are reported in the same attempt.
             providers=self._providers,
             progress=self._run.reporter.report,
-            ownership=options.ownership,
+            ownership=self._run.ledger.ownership,
             force_conflicts=options.force_conflicts,
             rejections=self._rejections,
             destroyed=self._gone_nodes,

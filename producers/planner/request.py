@@ -1,0 +1,102 @@
+"""What a caller gives to the planner: the user's options, what the ledger knows, and where to read and write."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from pathlib import Path
+
+from ledger.infrahub.destination import DestinationReader, IncompleteExtractionError
+from ledger.ownership.model import Ownership
+from ledger.plan.format.coverage import OnConflict
+from ledger.plan.format.model import PlanManifest, PruneMode
+from producers.extract.progress import PlanProgress
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PlanOptions:
+    """The choices of the person or schedule that asks for a plan.
+
+    Attributes:
+        continue_on_error: Skip invalid rows, and the rows that need them, instead of refusing the plan.
+        allow_rowcount_drop: Plan even if a kind lost more than half of its rows.
+        allow_rowcount_drop_of: Allow such a drop for these kinds only.
+        concurrent_load: Read the source and the destination at the same time.
+        full_extract: Read the whole destination, and refill the cache.
+        use_cache: False neither reads nor fills the cache.
+        on_conflict: Whether an open conflict is left out of the plan or refuses it.
+        force_conflicts: Take over the fields of open conflicts.
+        confirm_renames: Accept renames that look like reassigned row ids.
+        rebind_rows: Forget the tracked row ids and match rows by key.
+        prune: Delete the objects that were created through this ledger and that this source was the last to map.
+        prune_adopted: Prune, and include objects that existed before a source mapped them.
+        confirm_prune: Prune even if the source's address, user, filters or mapped kinds have changed.
+    """
+
+    continue_on_error: bool = False
+    allow_rowcount_drop: bool = False
+    allow_rowcount_drop_of: Collection[str] = ()
+    concurrent_load: bool = True
+    full_extract: bool = False
+    use_cache: bool = True
+    on_conflict: OnConflict = "skip"
+    force_conflicts: bool = False
+    confirm_renames: bool = False
+    rebind_rows: bool = False
+    prune: bool = False
+    prune_adopted: bool = False
+    confirm_prune: bool = False
+
+    @property
+    def prune_mode(self) -> PruneMode | None:
+        """The objects to prune, as the manifest records it."""
+        if self.prune_adopted:
+            return "adopted"
+        return "created" if self.prune else None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LedgerState:
+    """What the ledger knows about a source and its destination. The defaults stand for an unreachable ledger.
+
+    Read it before the destination, so that a write during planning counts as newer than the plan.
+
+    Attributes:
+        position: The position of the destination's last event.
+        baseline: Rows per kind in the source's last applied plan. None reads them from the sync's directory.
+        ownership: The claims of all sources. None plans as if this were the only source, and claims nothing.
+        history: The manifests of the source's started runs, newest first. Only pruning needs them.
+        rejected: Who rejected each change that the plan must skip, and why, by fingerprint.
+    """
+
+    position: int | None = None
+    baseline: Mapping[str, int] | None = None
+    ownership: Ownership | None = None
+    history: Sequence[PlanManifest] = ()
+    rejected: Mapping[str, str] = field(default_factory=dict)
+
+
+def _now() -> datetime:
+    return datetime.now(UTC)
+
+
+@dataclass(frozen=True, slots=True)
+class PlanRequest:
+    """Everything that a sync, a document and a revert need alike.
+
+    Attributes:
+        reader: The destination. The manifest records its binding.
+        root: The directory that holds the runs of all sources.
+        clock: Returns the current time, with a time zone.
+        progress: Called in the event loop's thread.
+        explain: Adds context to an incomplete read of the destination, such as the run that was writing to it.
+    """
+
+    reader: DestinationReader
+    root: Path
+    options: PlanOptions = field(default_factory=PlanOptions)
+    ledger: LedgerState = field(default_factory=LedgerState)
+    clock: Callable[[], datetime] = _now
+    progress: Callable[[PlanProgress], None] | None = None
+    explain: Callable[[IncompleteExtractionError], Awaitable[IncompleteExtractionError]] | None = None

@@ -1,1 +1,0 @@
-"""Plan creation, end to end."""
