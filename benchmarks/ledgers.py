@@ -22,7 +22,7 @@ from ledger.plan.format.canonical import canonical_json_bytes, object_key, opera
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.embedded.server import Dsns
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import AppendResult, Lease
+from ledger.store.records import AppendResult, Lease
 from ledger.store.writer import WriterStore
 
 BINDING = DestinationBinding(url="http://infrahub.example:8000", branch="main")

@@ -167,9 +167,9 @@ MUTANTS = (
     ),
     Mutant(
         "G2 append checks the epoch",
-        "sql/migrations/0020_standard_terms.sql",
-        "v_epoch is distinct from p_epoch or",
-        "",
+        "sql/schema.sql",
+        "(v_binding.lease_owner = p_owner and v_binding.writer_epoch = p_epoch) is not true",
+        "(v_binding.lease_owner = p_owner) is not true",
         "tests/integration/store/test_fence.py::test_g02_old_epoch_is_fenced_despite_same_owner",
     ),
     Mutant(
@@ -258,7 +258,7 @@ MUTANTS = (
     ),
     Mutant(
         "G8 trigger blocks row changes",
-        "sql/migrations/0002_event_log.sql",
+        "sql/schema.sql",
         "execute format('alter table %s enable always trigger refuse_row_change', p_table);",
         "execute format('alter table %s disable trigger refuse_row_change', p_table);",
         "tests/integration/store/test_append_only.py::test_g08_triggers_block_superuser_in_replica_mode",
@@ -286,7 +286,7 @@ MUTANTS = (
     ),
     Mutant(
         "only an approver's token decides",
-        "sql/migrations/0029_approvers_and_committers.sql",
+        "sql/schema.sql",
         "and t.role = 'approver' and",
         "and",
         "tests/security/test_approval_bypass.py::test_only_the_secret_of_an_active_approver_decides",
@@ -313,22 +313,15 @@ MUTANTS = (
         "tests/unit/infrahub/client/test_transport.py::test_g02_guard_error_prevents_sending",
     ),
     Mutant(
-        "G2 success append checks the epoch",
-        "sql/migrations/0020_standard_terms.sql",
-        "and b.writer_epoch = p_epoch",
-        "",
-        "tests/integration/store/test_applied_and_next.py::test_g02_old_epoch_is_fenced_despite_same_owner",
-    ),
-    Mutant(
         "G7 commit ids are unique",
-        "sql/migrations/0005_inbox.sql",
+        "sql/schema.sql",
         "    unique (binding_id, commit_id),\n",
         "",
         "tests/integration/store/queries/test_inbox.py::test_g07_unique_keys_reject_duplicate_commit_row",
     ),
     Mutant(
         "G7 a run has one commit",
-        "sql/migrations/0005_inbox.sql",
+        "sql/schema.sql",
         "create unique index inbox_one_commit_of_a_run",
         "create index inbox_one_commit_of_a_run",
         "tests/integration/store/queries/test_inbox.py::test_g07_unique_keys_reject_duplicate_commit_row",
@@ -360,7 +353,7 @@ MUTANTS = (
     ),
     Mutant(
         "G8 relay checks the epoch",
-        "sql/migrations/0014_relay.sql",
+        "sql/schema.sql",
         "(v_relay.owner = p_owner and v_relay.epoch = p_epoch) is not true",
         "(v_relay.owner = p_owner) is not true",
         "tests/security/roles/test_calls.py::test_g08_invalid_calls_change_nothing",

@@ -31,8 +31,8 @@ from ledger.core.cancellation import wait_unless_stopped
 from ledger.kafka.broker import capture_client_log, describe_client_error
 from ledger.kafka.producer import CLIENT_ERRORS
 from ledger.kafka.topic_id import fetch_topic_id
-from ledger.store.errors import TransientStoreError
-from ledger.store.queries.records import MessageLocation
+from ledger.store.errors import LedgerUnavailableError
+from ledger.store.records import MessageLocation
 
 _log = structlog.get_logger(__name__)
 _TRANSIENT_ERRORS = (KafkaTimeoutError, IllegalStateError)
@@ -252,7 +252,7 @@ class Intake:
             batch = records[first : first + size]
             try:
                 await self._handle_batch([_to_message(record) for record in batch], self._heartbeat)
-            except TransientStoreError as exc:
+            except LedgerUnavailableError as exc:
                 _log.warning(
                     "ledger unavailable, message postponed", place=str(_get_location(batch[0])), error=str(exc)
                 )

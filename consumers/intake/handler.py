@@ -16,19 +16,12 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.events.commit import PlanCommit
 from ledger.kafka.commit_message import Headers, decode_commit, encode_message_key
-from ledger.store.errors import (
-    InvalidCallError,
-    LedgerPermissionError,
-    MigrationError,
-    TransientStoreError,
-    UnknownBindingError,
-    UnsafeServerError,
-)
-from ledger.store.queries.records import BindingRow, MessageLocation, Receipt
+from ledger.store.errors import LedgerPermissionError, LedgerSetupError, LedgerUnavailableError, StoreError
+from ledger.store.records import BindingRow, MessageLocation, Receipt
 
 _log = structlog.get_logger(__name__)
 
-_LEDGER_ERRORS = (TransientStoreError, LedgerPermissionError, MigrationError, UnsafeServerError)
+_LEDGER_ERRORS = (LedgerUnavailableError, LedgerPermissionError, LedgerSetupError, LedgerSetupError)
 """Problems of the ledger, for which a message must not be refused."""
 
 
@@ -73,7 +66,7 @@ class MessageHandler:
             The inbox's receipt, or None if the message was refused.
 
         Raises:
-            TransientStoreError: The result is unknown. Handle the message again.
+            LedgerUnavailableError: The result is unknown. Handle the message again.
             StoreError: The ledger is misconfigured and cannot accept any message.
         """
         try:
@@ -144,7 +137,9 @@ class MessageHandler:
     async def _submit_commit(self, binding: DestinationBinding, commit: PlanCommit) -> Receipt:
         try:
             return await self._ledger.submit_commit(await self._get_binding_id(binding), commit)
-        except (UnknownBindingError, InvalidCallError):
+        except StoreError as exc:
+            if type(exc) is not StoreError:
+                raise
             del self._binding_ids[binding]  # The cached id is stale if the database was re-created.
         return await self._ledger.submit_commit(await self._get_binding_id(binding), commit)
 

@@ -20,14 +20,14 @@ from consumers.relay.errors import EventsNotSentError, RelayDivergedError
 from consumers.relay.settings import RelaySettings
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.events.catalog import StoredEvent
-from ledger.store.errors import AlarmError, RelayFencedError, RelayHeldError, StoreError, TransientStoreError
+from ledger.store.errors import FencedError, IntegrityError, LeaseHeldError, LedgerUnavailableError, StoreError
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import BindingRow
-from ledger.store.queries.relay import RelayClaim
+from ledger.store.records import BindingRow
+from ledger.store.relay import RelayClaim
 
 _log = structlog.get_logger(__name__)
 
-_TRANSIENT_ERRORS = (TransientStoreError, EventsNotSentError)
+_TRANSIENT_ERRORS = (LedgerUnavailableError, EventsNotSentError)
 """Errors after which the relay waits and continues from its cursor."""
 
 _ALARM_BACKOFF = 30
@@ -94,7 +94,7 @@ class Relay:
                 claim = await self._ledger.claim_relay(
                     row.id, self._settings.topic, owner=owner, ttl=self._settings.claim_ttl
                 )
-            except RelayHeldError:
+            except LeaseHeldError:
                 await wait_unless_stopped(stop, max(1.0, self._settings.poll_interval))
                 continue
             except _TRANSIENT_ERRORS as exc:
@@ -103,12 +103,12 @@ class Relay:
                 continue
             try:
                 await self._relay_claimed(claim, row, stop)
-            except RelayFencedError as exc:
+            except FencedError as exc:
                 _log.warning("another relay has taken over", binding=str(row.binding), error=str(exc))
             except _TRANSIENT_ERRORS as exc:
                 self._report_problem(row, exc)
                 await wait_unless_stopped(stop, self._settings.retry_wait)
-            except (RelayDivergedError, AlarmError) as exc:
+            except (RelayDivergedError, IntegrityError) as exc:
                 self._report_problem(row, exc)
                 await wait_unless_stopped(stop, self._settings.retry_wait * _ALARM_BACKOFF)
             finally:

@@ -15,7 +15,7 @@ from consumers.relay.settings import RelaySettings
 from ledger.kafka.broker import capture_client_log, describe_client_error
 from ledger.kafka.commit_message import Headers
 from ledger.kafka.producer import CLIENT_ERRORS
-from ledger.store.queries.records import MessageLocation
+from ledger.store.records import MessageLocation
 
 Feed = Callable[[MessageLocation, bytes | None, bytes | None, Headers], None]
 Progress = Callable[[int, int], None]

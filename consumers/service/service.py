@@ -23,8 +23,8 @@ from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
-from ledger.store.db.notifications import CommandListener
 from ledger.store.ledger import Ledger
+from ledger.store.notifications import CommandListener
 
 _MAX_HEARTBEAT_AGE = 10.0
 """Seconds without a successful heartbeat after which the process is not ready."""

@@ -15,11 +15,11 @@ import structlog
 from consumers.intake.errors import BrokerUnavailableError
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError
-from ledger.store.errors import TransientStoreError
+from ledger.store.errors import LedgerUnavailableError
 
 _log = structlog.get_logger(__name__)
 
-TRANSIENT_ERRORS = (BrokerUnavailableError, TransientStoreError)
+TRANSIENT_ERRORS = (BrokerUnavailableError, LedgerUnavailableError)
 
 RETRY_WAIT = 2.0
 

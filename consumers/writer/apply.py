@@ -41,7 +41,7 @@ from ledger.plan.artifact.reader import ObservedValues
 from ledger.plan.artifact.stored_operations import iter_operation_ids
 from ledger.plan.format.model import PartialUpdate, PlannedOperation
 from ledger.store.errors import SettlePeriodError, StoreError
-from ledger.store.queries.records import InFlight
+from ledger.store.records import InFlight
 
 _log = structlog.get_logger(__name__)
 

@@ -22,8 +22,8 @@ from pydantic import BaseModel, ConfigDict, Field
 from ledger.core.binding import DestinationBinding
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.store.errors import StoreError
-from ledger.store.queries.records import BindingRow
-from ledger.store.queries.workers import OtherWorker
+from ledger.store.records import BindingRow
+from ledger.store.workers import OtherWorker
 
 _log = structlog.get_logger(__name__)
 

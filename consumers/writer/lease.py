@@ -24,8 +24,8 @@ from consumers.writer.progress import AppendObserver, ignore_events
 from consumers.writer.settings import WriterSettings
 from ledger.core.cancellation import run_shielded
 from ledger.events.catalog import NewEvent
-from ledger.store.errors import FencedWriterError, StoreError, TransientStoreError
-from ledger.store.queries.records import AppendResult, CommandState, InFlight, Lease
+from ledger.store.errors import FencedError, LedgerUnavailableError, StoreError
+from ledger.store.records import AppendResult, CommandState, InFlight, Lease
 
 Clock = Callable[[], float]
 _T = TypeVar("_T")
@@ -117,7 +117,7 @@ class LeaseKeeper:
 
         Raises:
             LeaseLostError: The lease was already lost. Nothing was sent.
-            FencedWriterError: Another process has claimed the binding. Nothing was appended.
+            FencedError: Another process has claimed the binding. Nothing was appended.
             LedgerUnavailableError: The result of the append is unknown.
         """
         self.raise_if_lost()
@@ -134,7 +134,7 @@ class LeaseKeeper:
                 await self._failpoints.reached(Failpoint.INSIDE_APPEND)
             try:
                 appended = await pending
-            except FencedWriterError:
+            except FencedError:
                 self._mark_lost("the append was fenced")
                 raise
         self._on_append(events)
@@ -147,13 +147,13 @@ class LeaseKeeper:
         """Renew the lease and extend the deadline.
 
         Raises:
-            FencedWriterError: Another process has claimed the binding.
+            FencedError: Another process has claimed the binding.
         """
         async with self._connection:
             sent_at = self._clock()
             try:
                 await self._store.renew(self.lease)
-            except FencedWriterError:
+            except FencedError:
                 self._mark_lost("the renewal was fenced")
                 raise
             self.deadline = sent_at + self._settings.lease_ttl
@@ -162,7 +162,7 @@ class LeaseKeeper:
         """Close a command without recording an event.
 
         Raises:
-            FencedWriterError: Another process has claimed the binding.
+            FencedError: Another process has claimed the binding.
         """
         self.raise_if_lost()
         async with self._connection:
@@ -178,7 +178,7 @@ class LeaseKeeper:
         if self._lost is None and self._get_remaining() < self._request_budget + spare / 2:
             try:
                 await self.renew()
-            except TransientStoreError as exc:
+            except LedgerUnavailableError as exc:
                 if self._get_remaining() < self._request_budget:
                     raise self._mark_lost("the lease could not be renewed in time") from exc
         self.raise_if_lost()
@@ -229,7 +229,7 @@ class LeaseKeeper:
             wait = self._settings.lease_ttl / 3
             try:
                 await self.renew()
-            except FencedWriterError:
+            except FencedError:
                 return
             except StoreError as exc:
                 # Catch every store error: if this task died, an idle writer would not notice the lease expire.

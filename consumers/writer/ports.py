@@ -14,14 +14,7 @@ from ledger.events.catalog import NewEvent, PolicyChanged, StoredEvent
 from ledger.events.commit import PlanCommit
 from ledger.ownership.model import Ownership
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import (
-    AppendResult,
-    BindingRow,
-    CommandState,
-    InFlight,
-    Lease,
-    RunCommand,
-)
+from ledger.store.records import AppendResult, BindingRow, CommandState, InFlight, Lease, RunCommand
 from ledger.store.writer import WriterStore
 
 

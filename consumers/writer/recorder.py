@@ -26,7 +26,7 @@ from ledger.events.catalog import (
 )
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.model import PlannedOperation
-from ledger.store.queries.records import AppendResult, CommandState, InFlight
+from ledger.store.records import AppendResult, CommandState, InFlight
 
 RECORDED_DELETE = "recorded delete"
 MAX_MESSAGE_CHARACTERS = 4096

@@ -65,7 +65,7 @@ from ledger.plan.artifact.stored_operations import get_object_keys, iter_operati
 from ledger.plan.format.errors import ArtifactStoreUnavailableError, PlanCopyFailedError
 from ledger.plan.storage.private_copy import get_temp_folder
 from ledger.store.errors import StoreError
-from ledger.store.queries.records import RunCommand
+from ledger.store.records import RunCommand
 
 _log = structlog.get_logger(__name__)
 _MIN_OPERATIONS_TO_POOL = 50

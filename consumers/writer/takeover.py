@@ -17,11 +17,11 @@ from consumers.writer.ports import LedgerPort
 from consumers.writer.recorder import RunRecorder
 from ledger.events.commit import PlanCommit
 from ledger.plan.format.decode import decode_json
-from ledger.store.errors import AlarmError
-from ledger.store.queries.records import CommandState, InFlight, RunCommand
+from ledger.store.errors import IntegrityError
+from ledger.store.records import CommandState, InFlight, RunCommand
 
 
-class UnknownMarkerError(AlarmError):
+class UnknownMarkerError(IntegrityError):
     """The in-flight marker refers to an operation that is not in the ledger."""
 
 

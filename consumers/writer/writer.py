@@ -27,19 +27,19 @@ from consumers.writer.takeover import record_interrupted_operation
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.infrahub.destination import DestinationOpener
-from ledger.store.db.notifications import CommandListener
-from ledger.store.errors import EpochMovedError, FencedWriterError, LeaseHeldError, TransientStoreError
-from ledger.store.queries.records import RunCommand
+from ledger.store.errors import FencedError, LeaseHeldError, LedgerUnavailableError
+from ledger.store.notifications import CommandListener
+from ledger.store.records import RunCommand
 
 _log = structlog.get_logger(__name__)
 
 _RECLAIM_ERRORS = (
     LeaseHeldError,
-    EpochMovedError,
+    LeaseHeldError,
     LeaseLostError,
     DispatchRefusedError,
-    FencedWriterError,
-    TransientStoreError,
+    FencedError,
+    LedgerUnavailableError,
 )
 """Errors after which the writer tries to claim the lease again."""
 

@@ -26,9 +26,9 @@ from ledger.core.text import shorten_text
 from ledger.infrahub.connection import InfrahubOpener
 from ledger.plan.format.layout import MANIFEST_FILE
 from ledger.plan.format.manifest import decode_manifest, parse_manifest
-from ledger.store.db.notifications import CommandListener
-from ledger.store.errors import EpochMovedError, FencedWriterError, LeaseHeldError
+from ledger.store.errors import FencedError, LeaseHeldError
 from ledger.store.ledger import Ledger
+from ledger.store.notifications import CommandListener
 from producers.runs.guards import count_snapshot_rows
 from producers.runs.run_directory import finish_run, write_rowcounts
 
@@ -82,7 +82,7 @@ class RunWaiter:
                 if writer is not None:
                     await writer.drain(self.run_id, by=actor, interrupted=stop, shutdown=detach)
                     return
-            except (LeaseHeldError, EpochMovedError, FencedWriterError, LeaseLostError, DispatchRefusedError) as exc:
+            except (LeaseHeldError, FencedError, LeaseLostError, DispatchRefusedError) as exc:
                 notice, countdown = _describe_wait(exc)
                 if notice != last_notice:
                     last_notice = notice

@@ -21,7 +21,7 @@ from ledger.plan.format.canonical import canonical_json_text, same_bytes
 from ledger.plan.format.describe import format_object
 from ledger.projections.ownership.documents import LastWrite, ObjectWrites
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 
 
 class NodeView(View):

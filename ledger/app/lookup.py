@@ -17,7 +17,7 @@ from producers.errors import RunDirectoryError
 
 if TYPE_CHECKING:
     from ledger.store.ledger import ApiLedger
-    from ledger.store.queries.records import BindingRow
+    from ledger.store.records import BindingRow
 
 MAX_SUGGESTIONS = 5
 """Number of recent plans that are listed when a plan is not found."""

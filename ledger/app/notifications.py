@@ -22,8 +22,8 @@ from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.events.catalog import StoredEvent
 from ledger.projections.ownership.fold import FOLDED_KINDS
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import BindingRow
-from ledger.store.queries.syncs import SyncStatus
+from ledger.store.records import BindingRow
+from ledger.store.syncs import SyncStatus
 
 _FAILURES = {"run.failed": "failed", "run.interrupted": "was interrupted", "plan.refused": "was refused"}
 _KINDS = FOLDED_KINDS | {*_FAILURES, "approval.requested"}

@@ -59,7 +59,7 @@ from ledger.review.context import ReviewContext
 from ledger.review.origin import PlanOrigin
 from ledger.store.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 from producers.config.binding import resolve_binding, resolve_file_token
 from producers.config.loader import LoadedConfiguration, find_configuration, load_configuration
 from producers.errors import RunDirectoryError

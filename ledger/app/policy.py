@@ -10,7 +10,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import PolicyChanged
 from ledger.events.precedence import Precedence
 from ledger.store.errors import LedgerUnavailableError
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 
 
 async def predict_policy(context: Context, binding: DestinationBinding) -> PolicyChanged:

@@ -14,7 +14,7 @@ from ledger.app.settings import DestinationSettings, Settings
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 
 _RECENT_EVENTS = 200
 """Number of events that are searched for a run with a configuration file."""

@@ -24,7 +24,7 @@ from ledger.store.embedded.server import Dsns
 from ledger.store.errors import LedgerPermissionError
 from ledger.store.ledger import ApiLedger
 from ledger.store.projections import ProjectionStore
-from ledger.store.queries.records import BindingRow, MessageLocation
+from ledger.store.records import BindingRow, MessageLocation
 
 _INTAKE_NOTICE_DELAY = 3.0
 _NO_LIMIT = 2**31 - 1

@@ -19,7 +19,7 @@ from ledger.app.submit import Submitter, get_current_user
 from ledger.app.tracking import PassTracker, describe_error, mark_disposable, resolve_target
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.events.commit import Policy
-from ledger.store.queries.syncs import SyncAction, SyncStatus, SyncTarget
+from ledger.store.syncs import SyncAction, SyncStatus, SyncTarget
 from producers.errors import SyncBusyError
 
 __all__ = ["Schedules", "SyncStatus"]

@@ -22,8 +22,8 @@ from ledger.app.projector import OwnershipProjector
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.plan.storage.private_copy import get_temp_folder
 from ledger.plan.storage.private_folder import remove_abandoned
-from ledger.store.db.notifications import CommandListener
 from ledger.store.embedded.server import keep_running
+from ledger.store.notifications import CommandListener
 
 
 class ServiceRunner:

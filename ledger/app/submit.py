@@ -35,7 +35,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
 from ledger.plan.format.errors import DeletesNotAllowedError
-from ledger.store.queries import records
+from ledger.store import records
 from producers.config.binding import ADDRESS_VARIABLES, BRANCH_VARIABLE, DEFAULT_BRANCH
 from producers.runs.commit import build_commit, store_run
 
@@ -149,7 +149,7 @@ class Submitter:
         stored = await ledger.submit_resume(
             row.id, run_id=run_id, by=actor, reason=reason, policy=merged, command_id=command_id
         )
-        body = {"by": actor, "reason": reason, "policy": merged.model_dump(mode="json")}
+        body = {"actor": actor, "reason": reason, "policy": merged.model_dump(mode="json")}
         await self._check_duplicate(row, stored, command_id, body)
         return await self._build_receipt(row, run_id, stored)
 
@@ -176,7 +176,7 @@ class Submitter:
             # Otherwise the next scheduled pass would write the rest.
             await ledger.pause_source(row.id, run_id, by=actor, reason=f"Run {run_id} was stopped.")
         stored = await ledger.submit_stop(row.id, run_id=run_id, by=actor, reason=reason, command_id=command_id)
-        await self._check_duplicate(row, stored, command_id, {"by": actor, "reason": reason})
+        await self._check_duplicate(row, stored, command_id, {"actor": actor, "reason": reason})
         return await self._build_receipt(row, run_id, stored)
 
     def _validate(self, run: str, reason: str, actor: str | None, config_file: Path | None = None) -> None:

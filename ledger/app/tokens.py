@@ -25,7 +25,7 @@ from ledger.store.ledger import ApiLedger
 if TYPE_CHECKING:
     from ledger.app.context import Context
     from ledger.events.commit import PlanCommit
-    from ledger.store.queries.tokens import StoredToken, TokenQueries
+    from ledger.store.tokens import StoredToken, TokenQueries
 
 PREFIX = "alt_"
 TOKEN_PATTERN = re.compile(r"alt_([0-9a-f]{16})_([A-Za-z0-9_-]{43})", re.ASCII)

@@ -13,7 +13,7 @@ from ledger.app.documents import DocumentSource
 from ledger.app.retention import remove_old_runs
 from ledger.core.errors import ApplyLedgerError, UsageError, format_sentence
 from ledger.store.errors import StoreError
-from ledger.store.queries.syncs import SyncTarget
+from ledger.store.syncs import SyncTarget
 from producers.config.loader import load_configuration
 from producers.errors import SyncBusyError
 from producers.runs.run_directory import read_run_record, write_run_record

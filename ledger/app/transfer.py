@@ -11,9 +11,9 @@ from ledger.core.exit_codes import ExitCode
 from ledger.core.text import with_close_match
 from ledger.events.catalog import OwnershipTransferred, new_event
 from ledger.ownership.model import Ownership
-from ledger.store.errors import InvalidCallError
+from ledger.store.errors import StoreError
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 
 _HEAD_MOVED = "LG005"
 
@@ -73,7 +73,7 @@ async def transfer_ownership(
     event = new_event("ownership.transferred", body, url=row.url, branch=row.branch, n=row.head_position)
     try:
         appended = await ledger.append_control(row.id, [event], expected_head=row.head_hash)
-    except InvalidCallError as exc:
+    except StoreError as exc:
         if exc.sqlstate != _HEAD_MOVED:
             raise
         raise _build_busy_error(row, "the ledger has changed in the meantime") from exc

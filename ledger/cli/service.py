@@ -152,11 +152,7 @@ async def _print_status(app: Application) -> None:
     stderr.print(f"The database is at schema {schema.applied[-1] if schema.applied else 'none'}.")
     for name in schema.missing:
         stderr.print(f"  missing: {name}")
-    for name in schema.unknown:
-        stderr.print(f"  unknown to this release: {name}")
-    if schema.unknown:
-        print_next("upgrade apply-ledger")
-    elif schema.missing:
+    if schema.missing:
         print_next("apply-ledger migrate")
     else:
         stderr.print("It is up to date.")

@@ -16,8 +16,8 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.metrics import catalog
 from ledger.metrics.declarations import Meters
-from ledger.store.queries.bindings import BindingState, ProjectionLag
-from ledger.store.queries.syncs import SyncState, SyncStatus
+from ledger.store.log import BindingState, ProjectionLag
+from ledger.store.syncs import SyncState, SyncStatus
 
 REFRESH_INTERVAL = 5.0
 """The minimum time between refreshes, in seconds."""

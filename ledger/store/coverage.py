@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 
 from ledger.events.catalog import StoredEvent
 from ledger.plan.format.canonical import canonical_json_text, canonical_operation_id
-from ledger.store.db.pool import Session
-from ledger.store.db.sql_files import get_query
+from ledger.store.database import Session
+from ledger.store.sql_files import get_query
 
 _PAGE_LINES = 5000
 _POOLED_LINE = re.compile(r'(\{"action":"(?:none|skip)",.*,"tier":)(0|[1-9][0-9]{0,8})\}\n')

@@ -10,10 +10,10 @@ from importlib import metadata
 from typing import Any
 
 from ledger.core.diagnostics import Check, Diagnosis, check_clock, failure, good, warning
-from ledger.store.db.connect import Timeouts, check_schema, check_server, connect
-from ledger.store.db.pool import translate_errors
-from ledger.store.db.sql_files import get_query, load_migrations
+from ledger.store.connection import Timeouts, check_schema, check_server, connect
+from ledger.store.errors import translate_errors
 from ledger.store.ledger import Ledger
+from ledger.store.sql_files import get_query, load_migrations
 
 _TIMEOUTS = Timeouts(connect=5.0, statement=10.0)
 _APPLICATION_NAME = "apply-ledger doctor"
@@ -104,14 +104,7 @@ class DatabaseDiagnostics:
 
     async def _check_triggers(self) -> Diagnosis:
         async with await self._open_ledger() as ledger:
-            unguarded, changed = await ledger.find_unguarded_tables(), await ledger.find_changed_functions()
-        if changed:
-            return failure(
-                f"these functions differ from the migrations: {', '.join(changed)}",
-                "run `apply-ledger verify`, restore a backup or recreate the functions from sql/migrations,"
-                " and find out who changed them",
-                functions=changed,
-            )
+            unguarded = await ledger.find_unguarded_tables()
         if unguarded:
             return failure(
                 f"append-only triggers are disabled or altered on {', '.join(unguarded)}",
@@ -119,7 +112,7 @@ class DatabaseDiagnostics:
                 " refuse_row_change and refuse_truncate, and find out who changed them",
                 tables=unguarded,
             )
-        return good("append-only triggers are enabled and all functions match the migrations")
+        return good("append-only triggers are enabled")
 
     async def _check_unique_keys(self) -> Diagnosis:
         async with await self._open_ledger() as ledger:

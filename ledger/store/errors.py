@@ -1,11 +1,18 @@
-"""Store errors. :mod:`ledger.store.db.sqlstates` maps SQLSTATE codes to these classes."""
+"""Errors of the store, and their translation from the driver's.
+
+Errors are classified by SQLSTATE. The functions in ``sql/schema.sql`` raise codes of class ``LG``.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any, ClassVar
+import json
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any
 
-from ledger.core.errors import ApplyLedgerError
+import asyncpg
+
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, ForbiddenError, RefusalError, UnavailableError
 from ledger.core.exit_codes import ExitCode
 
 
@@ -13,237 +20,194 @@ class StoreError(ApplyLedgerError):
     """A database request failed.
 
     Attributes:
-        facts: Structured details reported by the database.
         sqlstate: The SQLSTATE code, if the error came from the server.
+        facts: The JSON details of an error that one of our database functions raised.
     """
 
-    def __init__(
-        self,
-        message: str,
-        *,
-        checked: str,
-        expected: str,
-        found: str,
-        next_action: str,
-        facts: Mapping[str, Any] | None = None,
-        sqlstate: str | None = None,
-    ) -> None:
-        super().__init__(message, checked=checked, expected=expected, found=found, next_action=next_action)
-        self.facts: Mapping[str, Any] = facts or {}
-        self.sqlstate = sqlstate
+    sqlstate: str | None = None
+    facts: Mapping[str, Any] = {}
 
 
-class AlarmError(StoreError):
-    """An integrity check failed, which does not happen in normal operation."""
-
-
-class UnreadableValueError(AlarmError):
-    """The database contains a value that apply-ledger could not have written."""
-
-    exit_code: ClassVar[ExitCode] = ExitCode.TAMPERED
-
-
-# Leases
-
-
-class FencedWriterError(StoreError):
-    """The writer has lost its lease."""
-
-    exit_code: ClassVar[ExitCode] = ExitCode.BUSY
-
-
-class LeaseHeldError(StoreError):
-    """Another process holds the lease."""
-
-    exit_code: ClassVar[ExitCode] = ExitCode.BUSY
-
-
-class EpochMovedError(StoreError):
-    """Another process claimed the lease first."""
-
-    exit_code: ClassVar[ExitCode] = ExitCode.BUSY
-
-
-class SettlePeriodError(StoreError):
-    """An earlier request may still be running in the destination.
-
-    ``facts["seconds"]`` is the remaining settle period.
-    """
-
-    exit_code: ClassVar[ExitCode] = ExitCode.BUSY
-
-
-# Events
-
-
-class EventConflictError(AlarmError):
-    """An event ID was reused with different content."""
-
-
-class DuplicateFactError(AlarmError):
-    """A unique constraint rejected a duplicate record."""
-
-
-class BodyTooLargeError(StoreError):
-    """An event body, actor or reason exceeds its size limit."""
-
-
-class BodyRefusedError(StoreError):
-    """An event body is not a valid JSON object or contains unsupported characters."""
-
-
-class ConstraintRefusedError(StoreError):
-    """A value violates a database constraint."""
-
-
-class UnknownBindingError(StoreError):
-    """The binding does not exist."""
-
-
-class InvalidCallError(StoreError):
-    """A database function was called with invalid arguments."""
-
-
-# Commands
-
-
-class CommitConflictError(StoreError):
-    """The commit was already submitted with different content."""
-
-    exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
-
-
-class UnknownPositionError(StoreError):
-    """The plan refers to a position that this ledger has not reached."""
-
-    exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
-
-
-class RunChecksumConflictError(StoreError):
-    """The run was already committed with a different plan."""
-
-    exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
-
-
-class PolicyConflictError(StoreError):
-    """The run is open under a different policy."""
-
-    exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
-
-
-class UnknownRunError(StoreError):
-    """The run was never committed to this binding."""
-
-    exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
-
-
-class RunFinishedError(StoreError):
-    """The run has already ended."""
-
-    exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
-
-
-class ApprovalMissingError(StoreError):
-    """The run is waiting for approval."""
-
-    exit_code = ExitCode.APPROVAL_MISSING
-
-
-class RunStillOpenError(StoreError):
-    """The run is still open."""
-
-    exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
-
-
-class CommandConflictError(StoreError):
-    """The command conflicts with an existing command."""
-
-    exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
-
-
-# API tokens
-
-
-class TokenNameTakenError(StoreError):
-    """An active token already has this name."""
-
-    exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
-
-
-class DecisionForbiddenError(StoreError):
-    """The token is not an approver's, or its owner committed the plan."""
-
-    exit_code = ExitCode.REFUSED
-
-
-# Plans
-
-
-class PlanNotStoredError(StoreError):
-    """The plan is not stored in the ledger."""
-
-
-# Server
-
-
-class TransientStoreError(StoreError):
-    """The database request failed, but may succeed if retried."""
-
-    exit_code: ClassVar[ExitCode] = ExitCode.BUSY
-
-
-class LedgerUnavailableError(TransientStoreError):
-    """The database is unreachable or did not respond in time.
-
-    A statement that was in progress may have committed (FF33).
-    """
-
-
-class LedgerBusyError(TransientStoreError):
-    """The statement was rolled back after a timeout or lock conflict."""
+class LedgerUnavailableError(StoreError, UnavailableError):
+    """The database is unreachable, busy or out of resources. A statement that was in progress may have committed."""
 
 
 class LedgerPermissionError(StoreError):
     """The database rejected the login, or the role lacks a privilege."""
 
 
-class UnsafeServerError(StoreError):
-    """The database server's version or settings are unsafe for the ledger."""
+class LedgerSetupError(StoreError, ConfigurationError):
+    """The database's schema, version or settings do not suit this version of apply-ledger."""
 
 
-class PoolerSessionError(StoreError):
-    """A connection pooler discarded the session's prepared statements."""
+class IntegrityError(StoreError):
+    """A write contradicts what is recorded, which does not happen in normal operation."""
 
 
-class UnexpectedDatabaseError(StoreError):
-    """The database returned an unexpected error."""
+class UnreadableValueError(IntegrityError):
+    """The database contains a value that apply-ledger could not have written."""
+
+    exit_code = ExitCode.TAMPERED
 
 
-# Migrations
+class LeaseHeldError(StoreError):
+    """Another process holds the lease. For a writer's lease, ``facts`` has its ``host``, ``since`` and ``seconds``."""
+
+    exit_code = ExitCode.BUSY
 
 
-class MigrationError(StoreError):
-    """The database could not be migrated."""
+class FencedError(StoreError):
+    """The writer or relay has lost its lease."""
+
+    exit_code = ExitCode.BUSY
 
 
-class NotMigratedError(MigrationError):
-    """The database schema is missing or out of date."""
+class SettlePeriodError(StoreError):
+    """An earlier request may still be running in the destination, for another ``facts["seconds"]``."""
+
+    exit_code = ExitCode.BUSY
 
 
-class NewerDatabaseError(MigrationError):
-    """The database was migrated by a newer version of apply-ledger."""
+class CommandRefusedError(StoreError, RefusalError):
+    """A commit or another command conflicts with what the ledger has recorded."""
 
 
-# Relay
+class ApprovalMissingError(CommandRefusedError):
+    """The run is waiting for approval."""
+
+    exit_code = ExitCode.APPROVAL_MISSING
 
 
-class RelayHeldError(StoreError):
-    """Another process relays this binding to this topic."""
+class DecisionForbiddenError(StoreError, ForbiddenError):
+    """The token is not an approver's, or its owner committed the plan."""
 
-    exit_code: ClassVar[ExitCode] = ExitCode.BUSY
+    exit_code = ExitCode.REFUSED
 
 
-class RelayFencedError(StoreError):
-    """Another process has taken over the relay."""
+DRIVER_ERRORS = (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError)
+"""The exceptions that the driver and the network can raise. ``OSError`` includes ``TimeoutError``."""
 
-    exit_code: ClassVar[ExitCode] = ExitCode.BUSY
+EPOCH_MOVED = "LG002"
+HEAD_MOVED = "LG005"
+
+_INVESTIGATE = "stop the writers of this binding, run `apply-ledger verify` and investigate the conflict"
+_RETRY = "try again, and check the database server's log if the error persists"
+_MIGRATE = "run `apply-ledger migrate`"
+_POOLER = "connect to PostgreSQL directly, use a pooler in session mode, or enable the pooler's prepared statements"
+
+_ERRORS: Mapping[str, tuple[type[StoreError], str]] = {
+    "LG001": (FencedError, "let the new writer continue the run"),
+    EPOCH_MOVED: (LeaseHeldError, "claim the lease again"),
+    "LG003": (LeaseHeldError, "wait for the lease, or let its holder apply the run"),
+    "LG004": (IntegrityError, _INVESTIGATE),
+    HEAD_MOVED: (StoreError, "try again"),
+    "LG006": (SettlePeriodError, "wait for the settle period to end"),
+    "LG007": (CommandRefusedError, "shorten the text"),
+    "LG010": (StoreError, "commit a plan for this destination first"),
+    "LG011": (IntegrityError, "find out who attempted the change"),
+    "LG012": (CommandRefusedError, "let the first commit finish, or commit a new plan"),
+    "LG013": (CommandRefusedError, "create and commit a new plan"),
+    "LG014": (CommandRefusedError, "stop the run, then resume it with the new policy"),
+    "LG015": (CommandRefusedError, "commit the run, or list the runs with `apply-ledger runs`"),
+    "LG016": (CommandRefusedError, "check its result with `apply-ledger runs show RUN`"),
+    "LG017": (
+        CommandRefusedError,
+        "wait for its writer, or start one with `apply-ledger apply` or `apply-ledger work`",
+    ),
+    "LG018": (CommandRefusedError, "wait for the command that `apply-ledger runs show RUN` lists, or stop the run"),
+    "LG019": (IntegrityError, _INVESTIGATE),
+    "LG020": (IntegrityError, _INVESTIGATE),
+    "LG025": (LeaseHeldError, "let the other process continue"),
+    "LG026": (FencedError, "let the other process continue"),
+    "LG027": (IntegrityError, _INVESTIGATE),
+    "LG030": (
+        CommandRefusedError,
+        "choose another name, or find the token with `apply-ledger token list` and revoke it",
+    ),
+    "LG031": (LedgerPermissionError, "set APPLY_LEDGER_ADMIN_DSN for this command"),
+    "LG032": (DecisionForbiddenError, "check its role and state with `apply-ledger token list`"),
+    "LG033": (DecisionForbiddenError, "ask another approver"),
+    "LG034": (CommandRefusedError, "review the plan that is waiting now, if any; `apply-ledger syncs` links to it"),
+    "LG040": (ApprovalMissingError, "ask an approver; `apply-ledger runs show RUN` has the link to the review"),
+    "LG041": (CommandRefusedError, "create a new plan"),
+    "08": (LedgerUnavailableError, _RETRY),  # connection exception
+    "23505": (IntegrityError, _INVESTIGATE),  # unique violation
+    "25006": (LedgerUnavailableError, "connect to the primary, not to a replica"),  # read-only transaction
+    "25P03": (LedgerUnavailableError, _RETRY),  # idle in transaction for too long
+    "25P04": (LedgerUnavailableError, _RETRY),  # transaction timeout
+    "26000": (LedgerSetupError, _POOLER),  # unknown prepared statement
+    "28": (LedgerPermissionError, "check the DSN and the role's password"),
+    "3D000": (LedgerUnavailableError, "create the database, or correct the DSN"),
+    "3F000": (LedgerSetupError, _MIGRATE),  # unknown schema
+    "40": (LedgerUnavailableError, _RETRY),  # deadlock or serialization failure
+    "42501": (LedgerPermissionError, "use a login that has been granted ledger_writer and ledger_projector"),
+    "42883": (LedgerSetupError, _MIGRATE),  # unknown function
+    "42P01": (LedgerSetupError, _MIGRATE),  # unknown table
+    "42P05": (LedgerSetupError, _POOLER),  # duplicate prepared statement
+    "53": (LedgerUnavailableError, "give the database server more disk space, memory or connections, then try again"),
+    "55P03": (LedgerUnavailableError, _RETRY),  # lock timeout
+    "57": (LedgerUnavailableError, _RETRY),  # statement timeout or shutdown
+    "58": (LedgerUnavailableError, "check the database server's log and its disk, then try again"),
+    "XX": (StoreError, "stop the writers and check the database server's log for damaged files"),
+}
+"""The error class and next action for a SQLSTATE, or for a two-character class of them. Any other code is our bug."""
+
+_TRANSIENT_STATES = ("08", "25P03", "25P04", "40", "53300", "55P03", "57")
+"""Prefixes of the SQLSTATEs that a quick retry can overcome. A full disk is not among them."""
+
+
+def is_transient(error: BaseException) -> bool:
+    """Return whether a driver error is worth retrying."""
+    if isinstance(error, asyncpg.PostgresError):
+        return (error.sqlstate or "").startswith(_TRANSIENT_STATES)
+    if isinstance(error, asyncpg.ClientConfigurationError):
+        return False
+    return isinstance(error, DRIVER_ERRORS)
+
+
+@contextmanager
+def translate_errors(action: str) -> Iterator[None]:
+    """Raise driver errors as store errors. ``action`` completes the sentence "Could not ..."."""
+    try:
+        yield
+    except asyncpg.PostgresError as exc:
+        # A plain DataError means that we passed a parameter of the wrong type. The server's errors are subclasses.
+        if type(exc) is asyncpg.DataError:
+            raise
+        raise _translate_server_error(exc, action) from exc
+    except TimeoutError as exc:
+        raise LedgerUnavailableError(f"Could not {action}: the connection timed out.", next_action=_RETRY) from exc
+    except DRIVER_ERRORS as exc:
+        message = f"Could not {action}: the server is unreachable ({exc})."
+        raise LedgerUnavailableError(message, next_action=_RETRY) from exc
+    except OverflowError as exc:  # For example, a timestamp after the year 9999.
+        raise UnreadableValueError(
+            f"Could not {action}: a stored value is out of range.",
+            next_action="run `apply-ledger verify` to find the edited rows",
+        ) from exc
+
+
+def _translate_server_error(error: Any, action: str) -> StoreError:
+    sqlstate: str = error.sqlstate
+    fallback = _ERRORS.get(sqlstate[:2], (StoreError, "report this error as a bug"))
+    error_class, next_action = _ERRORS.get(sqlstate, fallback)
+    is_ours = sqlstate.startswith("LG")
+    # str(error) would add the DETAIL, in which PostgreSQL quotes the values of a row (G12).
+    reason = error.args[0] if is_ours else f"{error.args[0]} [{sqlstate}]"
+    message = f"Could not {action}: {reason}."
+
+    translated: StoreError
+    if issubclass(error_class, CommandRefusedError):
+        translated = error_class(
+            message,
+            checked=f"the request to {action}",
+            expected="no conflict with the ledger",
+            found=reason,
+            next_action=next_action,
+        )
+    else:
+        translated = error_class(message, next_action=next_action)
+    translated.sqlstate = sqlstate
+    if is_ours and error.detail:
+        translated.facts = json.loads(error.detail)
+    return translated

@@ -4,23 +4,22 @@ from __future__ import annotations
 
 from typing import Self
 
+from ledger.store.approvals import ApprovalQueries
+from ledger.store.checkpoints import CheckpointQueries
+from ledger.store.connection import Timeouts
 from ledger.store.coverage import pool_next_lines
-from ledger.store.db.connect import Timeouts
-from ledger.store.db.pool import Session
-from ledger.store.db.sql_functions import SqlFunction, load_expected_functions
+from ledger.store.database import Session
+from ledger.store.inbox import InboxQueries
+from ledger.store.live_projections import LiveProjectionQueries
+from ledger.store.objects import ObjectHistoryQueries
 from ledger.store.ownership import OwnershipQueries
-from ledger.store.queries.approvals import ApprovalQueries
-from ledger.store.queries.checkpoints import CheckpointQueries
-from ledger.store.queries.inbox import InboxQueries
-from ledger.store.queries.live_projections import LiveProjectionQueries
-from ledger.store.queries.objects import ObjectHistoryQueries
-from ledger.store.queries.pages import PageQueries
-from ledger.store.queries.plans import PlanQueries
-from ledger.store.queries.relay import RelayQueries
-from ledger.store.queries.syncs import SyncQueries
-from ledger.store.queries.timeline import TimelineQueries
-from ledger.store.queries.tokens import TokenQueries
-from ledger.store.queries.workers import WorkerQueries
+from ledger.store.pages import PageQueries
+from ledger.store.plans import PlanQueries
+from ledger.store.relay import RelayQueries
+from ledger.store.syncs import SyncQueries
+from ledger.store.timeline import TimelineQueries
+from ledger.store.tokens import TokenQueries
+from ledger.store.workers import WorkerQueries
 
 
 class Ledger(
@@ -93,14 +92,6 @@ class Ledger(
     async def find_orphaned_rows(self) -> list[tuple[str, int]]:
         """Return ``(table, binding ID)`` for rows that refer to an unregistered binding (G8)."""
         return [(row["name"], row["id"]) for row in await self._session.fetch_all("orphaned_rows")]
-
-    async def find_changed_functions(self) -> list[str]:
-        """Return the functions that are missing, overloaded or different from the migrations (G8)."""
-        stored: dict[str, list[SqlFunction]] = {}
-        for row in await self._session.fetch_all("stored_functions"):
-            function = SqlFunction(row["body"], row["language"], row["security_definer"], frozenset(row["settings"]))
-            stored.setdefault(row["name"], []).append(function)
-        return sorted(name for name, function in load_expected_functions().items() if stored.get(name) != [function])
 
     async def find_missing_keys(self) -> list[tuple[str, str]]:
         """Return ``(table, columns)`` for each unique key without a valid index (G8)."""

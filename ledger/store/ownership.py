@@ -27,10 +27,10 @@ from ledger.projections.ownership.documents import (
     load_precedence,
 )
 from ledger.projections.ownership.fold import FOLDED_KINDS, OWNERSHIP, fold_event
-from ledger.store.db.pool import PAGE_SIZE, PinnedSession, Session, transaction
-from ledger.store.db.sql_files import get_query
-from ledger.store.queries.bindings import BindingQueries
-from ledger.store.queries.plans import PlanQueries
+from ledger.store.database import PAGE_SIZE, PinnedSession, Session, transaction
+from ledger.store.log import BindingQueries
+from ledger.store.plans import PlanQueries
+from ledger.store.sql_files import get_query
 
 T = TypeVar("T")
 _EVENTS_PER_TRANSACTION = 20

@@ -11,12 +11,14 @@ from typing import Any
 from ledger.projections.errors import ProjectionCollisionError, RebuildBusyError
 from ledger.projections.fold import Projection
 from ledger.projections.registry import PROJECTIONS
-from ledger.store.db.connect import LOCK_IDLE_TIMEOUT, Timeouts, connect
-from ledger.store.db.pool import transaction, translate_errors
-from ledger.store.db.sql_files import get_query
+from ledger.store.connection import Timeouts, connect
+from ledger.store.database import transaction
+from ledger.store.errors import translate_errors
 from ledger.store.projections import PAGE_SIZE, Cursor, ProjectionSlot, ProjectionStore
+from ledger.store.sql_files import get_query
 
 SHADOW = "rebuild"
+_LOCK_IDLE_TIMEOUT = 7 * 24 * 3600.0
 _TIMEOUTS = Timeouts(statement=600.0, idle_in_transaction=600.0)
 
 
@@ -163,7 +165,7 @@ async def _clear(connection: Any, slot: ProjectionSlot) -> None:
 @asynccontextmanager
 async def _hold_rebuild_lock(dsn: str) -> AsyncIterator[None]:
     """Hold the rebuild lock on a separate connection. Closing the connection releases it."""
-    timeouts = replace(_TIMEOUTS, idle_in_transaction=LOCK_IDLE_TIMEOUT)
+    timeouts = replace(_TIMEOUTS, idle_in_transaction=_LOCK_IDLE_TIMEOUT)
     connection = await connect(dsn, application_name="apply-ledger rebuild lock", timeouts=timeouts)
     try:
         with translate_errors("acquire the rebuild lock"):

@@ -21,12 +21,12 @@ from ledger.projections.errors import ProjectionCollisionError, ProjectionDrifte
 from ledger.projections.fold import Fold, Key, Projection, State
 from ledger.projections.ownership.fold import OWNERSHIP
 from ledger.projections.registry import PROJECTIONS
-from ledger.store.db.connect import Timeouts
-from ledger.store.db.pool import Session, transaction
-from ledger.store.db.sql_files import get_query
+from ledger.store.connection import Timeouts
+from ledger.store.database import Session, transaction
 from ledger.store.errors import UnreadableValueError
+from ledger.store.log import parse_event
 from ledger.store.ownership import advance_ownership
-from ledger.store.queries.bindings import parse_event
+from ledger.store.sql_files import get_query
 
 LIVE = "live"
 PAGE_SIZE = 2000

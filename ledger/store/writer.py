@@ -9,21 +9,23 @@ On a timeout the connection is terminated, because the driver's cancel request h
 from __future__ import annotations
 
 import asyncio
+import json
 import math
 from collections.abc import Coroutine, Sequence
 from contextlib import suppress
+from dataclasses import asdict
 from typing import Any, Literal, Self, TypeVar
 
-from tenacity import AsyncRetrying, retry_if_exception_type, stop_after_attempt, wait_random_exponential
+from tenacity import AsyncRetrying, retry_if_exception, stop_after_attempt, wait_random_exponential
 
 from ledger.core.cancellation import run_shielded
-from ledger.events.catalog import SCHEMA_VERSION, NewEvent, WriterOpened, new_event
-from ledger.store.db.connect import Timeouts, check_server, open_connection
-from ledger.store.db.pool import describe_query, retry_transient, translate_errors
-from ledger.store.db.sql_files import get_query
-from ledger.store.errors import EpochMovedError, UnknownBindingError
-from ledger.store.queries.bindings import parse_in_flight
-from ledger.store.queries.records import AppendResult, CommandState, InFlight, Lease
+from ledger.events.catalog import NewEvent, WriterOpened, new_event
+from ledger.store.connection import Timeouts, check_server, open_connection
+from ledger.store.database import describe_query, retry_transient
+from ledger.store.errors import EPOCH_MOVED, LeaseHeldError, StoreError, translate_errors
+from ledger.store.log import encode_events, parse_in_flight
+from ledger.store.records import AppendResult, CommandState, InFlight, Lease
+from ledger.store.sql_files import get_query
 
 T = TypeVar("T")
 _CLAIM_ATTEMPTS = 5
@@ -99,12 +101,11 @@ class WriterStore:
 
         Raises:
             LeaseHeldError: Another process holds the lease.
-            EpochMovedError: Concurrent claims won every attempt.
-            UnknownBindingError: The binding does not exist.
+            StoreError: The binding does not exist.
             TransientStoreError: The result is unknown. If the claim was recorded, it will expire.
         """
         retrying = AsyncRetrying(
-            retry=retry_if_exception_type(EpochMovedError),
+            retry=retry_if_exception(lambda exc: isinstance(exc, LeaseHeldError) and exc.sqlstate == EPOCH_MOVED),
             stop=stop_after_attempt(_CLAIM_ATTEMPTS),
             wait=wait_random_exponential(multiplier=0.01, max=0.2),
             reraise=True,
@@ -133,7 +134,6 @@ class WriterStore:
         in_flight: InFlight | Literal["keep"] | None = "keep",
         settle: float | None = None,
         close_commands: Sequence[tuple[int, CommandState]] = (),
-        expected_head: bytes | None = None,
     ) -> AppendResult:
         """Append events, update the in-flight marker and close commands, in one transaction.
 
@@ -145,7 +145,6 @@ class WriterStore:
             in_flight: The next operation to dispatch, None to clear the marker, or ``"keep"``.
             settle: Start a settle period of this many seconds.
             close_commands: The inbox ID and final state of each command to close.
-            expected_head: Fail unless the chain has this head.
 
         Raises:
             FencedWriterError: The lease was lost.
@@ -155,24 +154,15 @@ class WriterStore:
             TransientStoreError: The result is unknown. After any other error, nothing was appended.
         """
         marker = in_flight if isinstance(in_flight, InFlight) else None
-        lease_arguments = (lease.binding_id, lease.owner, lease.epoch)
-        if marker is not None and _is_single_success(events) and not close_commands and settle is None is expected_head:
-            row = await self._fetch_one(
-                "applied_and_next", *lease_arguments, *_build_success_arguments(events[0], marker)
-            )
-            return AppendResult(row["first_position"], row["last_position"], row["head_hash"])
         row = await self._fetch_one(
             "append",
-            *lease_arguments,
-            *_to_columns(events),
-            expected_head,
-            "set" if marker else ("clear" if in_flight is None else "keep"),
-            marker.run_id if marker else None,
-            marker.ordinal if marker else None,
-            marker.attempt if marker else None,
+            lease.binding_id,
+            lease.owner,
+            lease.epoch,
+            encode_events(events),
+            json.dumps(asdict(marker)) if marker else None,
             settle,
-            [inbox_id for inbox_id, _ in close_commands],
-            [state for _, state in close_commands],
+            json.dumps(dict(close_commands)),
         )
         return AppendResult(row["first_position"], row["last_position"], row["head_hash"])
 
@@ -183,14 +173,14 @@ class WriterStore:
             FencedWriterError: The lease was lost.
             CommandConflictError: The command does not exist or was closed with a different state.
         """
-        await self._fetch_value("close_command", lease.binding_id, lease.owner, lease.epoch, inbox_id, state)
+        await self.append(lease, [], close_commands=[(inbox_id, state)])
 
     async def _claim_once(
         self, binding_id: int, owner: str, ttl: float, settle: float, host: str, process_id: str
     ) -> Lease:
         binding = await self._fetch_one("claimable", binding_id)
         if binding is None:
-            raise UnknownBindingError(
+            raise StoreError(
                 f"Binding {binding_id} does not exist.",
                 checked="the binding to claim",
                 expected="a registered binding",
@@ -214,7 +204,6 @@ class WriterStore:
             host,
             binding["writer_epoch"],
             event.event_id,
-            SCHEMA_VERSION,
             event.body.decode(),
         )
         return Lease(
@@ -284,36 +273,3 @@ async def _defer_cancellation(coroutine: Coroutine[Any, Any, T]) -> T:
     if outcome.cancelled is not None:
         raise outcome.cancelled from outcome.error
     return outcome.result()
-
-
-def _is_single_success(events: Sequence[NewEvent]) -> bool:
-    """Return whether the events qualify for ``applied_and_next_v1``, the fast path."""
-    return len(events) == 1 and events[0].kind == "operation.applied"
-
-
-def _build_success_arguments(event: NewEvent, marker: InFlight) -> tuple[Any, ...]:
-    return (
-        event.event_id,
-        event.schema_version,
-        event.run_id,
-        event.operation_id,
-        event.ordinal,
-        event.attempt,
-        event.body.decode(),
-        marker.run_id,
-        marker.ordinal,
-        marker.attempt,
-    )
-
-
-def _to_columns(events: Sequence[NewEvent]) -> tuple[list[Any], ...]:
-    return (
-        [event.event_id for event in events],
-        [event.kind for event in events],
-        [event.schema_version for event in events],
-        [event.run_id for event in events],
-        [event.operation_id for event in events],
-        [event.ordinal for event in events],
-        [event.attempt for event in events],
-        [event.body.decode() for event in events],
-    )

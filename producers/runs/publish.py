@@ -19,7 +19,7 @@ from ledger.events.commit import PlanCommit
 from ledger.kafka.broker import TOPIC_NAME, BrokerSecurity, capture_client_log, describe_client_error
 from ledger.kafka.commit_message import MAX_MESSAGE_BYTES, Message, encode_commit
 from ledger.kafka.producer import CLIENT_ERRORS, IdempotentProducer
-from ledger.store.queries.records import MessageLocation
+from ledger.store.records import MessageLocation
 
 _OVERHEAD = 16 * 1024
 """Bytes reserved for the key, headers and batch framing."""

@@ -20,11 +20,10 @@ from scripts.docs import (
     metrics,
     openapi,
     rules,
-    schema,
 )
 from scripts.paths import ROOT
 
-_MODULES = (classification, cli, contract, errors, field_failures, log_events, metrics, openapi, rules, schema)
+_MODULES = (classification, cli, contract, errors, field_failures, log_events, metrics, openapi, rules)
 
 GENERATORS: dict[Path, Callable[[], str]] = {
     **{module.PAGE: module.render for module in _MODULES},

@@ -213,15 +213,15 @@ select exists (
 
 -- name: create_api_token
 -- Create a token and return its expiry time.
-select ledger.create_api_token_v1($1, $2, $3, $4, $5);
+select ledger.create_api_token($1, $2, $3, $4, $5);
 
 -- name: revoke_api_token
 -- Revoke a token and return whether it exists.
-select ledger.revoke_api_token_v1($1);
+select ledger.revoke_api_token($1);
 
 -- name: use_api_token
 -- Update a token's last-used time.
-select ledger.use_api_token_v1($1);
+select ledger.use_api_token($1);
 
 -- name: api_token
 -- One token by ID.

@@ -36,4 +36,4 @@ order by r.place, e.position;
 
 -- name: decide_plan
 -- Record an approver's decision. $6 is the whole token.
-select ledger.decide_plan_v1($1, $2, $3, $4, $5, $6);
+select ledger.decide_plan($1, $2, $3, $4, $5, $6);

@@ -66,20 +66,12 @@ union all
 select 'inbox', id from inbox_binding where id is not null and id not in (select b.id from ledger.binding b)
 order by name, id;
 
--- name: stored_functions
--- The definition of every function in the schema.
-select f.proname as name, f.prosrc as body, l.lanname as language, f.prosecdef as security_definer,
-       coalesce(f.proconfig, '{}') as settings
-from pg_proc f join pg_language l on l.oid = f.prolang
-where f.pronamespace = to_regnamespace('ledger')
-order by f.proname, f.oid;
-
 -- name: missing_keys
 -- Unique keys without a valid index. Indexes are matched by definition, not by name.
 select k.name, k.columns
 from (values
     ('event', '(binding_id, "position")'),
-    ('event', '(binding_id, event_id)'),
+    ('event', '(event_id)'),
     ('event', '(binding_id, run_id) WHERE (kind = ''plan.committed''::text)'),
     ('event', '(binding_id, writer_epoch) WHERE (kind = ''writer.opened''::text)'),
     ('event', '(binding_id, run_id, operation_id, attempt) WHERE (kind = ANY ('

@@ -1,6 +1,6 @@
 -- name: register_binding
 -- Return a binding's ID, registering it on first use.
-select ledger.register_binding_v1($1, $2);
+select ledger.register_binding($1, $2);
 
 -- name: bindings
 -- All bindings, optionally filtered by URL ($1) and branch ($2), or by ID ($3).

@@ -1,6 +1,6 @@
 -- name: append_control
 -- Append control events, which need no lease.
-select first_position, last_position, head_hash from ledger.append_control_v1($1, $2, $3, $4, $5, $6, $7);
+select first_position, last_position, head_hash from ledger.append_control($1, $2, $3);
 
 -- name: checkpoint_events
 -- The seals and checkpoints of a binding, in order.

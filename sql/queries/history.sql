@@ -77,7 +77,7 @@ order by i.inbox_id desc;
 select o.object_key
 from (
     select binding_id, run_id, ordinal from ledger.event
-    where kind like 'operation.applied'
+    where kind = 'operation.applied'
       and left(split_part(split_part(body, '"node_id":"', 2), '"', 1), 200) = left($2, 200) offset 0
 ) e
 cross join lateral (

@@ -1,18 +1,10 @@
 -- name: submit_commit
 -- Put a commit into the inbox and its plan.committed into the log.
-select command_id, inbox_id, first, "position" from ledger.submit_commit_v1($1, $2, $3, $4, $5, $6);
-
--- name: submit_commits
--- Submit several commits in order. A single statement never holds the binding's lock while waiting for the client.
-select s.command_id, s.inbox_id, s.first, s."position"
-from unnest($2::uuid[], $3::text[], $4::uuid[], $5::integer[], $6::text[])
-    with ordinality c(command_id, body, event_id, schema_version, event_body, place)
-cross join lateral ledger.submit_commit_v1($1, c.command_id, c.body, c.event_id, c.schema_version, c.event_body) s
-order by c.place;
+select command_id, inbox_id, first, "position" from ledger.submit_commit($1, $2, $3, $4);
 
 -- name: submit_command
 -- Put a resume or a stop into the inbox.
-select command_id, inbox_id, first, "position" from ledger.submit_command_v1($1, $2, $3, $4, $5);
+select command_id, inbox_id, first, "position" from ledger.submit_command($1, $2, $3, $4, $5);
 
 -- name: open_commands
 -- A binding's open commands, oldest first.
@@ -35,7 +27,7 @@ select body from ledger.inbox where binding_id = $1 and run_id = $2 and kind = '
 
 -- name: refuse_message
 -- Record an invalid Kafka message.
-select ledger.refuse_message_v1($1, $2, $3, $4, $5, $6, $7, $8, $9);
+select ledger.refuse_message($1, $2, $3, $4, $5, $6, $7, $8);
 
 -- name: message_refusal
 -- The reason why the message at this offset was refused. A null digest matches any message.
@@ -55,7 +47,7 @@ from pg_catalog.unnest($1::bigint[]) as id;
 
 -- name: submit_checked
 -- Put a committer's commit, resume or stop into the inbox.
-select command_id, inbox_id, first, "position" from ledger.submit_checked_v1($1, $2, $3, $4, $5);
+select command_id, inbox_id, first, "position" from ledger.submit_checked($1, $2, $3, $4, $5);
 
 -- name: is_committer
 -- Whether this login can submit commands but cannot be a writer.

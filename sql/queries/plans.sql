@@ -1,26 +1,26 @@
 -- name: open_plan
 -- Start storing a plan. Returns false if it already exists.
-select ledger.open_plan_v1($1, $2, $3, $4, $5);
+select ledger.open_plan($1, $2, $3, $4, $5);
 
 -- name: add_plan_lines
 -- Add operation lines to an open plan.
-select ledger.add_plan_lines_v1($1, $2, $3, $4);
+select ledger.add_plan_lines($1, $2, $3, $4);
 
 -- name: add_plan_coverage
 -- Add coverage lines to an open plan. A null leaves its ordinal to a pooled line.
-select ledger.add_plan_coverage_v1($1, $2, $3);
+select ledger.add_plan_coverage($1, $2, $3);
 
 -- name: pool_coverage
 -- Return the pool IDs of coverage lines, adding those that are missing.
-select ledger.pool_coverage_v1($1, $2);
+select ledger.pool_coverage($1, $2);
 
 -- name: add_plan_coverage_range
 -- Add the pooled lines of one tier to an open plan.
-select ledger.add_plan_coverage_range_v1($1, $2, $3);
+select ledger.add_plan_coverage_range($1, $2, $3);
 
 -- name: seal_plan
 -- Check the plan's counts and checksum, and close it.
-select ledger.seal_plan_v1($1);
+select ledger.seal_plan($1);
 
 -- name: plan
 -- A plan's header and the number of its seals.
@@ -62,7 +62,7 @@ from unnest($1::bigint[]) with ordinality as n (id, place) order by n.place;
 
 -- name: store_artifact
 -- Store a run's manifest.
-select ledger.store_artifact_v1($1, $2, $3, $4, $5, $6);
+select ledger.store_artifact($1, $2, $3, $4, $5, $6);
 
 -- name: artifact
 -- The manifest of a run, as it was verified.
@@ -71,7 +71,7 @@ from ledger.artifact where binding_id = $1 and run_id = $2;
 
 -- name: add_plan_claims
 -- Add lines of the claims file to an open plan.
-select ledger.add_plan_claims_v1($1, $2, $3);
+select ledger.add_plan_claims($1, $2, $3);
 
 -- name: claim_lines
 -- The lines of a plan's claims that start at ordinal $2.
@@ -79,7 +79,7 @@ select lines from ledger.plan_claims where plan_checksum = $1 and ordinal = $2;
 
 -- name: store_detail
 -- Store a list that is too long for an event body.
-select ledger.store_detail_v1($1);
+select ledger.store_detail($1);
 
 -- name: detail
 -- A stored list by its SHA-256.

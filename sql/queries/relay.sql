@@ -1,15 +1,15 @@
 -- name: claim_relay
 -- Claim the relay of a binding and topic.
-select epoch, "position", hash from ledger.claim_relay_v1($1, $2, $3, $4);
+select epoch, "position", hash from ledger.claim_relay($1, $2, $3, $4);
 
 -- name: advance_relay
 -- Move the cursor and renew the claim.
-select ledger.advance_relay_v1($1, $2, $3, $4, $5, $6, $7);
+select ledger.advance_relay($1, $2, $3, $4, $5, $6, $7);
 
 -- name: set_relay_topic
 -- Record the topic's id, and reset the cursor if the id has changed.
-select "position", hash from ledger.set_relay_topic_v1($1, $2, $3, $4, $5);
+select "position", hash from ledger.set_relay_topic($1, $2, $3, $4, $5);
 
 -- name: release_relay
 -- Release the claim.
-select ledger.release_relay_v1($1, $2, $3, $4);
+select ledger.release_relay($1, $2, $3, $4);

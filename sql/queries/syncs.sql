@@ -1,6 +1,6 @@
 -- name: declare_schedule
 -- Create or update a schedule. An unchanged expression keeps its next pass.
-select ledger.declare_schedule_v1($1, $2, $3, $4, $5, $6);
+select ledger.declare_schedule($1, $2, $3, $4, $5, $6);
 
 -- name: schedule_clock
 -- The database's time, if the schedule exists.
@@ -8,23 +8,23 @@ select clock_timestamp() from ledger.schedule where name = $1;
 
 -- name: claim_pass
 -- Take the lease of a pass that is due.
-select ledger.claim_pass_v1($1, $2, $3, $4);
+select ledger.claim_pass($1, $2, $3, $4);
 
 -- name: renew_pass
 -- Extend or end the lease of a pass.
-select ledger.renew_pass_v1($1, $2, $3, $4);
+select ledger.renew_pass($1, $2, $3, $4);
 
 -- name: control_schedule
 -- Trigger, pause, unpause or forget a sync.
-select ledger.control_schedule_v1($1, $2, $3, $4);
+select ledger.control_schedule($1, $2, $3, $4);
 
 -- name: pause_source
 -- Pause the schedules of an open run's source.
-select ledger.pause_source_v1($1, $2, $3, $4);
+select ledger.pause_source($1, $2, $3, $4);
 
 -- name: record_pass
 -- Store the result of a source's latest pass.
-select ledger.record_pass_v1($1, $2, $3, $4, $5, $6, $7, $8);
+select ledger.record_pass($1, $2, $3, $4, $5, $6, $7, $8);
 
 -- name: sync_states
 -- Every source that has a schedule, a pass or a commit, unless it was forgotten since. $1 selects a name.

@@ -1,10 +1,10 @@
 -- name: send_heartbeat
 -- Record a heartbeat and return the other live workers.
-select worker_id, serves, held from ledger.worker_beat_v1($1, $2, $3, $4, $5);
+select worker_id, serves, held from ledger.worker_beat($1, $2, $3, $4, $5);
 
 -- name: remove_worker
 -- Unregister a worker.
-select ledger.worker_gone_v1($1);
+select ledger.worker_gone($1);
 
 -- name: other_sessions
 -- Connections by application name, excluding $1. Unprivileged roles cannot see backend_type, so background processes
@@ -18,4 +18,4 @@ group by 1 order by 1;
 select version, outbox, locked_until > clock_timestamp() from ledger.receiver where name = $1;
 
 -- name: save_outbox
-select ledger.save_outbox_v1($1, $2, $3, $4);
+select ledger.save_outbox($1, $2, $3, $4);

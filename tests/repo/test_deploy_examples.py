@@ -19,7 +19,7 @@ from ledger.cli.main import main
 from ledger.core.exit_codes import ExitCode
 from ledger.metrics.catalog import METRICS
 from ledger.metrics.declarations import Metric
-from ledger.store.queries.syncs import SyncState
+from ledger.store.syncs import SyncState
 from scripts.paths import ROOT
 
 FOLDER = ROOT / "examples/deploy"

@@ -31,7 +31,7 @@ from ledger.plan import read_saved_plan
 from ledger.review.changes import get_field_changes
 from ledger.store import errors
 from ledger.store.ledger import ApiLedger
-from ledger.store.queries.records import MessageLocation
+from ledger.store.records import MessageLocation
 from tests.integration.producers.test_later_days import open_branch
 from tests.security.roles.calls import append, claim, control, event
 from tests.security.roles.test_attacks import try_statement
@@ -103,12 +103,12 @@ def sandbox() -> Iterator[RunningSandbox]:
 
 
 @pytest.fixture
-async def site(sandbox: RunningSandbox, tmp_path: Path, ledger_dsns: dict[str, str]) -> AsyncIterator[Site]:
+async def site(sandbox: RunningSandbox, tmp_path: Path, private_dsns: dict[str, str]) -> AsyncIterator[Site]:
     async with (
-        await ApiLedger.open(ledger_dsns["admin"], allow_unsafe_fsync=True) as admin,
-        await ApiLedger.open(ledger_dsns["committer"], allow_unsafe_fsync=True) as committer,
+        await ApiLedger.open(private_dsns["admin"], allow_unsafe_fsync=True) as admin,
+        await ApiLedger.open(private_dsns["committer"], allow_unsafe_fsync=True) as committer,
     ):
-        site = Site(open_branch(sandbox, tmp_path), ledger_dsns, admin, committer)
+        site = Site(open_branch(sandbox, tmp_path), private_dsns, admin, committer)
         await admin.register_binding(site.pipeline.binding)
         site.token = await site.create_token("grace")
         yield site
@@ -138,8 +138,8 @@ async def test_committer_has_no_function_that_gets_around_approval(site: Site) -
         control("plan.approved", "run"),
         append(event(kind="array['policy.changed']")),
         claim('{"epoch": 2, "role": "ledger_committer"}'),
-        "select ledger.create_api_token_v1(repeat('1', 16), 'me', 'approver', sha256('x'), null)",
-        "select ledger.register_binding_v1('http://alias.example', 'main')",
+        "select ledger.create_api_token(repeat('1', 16), 'me', 'approver', sha256('x'), null)",
+        "select ledger.register_binding('http://alias.example', 'main')",
         "update ledger.inbox set state = 'open', closed_at = null",
         "set role ledger_writer",
     ]
@@ -150,7 +150,7 @@ async def test_committer_has_no_function_that_gets_around_approval(site: Site) -
 
 async def test_writer_cannot_forge_a_decision_or_an_approver(site: Site) -> None:
     await site.request()
-    token = "select ledger.create_api_token_v1(repeat('1', 16), 'me', 'approver', sha256('x'), null)"
+    token = "select ledger.create_api_token(repeat('1', 16), 'me', 'approver', sha256('x'), null)"
     async with connection_to(site.dsns["writer"]) as connection:
         await connection.execute(claim('{"epoch": 2, "role": "ledger_writer"}'))
         assert await try_statement(connection, token) == "LG031"
@@ -169,14 +169,14 @@ async def test_only_the_secret_of_an_active_approver_decides(site: Site) -> None
             with pytest.raises(errors.DecisionForbiddenError):
                 await site.decide(commit, state, token=token)
     assert [token.name for token in await site.ledger.list_tokens() if token.active] == ["grace", "grace"]
-    with pytest.raises(errors.InvalidCallError):
+    with pytest.raises(errors.StoreError):
         await site.decide(commit, "superseded")
     await site.assert_unwritten()
 
 
 async def test_old_snapshot_does_not_revive_a_revoked_token(site: Site) -> None:
     commit = await site.request()
-    statement = "select ledger.decide_plan_v1(1, 'run', 'plan.approved', $1, 'ok', $2)"
+    statement = "select ledger.decide_plan(1, 'run', 'plan.approved', $1, 'ok', $2)"
     async with connection_to(site.dsns["committer"]) as connection:
         await connection.execute("begin isolation level repeatable read")
         await site.admin.revoke_token(await connection.fetchval("select token_id from ledger.api_token"))
@@ -189,13 +189,13 @@ async def test_resume_starts_no_waiting_rejected_or_reopened_plan(site: Site) ->
     commit = await site.request()
     with pytest.raises(errors.ApprovalMissingError):
         await site.resume(by="grace")
-    with pytest.raises(errors.CommandConflictError, match="has not been rejected"):
+    with pytest.raises(errors.CommandRefusedError, match="has not been rejected"):
         await site.decide(commit, "reopened")
     for state in ("rejected", "reopened"):
         await site.decide(commit, state)
-        with pytest.raises(errors.RunFinishedError):
+        with pytest.raises(errors.CommandRefusedError):
             await site.resume()
-        with pytest.raises(errors.CommandConflictError, match=f"already {state}"):
+        with pytest.raises(errors.CommandRefusedError, match=f"already {state}"):
             await site.decide(commit)
         await site.ledger.submit_commit(1, commit)
         await site.assert_unwritten("plan.rejected")
@@ -218,16 +218,16 @@ async def test_approval_covers_only_its_binding_run_and_checksum(site: Site) -> 
     first = await site.request("first")
     other = await site.admin.register_binding(first.binding.model_copy(update={"branch": "other"}))
     for binding, checksum in ((other, first.plan_checksum), (1, "0" * 64)):
-        with pytest.raises(errors.CommandConflictError):
+        with pytest.raises(errors.CommandRefusedError):
             await site.ledger.decide_plan(binding, "first", "plan.approved", checksum, reason="ok", token=site.token)
     await site.decide(first)
     assert await site.drain("first") == "run.applied"
     replay = await site.request("replay", policy=Policy(allow_stale=True))
     assert replay.plan_checksum == first.plan_checksum
     later = await site.request("later", "b", policy=Policy(allow_stale=True))
-    with pytest.raises(errors.CommandConflictError, match="already superseded"):
+    with pytest.raises(errors.CommandRefusedError, match="already superseded"):
         await site.decide(replay)
-    with pytest.raises(errors.RunChecksumConflictError):
+    with pytest.raises(errors.CommandRefusedError):
         await site.ledger.submit_commit(1, later.model_copy(update={"run_id": "first"}))
     assert len(site.pipeline.mutations()) == 1
 
@@ -238,7 +238,7 @@ async def test_files_swapped_after_approval_are_refused(site: Site) -> None:
     shutil.rmtree(site.pipeline.root / commit.artifact)
     swapped = site.plan("run", "backdoor")
     await site.assert_unwritten("plan.refused")
-    with pytest.raises(errors.CommitConflictError):
+    with pytest.raises(errors.CommandRefusedError):
         await site.ledger.submit_commit(1, commit.model_copy(update={"artifact_digest": swapped.artifact_digest}))
     await site.resume()
     await site.assert_unwritten("plan.refused")
@@ -290,4 +290,4 @@ async def test_api_needs_a_second_person(site: Site) -> None:
             assert (await client.post(f"{path}/approve", json=body)).status_code == 403
         assert site.pipeline.mutations() == []
         approved = await approver.post(f"{path}/approve", json=body, headers=second)
-    assert (approved.json()["decision"]["by"], await site.drain(plan.run_id)) == ("ada", "run.applied")
+    assert (approved.json()["decision"]["actor"], await site.drain(plan.run_id)) == ("ada", "run.applied")

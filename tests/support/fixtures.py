@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import gc
+import uuid
 from collections.abc import Iterator
-from typing import cast
 
 import hypothesis
 import pytest
 import structlog
 
+from ledger.core.binding import DestinationBinding
 from ledger.plan.artifact import verify
 from ledger.plan.storage.snapshot_process import digest_in_process
 from scripts.servers.kafka_broker import KafkaCluster, broker_jars
 from tests.e2e.live.infrahub import LiveBranch, LiveInfrahub, get_live_infrahub
-from tests.support.servers.postgres import ROLES, VERSION_PARAMS, PostgresServer, Version, migrate_fully
+from tests.support.servers.postgres import PostgresServer
 
 
 def pytest_configure() -> None:
@@ -31,40 +32,11 @@ def pytest_collection_finish() -> None:
     gc.freeze()
 
 
-class _Servers:
-    """The session's clusters, started on first use."""
-
-    def __init__(self) -> None:
-        self._running: dict[Version, PostgresServer] = {}
-
-    def get(self, version: Version) -> PostgresServer:
-        if version not in self._running:
-            self._running[version] = PostgresServer.start(version)
-        return self._running[version]
-
-    def stop(self) -> None:
-        for server in self._running.values():
-            server.stop()
-
-
 @pytest.fixture(autouse=True)
 def _reset_logging() -> Iterator[None]:
     """Detach structlog from the test's captured stderr, which is closed afterwards."""
     yield
     structlog.reset_defaults()
-
-
-@pytest.fixture(scope="session")
-def _servers() -> Iterator[_Servers]:
-    servers = _Servers()
-    yield servers
-    servers.stop()
-
-
-@pytest.fixture(scope="session", params=VERSION_PARAMS)
-def postgres_server(request: pytest.FixtureRequest, _servers: _Servers) -> PostgresServer:
-    """Return a cluster of the oldest and then the newest supported version."""
-    return _servers.get(cast("Version", request.param))
 
 
 @pytest.fixture(scope="session")
@@ -75,45 +47,81 @@ def kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaCluster]:
 
 
 @pytest.fixture(scope="session")
-def postgres18_server(_servers: _Servers) -> PostgresServer:
-    """Return a cluster of the embedded version, for version-independent tests."""
-    return _servers.get("18")
+def postgres() -> Iterator[PostgresServer]:
+    """Run a cluster of the embedded PostgreSQL version."""
+    server = PostgresServer.start()
+    yield server
+    server.stop()
+
+
+@pytest.fixture(scope="session")
+def ledger_dsns(postgres: PostgresServer) -> dict[str, str]:
+    """Return the DSNs of the shared ledger, by role: ``admin``, ``writer``, ``committer``, ``projector``, ``reader``.
+
+    Other tests use it too, so touch only your own ``binding``.
+    """
+    return postgres.get_dsns(postgres.create_ledger())
 
 
 @pytest.fixture
-def empty_admin_dsn(postgres_server: PostgresServer) -> Iterator[str]:
-    """Yield the superuser DSN of an empty database on each version."""
-    yield from _provide_database(postgres_server, "template0")
+def binding() -> DestinationBinding:
+    """Return a binding that no other test uses. It is not registered yet."""
+    return DestinationBinding(url="http://infrahub.example", branch=f"test-{uuid.uuid4().hex[:12]}")
 
 
 @pytest.fixture
-def admin_dsn(postgres_server: PostgresServer) -> Iterator[str]:
-    """Yield the superuser DSN of a migrated database on each version."""
-    yield from _provide_database(postgres_server, postgres_server.template("newest", migrate_fully))
+def private_dsns(postgres: PostgresServer) -> Iterator[dict[str, str]]:
+    """Yield the DSNs of a new ledger, for tests that tamper with it or list all of its contents."""
+    name = postgres.create_ledger()
+    yield postgres.get_dsns(name)
+    postgres.drop_database(name)
 
 
 @pytest.fixture
-def ledger_dsns(postgres_server: PostgresServer, admin_dsn: str) -> dict[str, str]:
-    """Return the ``admin``, ``writer``, ``projector`` and ``reader`` DSNs of a migrated database on each version."""
-    return _build_dsns(postgres_server, admin_dsn)
+def empty_dsn(postgres: PostgresServer) -> Iterator[str]:
+    """Yield the superuser's DSN of a database that has not been migrated."""
+    name = postgres.create_database()
+    yield postgres.dsn(name)
+    postgres.drop_database(name)
+
+
+# OLD NAMES BEGIN
+@pytest.fixture(scope="session")
+def postgres18_server(postgres: PostgresServer) -> PostgresServer:
+    return postgres
+
+
+@pytest.fixture(scope="session")
+def postgres_server(postgres: PostgresServer) -> PostgresServer:
+    return postgres
 
 
 @pytest.fixture
-def postgres18_empty_admin_dsn(postgres18_server: PostgresServer) -> Iterator[str]:
-    """Yield the superuser DSN of an empty database on the embedded version."""
-    yield from _provide_database(postgres18_server, "template0")
+def postgres18_ledger_dsns(private_dsns: dict[str, str]) -> dict[str, str]:
+    return private_dsns
 
 
 @pytest.fixture
-def postgres18_admin_dsn(postgres18_server: PostgresServer) -> Iterator[str]:
-    """Yield the superuser DSN of a migrated database on the embedded version."""
-    yield from _provide_database(postgres18_server, postgres18_server.template("newest", migrate_fully))
+def postgres18_admin_dsn(private_dsns: dict[str, str]) -> str:
+    return private_dsns["admin"]
 
 
 @pytest.fixture
-def postgres18_ledger_dsns(postgres18_server: PostgresServer, postgres18_admin_dsn: str) -> dict[str, str]:
-    """Return the DSNs of ``ledger_dsns`` for the embedded version only."""
-    return _build_dsns(postgres18_server, postgres18_admin_dsn)
+def admin_dsn(private_dsns: dict[str, str]) -> str:
+    return private_dsns["admin"]
+
+
+@pytest.fixture
+def postgres18_empty_admin_dsn(empty_dsn: str) -> str:
+    return empty_dsn
+
+
+@pytest.fixture
+def empty_admin_dsn(empty_dsn: str) -> str:
+    return empty_dsn
+
+
+# OLD NAMES END
 
 
 @pytest.fixture(scope="session")
@@ -128,17 +136,6 @@ def live_branch(live_infrahub: LiveInfrahub) -> Iterator[LiveBranch]:
     branch = live_infrahub.new_branch()
     yield branch
     branch.discard()
-
-
-def _provide_database(server: PostgresServer, template: str) -> Iterator[str]:
-    name = server.create_database(template)
-    yield server.dsn(name)
-    server.drop_database(name)
-
-
-def _build_dsns(server: PostgresServer, admin_dsn: str) -> dict[str, str]:
-    name = server.get_database_name(admin_dsn)
-    return {"admin": admin_dsn} | {key: server.dsn(name, user=role) for key, role in ROLES.items()}
 
 
 @pytest.fixture

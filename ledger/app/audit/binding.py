@@ -21,7 +21,7 @@ from ledger.audit.history.window import Bound, resolve_upper_bound
 from ledger.audit.model.report import VerifyReport
 from ledger.audit.verification.verify import verify_binding
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 
 LedgerOpener = Callable[[], Awaitable[Ledger]]
 Progress = Callable[[int, int], None]

@@ -8,7 +8,7 @@ from typing import Literal
 
 from ledger.app.queries import models, run_models, views
 from ledger.audit.model.records import try_parse_object
-from ledger.store.queries.pages import OperationRow, RunRow
+from ledger.store.pages import OperationRow, RunRow
 
 
 @dataclass(frozen=True, slots=True)

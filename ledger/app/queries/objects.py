@@ -20,7 +20,7 @@ from ledger.core.errors import NotFoundError
 from ledger.events.commit import format_utc
 from ledger.plan.format.asserted import parse_cascade
 from ledger.plan.format.canonical import object_key
-from ledger.store.queries.records import BindingRow, ObjectOutcome, RecentOutcome
+from ledger.store.records import BindingRow, ObjectOutcome, RecentOutcome
 
 MAX_ITEMS = 20
 """Maximum number of entries in each list of a blame."""

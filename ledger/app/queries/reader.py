@@ -29,10 +29,10 @@ from ledger.events.catalog import BODIES, StoredEvent
 from ledger.metrics.ledger_state import LedgerStateMetrics
 from ledger.plan.format.asserted import observed_values
 from ledger.store.ledger import ApiLedger
+from ledger.store.pages import CommittedRun, PageKey
 from ledger.store.projections import ProjectionStore
-from ledger.store.queries.pages import CommittedRun, PageKey
-from ledger.store.queries.records import BindingRow
-from ledger.store.queries.timeline import UNINDEXED_KINDS
+from ledger.store.records import BindingRow
+from ledger.store.timeline import UNINDEXED_KINDS
 
 SCAN = 1000
 

@@ -18,8 +18,8 @@ from ledger.events.catalog import Freshness
 from ledger.projections.run_lines import RUN_LINE_FOLD, RunLine
 from ledger.projections.runs import SUCCESSES, OperationState, RunState, replay_run
 from ledger.store.ledger import ApiLedger
-from ledger.store.queries.pages import CommittedRun, LifecycleEvent, OperationRow, RunRow
-from ledger.store.queries.records import BindingRow, RunCommand
+from ledger.store.pages import CommittedRun, LifecycleEvent, OperationRow, RunRow
+from ledger.store.records import BindingRow, RunCommand
 
 MAX_HISTORY = 1000
 """Maximum number of lifecycle events, and of unsuccessful attempts, that are read for one run."""

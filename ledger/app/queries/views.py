@@ -14,14 +14,9 @@ from ledger.events.catalog import StoredEvent
 from ledger.events.commit import format_utc
 from ledger.plan.format.asserted import parse_cascade
 from ledger.projections.binding_status import BindingStatus
-from ledger.store.queries.pages import (
-    CommandBacklog,
-    CommandRow,
-    OperationRow,
-    RefusedMessage,
-)
-from ledger.store.queries.records import BindingRow
-from ledger.store.queries.timeline import RefusalEvent, WriterOpenedEvent
+from ledger.store.pages import CommandBacklog, CommandRow, OperationRow, RefusedMessage
+from ledger.store.records import BindingRow
+from ledger.store.timeline import RefusalEvent, WriterOpenedEvent
 
 
 def build_binding_head(row: BindingRow) -> models.BindingHead:

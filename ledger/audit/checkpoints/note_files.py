@@ -17,7 +17,7 @@ from ledger.audit.model.errors import CheckpointRefusedError, InvalidAuditFileEr
 from ledger.plan.format.errors import PlanAlreadyWrittenError
 from ledger.plan.storage.files import translate_write_errors, write_durably
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 
 _NAME = re.compile(r"^([0-9]{12,19})(?:-[0-9a-f]{8})?\.note$")
 

@@ -22,7 +22,7 @@ from ledger.audit.model.errors import NoCheckpointForProofError, OperationNotPro
 from ledger.audit.model.records import event_to_dict, try_parse_object
 from ledger.events.catalog import OUTCOME_KINDS, StoredEvent
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 
 FORMAT = "apply-ledger-proof"
 VERSION = 1

@@ -21,7 +21,7 @@ from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import Body, CheckpointPublished, NewEvent, PlanSealed, new_event
 from ledger.events.chain import GENESIS, ChainVerifier
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 
 _BATCH_SIZE = 100
 

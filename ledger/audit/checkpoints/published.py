@@ -8,9 +8,9 @@ from typing import Any
 
 from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import CheckpointPublished
+from ledger.store.checkpoints import CheckpointEvent
 from ledger.store.ledger import Ledger
-from ledger.store.queries.checkpoints import CheckpointEvent
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 
 _PAGE_SIZE = 500
 

@@ -29,8 +29,8 @@ from ledger.audit.model.report import COMPARE_WITH_EXPORT, LevelReport
 from ledger.audit.model.source import AuditSource
 from ledger.events.catalog import CheckpointPublished, PlanSealed, StoredEvent
 from ledger.events.chain import GENESIS
-from ledger.store.queries.checkpoints import CheckpointEvent
-from ledger.store.queries.records import BindingRow
+from ledger.store.checkpoints import CheckpointEvent
+from ledger.store.records import BindingRow
 
 _GET_FRESH_COPIES = "get fresh copies of the checkpoint and the public key from their publisher"
 

@@ -25,8 +25,8 @@ from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import StoredEvent
 from ledger.plan.storage.files import read_regular
 from ledger.plan.storage.plan_table import iter_file_lines
-from ledger.store.queries.checkpoints import CheckpointEvent
-from ledger.store.queries.records import BindingRow, CommitRow, StoredArtifact, StoredOperation, StoredPlan
+from ledger.store.checkpoints import CheckpointEvent
+from ledger.store.records import BindingRow, CommitRow, StoredArtifact, StoredOperation, StoredPlan
 
 _BINDING_ID = 1
 MAX_PLAN_BODY = 256 * 1024 * 1024

@@ -36,7 +36,7 @@ from ledger.events.commit import format_utc
 from ledger.plan.storage.files import DurableFile, translate_write_errors, write_durably
 from ledger.plan.storage.plan_table import write_plan_table, write_table
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 
 
 @dataclass(slots=True)

@@ -15,7 +15,7 @@ from ledger.core.text import with_close_match
 from ledger.plan.format.canonical import object_key
 from ledger.plan.format.describe import format_identity, format_object, is_reference
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 
 # Suggestions search only the most recent plans, because a ledger can contain millions of lines.
 _MAX_LINES_FOR_KINDS = 100_000

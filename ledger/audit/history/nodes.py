@@ -19,7 +19,7 @@ from ledger.ownership.model import ObjectOwnership
 from ledger.plan.format.asserted import parse_cascade
 from ledger.plan.format.canonical import object_key
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import ObjectOutcome
+from ledger.store.records import ObjectOutcome
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ from typing import Any
 from ledger.audit.history.nodes import Node
 from ledger.audit.history.objects import ObjectHistory, build_assertions, load_details, load_node_history
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 
 
 async def load_history_page(

@@ -26,7 +26,7 @@ from ledger.plan.format.canonical import object_key
 from ledger.plan.format.describe import format_object, format_value
 from ledger.plan.format.model import RemovedObject
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import BindingRow, ObjectOutcome, Resumption
+from ledger.store.records import BindingRow, ObjectOutcome, Resumption
 
 T = TypeVar("T")
 

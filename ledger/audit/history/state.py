@@ -25,7 +25,7 @@ from ledger.plan.format import canonical
 from ledger.plan.format.asserted import parse_cascade
 from ledger.plan.format.canonical import same_bytes
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 
 _YIELD_INTERVAL = 1000
 """Number of objects between yields to the event loop, which allow cancellation."""

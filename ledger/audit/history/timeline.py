@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Any, NamedTuple
 
 from ledger.audit.model.records import try_parse_object
-from ledger.store.queries.pages import LifecycleEvent
+from ledger.store.pages import LifecycleEvent
 
 
 class TimelineEntry(NamedTuple):

@@ -7,8 +7,8 @@ from typing import Protocol, runtime_checkable
 
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import StoredEvent
-from ledger.store.queries.checkpoints import CheckpointEvent
-from ledger.store.queries.records import BindingRow, CommitRow, StoredArtifact, StoredOperation, StoredPlan
+from ledger.store.checkpoints import CheckpointEvent
+from ledger.store.records import BindingRow, CommitRow, StoredArtifact, StoredOperation, StoredPlan
 
 Progress = Callable[[int, int], None]
 """A callback that receives the number of events processed and the total."""

@@ -16,7 +16,7 @@ from ledger.audit.model.source import AuditSource
 from ledger.core.errors import get_error_code
 from ledger.events.catalog import StoredEvent
 from ledger.store.errors import UnreadableValueError
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 
 MAX_DIFFERENCES = 200
 """Number of differences listed. Further differences are only counted."""

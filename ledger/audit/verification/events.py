@@ -21,7 +21,7 @@ from ledger.events.chain import GENESIS, BreakKind, ChainBreak, ChainVerifier
 from ledger.events.encoding import decode_event
 from ledger.projections.fold import AppliedBatch
 from ledger.store.errors import UnreadableValueError
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 
 _PAGE_SIZE = 5000
 _PROGRESS_INTERVAL = 1000

@@ -13,7 +13,7 @@ from ledger.audit.model.records import try_parse_object
 from ledger.audit.model.report import LevelReport
 from ledger.events.catalog import BY_WRITER, CRASH_ERRORS
 from ledger.events.commit import Policy
-from ledger.store.queries.inbox import AuditedCommand, UnmatchedEvent
+from ledger.store.inbox import AuditedCommand, UnmatchedEvent
 
 _OPEN, _DONE, _REFUSED = frozenset({"open"}), frozenset({"done"}), frozenset({"refused"})
 

@@ -11,7 +11,7 @@ from ledger.projections.errors import ProjectionError
 from ledger.projections.fold import Key
 from ledger.projections.ownership.documents import MemoryStore
 from ledger.projections.ownership.fold import FOLDED_KINDS, OWNERSHIP, fold_event
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 
 MAX_DEFAULT_EVENTS = 100_000
 """A longer log is checked only on request, because the rebuild takes many times longer than all other levels."""

@@ -20,7 +20,7 @@ from ledger.audit.verification.run_traces import RunTrace
 from ledger.events.catalog import OUTCOME_KINDS, StoredEvent
 from ledger.plan.artifact.checksum import encode_checksum_body
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import StoredArtifact, StoredOperation, StoredPlan
+from ledger.store.records import StoredArtifact, StoredOperation, StoredPlan
 
 _KEY_SIZE = 32
 _SUCCESSES = frozenset({"operation.applied", "operation.skipped"})

@@ -22,7 +22,7 @@ from ledger.events.catalog import StoredEvent
 from ledger.projections.fold import AppliedBatch, Fold, Key, Projection, State
 from ledger.projections.registry import PROJECTIONS
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 
 _MODULUS = 1 << 256
 _SUCCESSES = frozenset({"operation.applied", "operation.skipped"})

@@ -15,7 +15,7 @@ from ledger.events.approval_policy import ApprovalPolicy, ApprovalRules
 from ledger.plan.format.claims import ClaimChange
 from ledger.plan.format.model import PlannedOperation
 from ledger.projections.ownership.progress import iter_records
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 
 
 @dataclass(slots=True)

@@ -16,7 +16,7 @@ from ledger.events.catalog import StoredEvent
 from ledger.events.chain import BreakKind, ChainVerifier, event_hash
 from ledger.kafka.commit_message import Headers
 from ledger.kafka.event_message import UnreadableEventMessageError, decode_event
-from ledger.store.queries.records import MessageLocation
+from ledger.store.records import MessageLocation
 
 MAX_BREAKS = 100
 """Number of breaks listed per binding. Further breaks are only counted."""

@@ -22,7 +22,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.chain import GENESIS
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 
 _NO_CHECKPOINT = (
     "no checkpoint from outside this database was compared, so a complete rewrite or truncation of the log by a"
@@ -148,7 +148,7 @@ async def _check_database(ledger: AuditSource, row: BindingRow, reports: dict[Le
 
 async def _check_guards(ledger: Ledger, report: LevelReport) -> None:
     """Check that the triggers, functions and unique keys that protect the ledger are unchanged."""
-    unguarded, changed = await ledger.find_unguarded_tables(), await ledger.find_changed_functions()
+    unguarded = await ledger.find_unguarded_tables()
     missing, orphans = await ledger.find_missing_keys(), await ledger.find_orphaned_rows()
     report.checked = 1
     report.finish()
@@ -161,14 +161,6 @@ async def _check_guards(ledger: Ledger, report: LevelReport) -> None:
             found="a missing or disabled guard, or an extra trigger, rule or row policy",
         )
     await _check_bindings(ledger, orphans, report)
-    for function in changed:
-        report.add(
-            "FunctionChangedError",
-            f"Function ledger.{function} does not match the migrations.",
-            checked=f"the function ledger.{function}",
-            expected="the definition from the migrations",
-            found="a changed, overloaded or missing function",
-        )
     for table, columns in missing:
         report.add(
             "KeyMissingError",

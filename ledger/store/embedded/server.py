@@ -20,7 +20,6 @@ from platformdirs.unix import Unix
 from tenacity import AsyncRetrying, RetryError, retry_if_exception_type, stop_after_attempt, wait_exponential
 
 from ledger.core.cancellation import wait_unless_stopped
-from ledger.store.db.migrate import migrate, set_role_passwords
 from ledger.store.embedded.binaries import PostgresBinaries, choose_binaries, ensure_runnable, find_binaries
 from ledger.store.embedded.cluster import SUPERUSER, Cluster, choose_socket_folder
 from ledger.store.embedded.data_folder import DataFolder
@@ -31,6 +30,7 @@ from ledger.store.embedded.errors import (
     ServerStartError,
 )
 from ledger.store.embedded.system_account import ServerAccount, get_server_account
+from ledger.store.migrate import migrate, set_role_passwords
 
 DATABASE = "apply_ledger"
 ROLE_NAMES = {"writer": "ledger_writer", "projector": "ledger_projector", "reader": "ledger_reader"}

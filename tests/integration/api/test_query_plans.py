@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ledger.store.db.sql_files import get_query, get_sql_dir
+from ledger.store.sql_files import get_query, get_sql_dir
 from tests.support.ledgers.store import connection_to
 
 pytestmark = pytest.mark.integration
@@ -59,9 +59,9 @@ analyze ledger.inbox, ledger.intake_refusal;
 
 
 @pytest.mark.parametrize("filled", [False, True], ids=["empty", "filled"])
-async def test_list_queries_read_in_index_order(ledger_dsns: dict[str, str], filled: bool) -> None:
+async def test_list_queries_read_in_index_order(private_dsns: dict[str, str], filled: bool) -> None:
     """Empty tables matter too, because PostgreSQL caches the plan that it makes for them (ADR 0009)."""
-    async with connection_to(ledger_dsns["admin"]) as admin:
+    async with connection_to(private_dsns["admin"]) as admin:
         await admin.execute(FILL if filled else "select 1")
         await admin.execute("set enable_seqscan = off; set plan_cache_mode = force_generic_plan")
         for name, indexes in PAGES.items():
@@ -93,11 +93,11 @@ def _list_event_queries() -> list[str]:
     return [block.split("\n", 1)[0] for block in blocks if re.search(r"\bledger\.event\b", block)]
 
 
-async def test_no_query_scans_the_log(ledger_dsns: dict[str, str]) -> None:
+async def test_no_query_scans_the_log(private_dsns: dict[str, str]) -> None:
     """Sequential scans are enabled here, on a log that is long enough to make them expensive."""
     names = _list_event_queries()
     assert {"events", "hashed_events", "object_history", "recent_outcomes"} <= set(names)
-    async with connection_to(ledger_dsns["admin"]) as admin:
+    async with connection_to(private_dsns["admin"]) as admin:
         await admin.execute(EVENTS)
         await admin.execute("set plan_cache_mode = force_generic_plan")
         for name in names:

@@ -155,7 +155,7 @@ async def test_binding_omits_lease_owner(api: Served, recording: Recorder) -> No
 
 async def test_inbox_workers_and_refused_messages(api: Served, recording: Recorder) -> None:
     from ledger.core.errors import Finding
-    from ledger.store.queries.records import MessageLocation
+    from ledger.store.records import MessageLocation
 
     finding = Finding(
         code="NoJson",

@@ -27,9 +27,9 @@ async def record_two_runs(recording: Recorder) -> None:
 
 
 @pytest.fixture
-async def recording(ledger_dsns: dict[str, str]) -> AsyncIterator[Recorder]:
+async def recording(private_dsns: dict[str, str]) -> AsyncIterator[Recorder]:
     """Yield a recorder on a ledger that has two runs."""
-    async with recorder(ledger_dsns) as recorded:
+    async with recorder(private_dsns) as recorded:
         await record_two_runs(recorded)
         yield recorded
 

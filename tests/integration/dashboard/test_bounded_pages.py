@@ -10,7 +10,7 @@ import pytest
 
 from ledger.app.queries.objects import ObjectReader
 from ledger.app.tokens import Role
-from ledger.store.db.pool import Session
+from ledger.store.database import Session
 from ledger.web.dashboard import objects as object_pages
 from ledger.web.dashboard import workers as worker_pages
 from tests.support.ledgers.dashboard_scenario import OBJECT_PAGES

@@ -21,7 +21,7 @@ from ledger.core.text import escape_text
 from ledger.events.catalog import NewEvent, PlanSealed, new_event
 from ledger.plan.format.canonical import object_key
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 from ledger.web.dashboard import events as event_pages
 from ledger.web.dashboard import inbox as inbox_pages
 from ledger.web.dashboard import objects as object_pages

@@ -14,7 +14,7 @@ from ledger.app.submit import Submitter
 from ledger.app.tokens import Role
 from ledger.events.catalog import Body, NewEvent, OperationApplied, OperationFailed, RunEnded, new_event
 from ledger.store.ledger import ApiLedger
-from ledger.store.queries.records import CommandState, InFlight
+from ledger.store.records import CommandState, InFlight
 from tests.support.ledgers.events import BRANCH, URL
 from tests.support.ledgers.inbox_scenario import record_inbox_scenario
 from tests.support.ledgers.recorded_runs import BINDING, RecordedPlan, Recorder, make_plan, recorder

@@ -16,7 +16,7 @@ from consumers.relay.topic_reader import read_topic
 from ledger.audit.verification.topic import TopicAudit
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import StoredEvent
-from ledger.store.errors import AlarmError, RelayFencedError, RelayHeldError
+from ledger.store.errors import FencedError, IntegrityError, LeaseHeldError
 from ledger.store.ledger import Ledger
 from tests.support.kafka.commit_topic import CommitTopic
 from tests.support.kafka.relay import list_relay_cursors
@@ -206,20 +206,20 @@ async def test_g08_claim_is_exclusive_and_cursor_only_advances(inbox: Ledger) ->
     first = await inbox.claim_relay(binding_id, "events", owner="one", ttl=60.0)
     assert (first.epoch, first.position, first.hash) == (1, 0, bytes(32))
     assert await inbox.claim_relay(binding_id, "events", owner="one", ttl=60.0) == first
-    with pytest.raises(RelayHeldError):
+    with pytest.raises(LeaseHeldError):
         await inbox.claim_relay(binding_id, "events", owner="two", ttl=60.0)
     await inbox.advance_relay(first, position=2, hash_=events[1].hash, ttl=60.0)
     for position, hash_ in ((1, events[0].hash), (3, events[1].hash), (4, events[2].hash), (0, bytes(32))):
-        with pytest.raises(AlarmError, check=lambda error: error.sqlstate == "LG027"):
+        with pytest.raises(IntegrityError, check=lambda error: error.sqlstate == "LG027"):
             await inbox.advance_relay(first, position=position, hash_=hash_, ttl=60.0)
     await inbox.release_relay(first)
     await inbox.release_relay(first)
-    with pytest.raises(RelayFencedError):
+    with pytest.raises(FencedError):
         await inbox.advance_relay(first, position=3, hash_=events[2].hash, ttl=60.0)
 
     second = await inbox.claim_relay(binding_id, "events", owner="two", ttl=60.0)
     assert (second.epoch, second.position, second.hash) == (2, 2, events[1].hash)
-    with pytest.raises(RelayFencedError):
+    with pytest.raises(FencedError):
         await inbox.advance_relay(first, position=3, hash_=events[2].hash, ttl=60.0)
     await inbox.release_relay(first)
     await inbox.advance_relay(second, position=3, hash_=events[2].hash, ttl=60.0)

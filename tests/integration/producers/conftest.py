@@ -40,7 +40,7 @@ async def app(
     sandbox: RunningSandbox, postgres18_ledger_dsns: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[Application]:
     monkeypatch.chdir(tmp_path)
-    for module in ("ledger.store.db.pool", "ledger.store.writer"):  # Test clusters run without fsync.
+    for module in ("ledger.store.database", "ledger.store.writer"):  # Test clusters run without fsync.
         monkeypatch.setattr(f"{module}.check_server", AsyncMock())
     for name, value in {
         "APPLY_LEDGER_DSN": postgres18_ledger_dsns["writer"],

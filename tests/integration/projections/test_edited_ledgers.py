@@ -22,14 +22,14 @@ LATER = DestinationBinding(url="https://later.example", branch="main")
 
 
 @pytest.fixture
-async def recording(ledger_dsns: dict[str, str]) -> AsyncIterator[Recorder]:
-    async with recorder(ledger_dsns) as recorded:
+async def recording(private_dsns: dict[str, str]) -> AsyncIterator[Recorder]:
+    async with recorder(private_dsns) as recorded:
         yield recorded
 
 
 @pytest.fixture
-async def store(ledger_dsns: dict[str, str]) -> AsyncIterator[ProjectionStore]:
-    async with await ProjectionStore.open(ledger_dsns["projector"], allow_unsafe_fsync=True) as opened:
+async def store(private_dsns: dict[str, str]) -> AsyncIterator[ProjectionStore]:
+    async with await ProjectionStore.open(private_dsns["projector"], allow_unsafe_fsync=True) as opened:
         yield opened
 
 
@@ -45,11 +45,11 @@ async def _edit(dsns: dict[str, str], statement: str) -> None:
 
 @pytest.mark.rules("G9")
 async def test_g09_drift_does_not_block_other_bindings(
-    recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str]
+    recording: Recorder, store: ProjectionStore, private_dsns: dict[str, str]
 ) -> None:
     await recording.whole_run(make_plan("run-1"))
     await store.catch_up()
-    await _edit(ledger_dsns, "update ledger.projection_cursor set hash = decode(repeat('ab', 32), 'hex')")
+    await _edit(private_dsns, "update ledger.projection_cursor set hash = decode(repeat('ab', 32), 'hex')")
     later = make_commit(make_plan("later")).model_copy(update={"binding": LATER})
     healthy = await recording.ledger.register_binding(LATER)
     await recording.ledger.submit_commit(healthy, later)
@@ -65,11 +65,11 @@ async def test_g09_drift_does_not_block_other_bindings(
 
 @pytest.mark.rules("G9", "G11")
 async def test_g11_malformed_document_is_identified(
-    recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str]
+    recording: Recorder, store: ProjectionStore, private_dsns: dict[str, str]
 ) -> None:
     await recording.whole_run(make_plan("run-1"))
     await store.catch_up()
-    await _edit(ledger_dsns, """update ledger.projection_document set document = '{"position": "many"}'""")
+    await _edit(private_dsns, """update ledger.projection_document set document = '{"position": "many"}'""")
 
     with pytest.raises(UnreadableDocumentError, match="apply-ledger rebuild") as exc_info:
         await get_run_summary(store, recording.binding_id, "run-1")
@@ -78,21 +78,21 @@ async def test_g11_malformed_document_is_identified(
 
 
 @pytest.mark.rules("G8", "G11")
-async def test_g11_malformed_commit_is_identified(recording: Recorder, ledger_dsns: dict[str, str]) -> None:
+async def test_g11_malformed_commit_is_identified(recording: Recorder, private_dsns: dict[str, str]) -> None:
     await recording.commit(make_plan("run-1"))
-    await _edit(ledger_dsns, """update ledger.inbox set body = '{"commit_id": 5}'""")
+    await _edit(private_dsns, """update ledger.inbox set body = '{"commit_id": 5}'""")
 
-    async with await ApiLedger.open(ledger_dsns["reader"], allow_unsafe_fsync=True) as served:
+    async with await ApiLedger.open(private_dsns["reader"], allow_unsafe_fsync=True) as served:
         with pytest.raises(UnreadableValueError, match=r"run-1.*apply-ledger verify"):
             await served.get_committed_run(recording.binding_id, "run-1")
 
 
 @pytest.mark.rules("G8", "G11")
 async def test_g08_out_of_range_timestamp_is_reported(
-    recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str]
+    recording: Recorder, store: ProjectionStore, private_dsns: dict[str, str]
 ) -> None:
     await recording.commit(make_plan("run-1"))
-    await _edit(ledger_dsns, "update ledger.event set recorded_at = '20000-01-01' where position = 1")
+    await _edit(private_dsns, "update ledger.event set recorded_at = '20000-01-01' where position = 1")
 
     with pytest.raises(UnreadableValueError, match="apply-ledger verify"):
         await store.catch_up()

@@ -82,15 +82,15 @@ class Scenario:
 
 
 @pytest.fixture
-async def scenario(ledger_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Scenario]:
+async def scenario(private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Scenario]:
     monkeypatch.setattr("ledger.projections.ownership.progress.BATCH_SIZE", 2)
     monkeypatch.setattr("ledger.store.ownership._EVENTS_PER_TRANSACTION", 2)
     monkeypatch.setattr("ledger.store.ownership.PAGE_SIZE", 2)
-    monkeypatch.setattr("ledger.store.queries.plans._CHUNK_LINES", 2)
+    monkeypatch.setattr("ledger.store.plans._CHUNK_LINES", 2)
     async with (
-        recorder(ledger_dsns) as recording,
-        await ProjectionStore.open(ledger_dsns["projector"], allow_unsafe_fsync=True) as store,
-        await Ledger.open(ledger_dsns["reader"], connections=1, allow_unsafe_fsync=True) as reader,
+        recorder(private_dsns) as recording,
+        await ProjectionStore.open(private_dsns["projector"], allow_unsafe_fsync=True) as store,
+        await Ledger.open(private_dsns["reader"], connections=1, allow_unsafe_fsync=True) as reader,
     ):
         yield Scenario(recording, store, reader)
 
@@ -152,7 +152,9 @@ async def test_plan_without_claims_owns_what_it_writes(scenario: Scenario) -> No
 
 
 @pytest.mark.rules("G9")
-async def test_precedence_transfer_and_release_survive_rebuild(scenario: Scenario, ledger_dsns: dict[str, str]) -> None:
+async def test_precedence_transfer_and_release_survive_rebuild(
+    scenario: Scenario, private_dsns: dict[str, str]
+) -> None:
     await scenario.run("a", tag("red", color="1"), tag("blue"), tag("green"))
     await scenario.recording.writer.append(scenario.recording.lease, [B_FIRST])
     await scenario.run("b", claims=[claim("red", color="2")])
@@ -162,7 +164,7 @@ async def test_precedence_transfer_and_release_survive_rebuild(scenario: Scenari
     assert [owned.created_by for owned in objects.values()] == ["c"] * 3
     await scenario.transfer("b", None)
     assert (await scenario.read())[RED].owners == {"name": "c", "color": "c"}
-    *_, result = await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True)
+    *_, result = await rebuild(private_dsns["projector"], allow_unsafe_fsync=True)
     assert (result.projection, result.equal) == ("ownership/1", True)
 
 
@@ -186,13 +188,13 @@ async def test_repeats_count_consecutive_runs_that_changed_the_field(scenario: S
 
 
 async def test_read_refolds_nothing_and_refuses_foreign_cursor(
-    scenario: Scenario, ledger_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
+    scenario: Scenario, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await scenario.run("a", tag("red"))
     await scenario.read()
     monkeypatch.delattr("ledger.store.ownership.fold_event")
     assert list(await scenario.read()) == [RED]
-    async with connection_to(ledger_dsns["projector"]) as connection:
+    async with connection_to(private_dsns["projector"]) as connection:
         await connection.execute("update ledger.projection_cursor set position = position + 9")
     with pytest.raises(ProjectionDriftedError):
         await scenario.reader.read_ownership(1)
@@ -200,7 +202,7 @@ async def test_read_refolds_nothing_and_refuses_foreign_cursor(
 
 @pytest.mark.rules("G9")
 async def test_verify_finds_edited_owner(
-    scenario: Scenario, ledger_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
+    scenario: Scenario, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def verify(ownership: bool = False) -> Status:
         return (await verify_binding(scenario.reader, BINDING, ownership=ownership)).get_level(Level.OWNERSHIP).status
@@ -208,12 +210,12 @@ async def test_verify_finds_edited_owner(
     await scenario.run("netbox", tag("red"))
     await scenario.read()
     assert await verify() is Status.PASSED
-    async with connection_to(ledger_dsns["projector"]) as connection:
+    async with connection_to(private_dsns["projector"]) as connection:
         await connection.execute("update ledger.projection_document set document = replace(document, 'netbox', 'eve')")
     assert await verify() is Status.FAILED
     monkeypatch.setattr("ledger.audit.verification.ownership.MAX_DEFAULT_EVENTS", 1)
     assert (await verify(), await verify(ownership=True)) == (Status.NOT_CHECKED, Status.FAILED)
-    await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True)
+    await rebuild(private_dsns["projector"], allow_unsafe_fsync=True)
     assert await verify(ownership=True) is Status.PASSED
 
 

@@ -22,14 +22,14 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.fixture
-async def recording(ledger_dsns: dict[str, str]) -> AsyncIterator[Recorder]:
-    async with recorder(ledger_dsns) as recorded:
+async def recording(private_dsns: dict[str, str]) -> AsyncIterator[Recorder]:
+    async with recorder(private_dsns) as recorded:
         yield recorded
 
 
 @pytest.fixture
-async def store(ledger_dsns: dict[str, str]) -> AsyncIterator[ProjectionStore]:
-    async with await ProjectionStore.open(ledger_dsns["projector"], allow_unsafe_fsync=True) as opened:
+async def store(private_dsns: dict[str, str]) -> AsyncIterator[ProjectionStore]:
+    async with await ProjectionStore.open(private_dsns["projector"], allow_unsafe_fsync=True) as opened:
         yield opened
 
 
@@ -84,7 +84,7 @@ async def test_g03_stored_summary_matches_event_fold(recording: Recorder, store:
 
 @pytest.mark.rules("G3", "G6")
 async def test_g03_run_list_counts_match_summaries(
-    recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str]
+    recording: Recorder, store: ProjectionStore, private_dsns: dict[str, str]
 ) -> None:
     await _record_runs(recording)
     retried = make_plan("run-4", creates=3, deletes=0)
@@ -99,7 +99,7 @@ async def test_g03_run_list_counts_match_summaries(
     await recording.outcome(retried, 2, "failed")
     await store.catch_up()
 
-    async with await ApiLedger.open(ledger_dsns["reader"], allow_unsafe_fsync=True) as ledger:
+    async with await ApiLedger.open(private_dsns["reader"], allow_unsafe_fsync=True) as ledger:
         lines = [row.line for row in await ledger.list_runs(before=None, limit=10) if row.line]
 
     assert [line.run_id for line in lines] == ["run-4", "run-3", "run-2", "run-1"]
@@ -115,25 +115,25 @@ async def test_g03_run_list_counts_match_summaries(
 @pytest.mark.rules("G9")
 @pytest.mark.parametrize("page_size", [1, 3, 2000])
 async def test_g09_recomputed_documents_are_identical(
-    recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str], page_size: int
+    recording: Recorder, store: ProjectionStore, private_dsns: dict[str, str], page_size: int
 ) -> None:
     await _record_runs(recording)
     processed = await store.catch_up()
-    live = await _read_table(ledger_dsns["reader"])
+    live = await _read_table(private_dsns["reader"])
     assert processed > 0
     assert live
 
-    await _execute(ledger_dsns["projector"], "delete from ledger.projection_document")
-    await _execute(ledger_dsns["projector"], "delete from ledger.projection_cursor")
+    await _execute(private_dsns["projector"], "delete from ledger.projection_document")
+    await _execute(private_dsns["projector"], "delete from ledger.projection_cursor")
     assert await store.catch_up(page_size=page_size) == processed
 
-    assert await _read_table(ledger_dsns["reader"]) == live
+    assert await _read_table(private_dsns["reader"]) == live
     assert await store.catch_up() == 0
 
 
 @pytest.mark.rules("G9")
 async def test_g09_incremental_update_equals_rebuild(
-    recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str]
+    recording: Recorder, store: ProjectionStore, private_dsns: dict[str, str]
 ) -> None:
     plan = make_plan("run-1")
     await recording.commit(plan)
@@ -146,7 +146,7 @@ async def test_g09_incremental_update_equals_rebuild(
     await recording.ended(plan, "run.applied")
     await store.catch_up()
 
-    results = await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True)
+    results = await rebuild(private_dsns["projector"], allow_unsafe_fsync=True)
 
     assert [(result.projection, result.equal) for result in results] == [
         ("runs/1", True),
@@ -155,16 +155,16 @@ async def test_g09_incremental_update_equals_rebuild(
         ("ownership/1", True),
     ]
     assert all(result.digest == result.live_digest and result.documents > 0 for result in results)
-    assert {row["slot"] for row in await _read_table(ledger_dsns["reader"])} == {"live"}
-    assert len(await _read_table(ledger_dsns["reader"], "projection_cursor")) == len(PROJECTIONS)
+    assert {row["slot"] for row in await _read_table(private_dsns["reader"])} == {"live"}
+    assert len(await _read_table(private_dsns["reader"], "projection_cursor")) == len(PROJECTIONS)
 
 
 @pytest.mark.rules("G9")
-async def test_g09_rebuild_is_deterministic(recording: Recorder, ledger_dsns: dict[str, str]) -> None:
+async def test_g09_rebuild_is_deterministic(recording: Recorder, private_dsns: dict[str, str]) -> None:
     await _record_runs(recording)
 
-    first = await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True, page_size=2)
-    second = await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True)
+    first = await rebuild(private_dsns["projector"], allow_unsafe_fsync=True, page_size=2)
+    second = await rebuild(private_dsns["projector"], allow_unsafe_fsync=True)
 
     assert [result.equal for result in first] == [None] * len(PROJECTIONS), "there was nothing to compare with"
     assert [result.equal for result in second] == [True] * len(PROJECTIONS)
@@ -173,17 +173,17 @@ async def test_g09_rebuild_is_deterministic(recording: Recorder, ledger_dsns: di
 
 @pytest.mark.rules("G9")
 async def test_g09_rebuild_replaces_edited_projection(
-    recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str]
+    recording: Recorder, store: ProjectionStore, private_dsns: dict[str, str]
 ) -> None:
     await _record_runs(recording)
     await store.catch_up()
-    original = await _read_table(ledger_dsns["reader"])
+    original = await _read_table(private_dsns["reader"])
     await _execute(
-        ledger_dsns["projector"],
+        private_dsns["projector"],
         "update ledger.projection_document set document = replace(document, 'unknown', 'applied') where item <> ''",
     )
 
-    results = await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True)
+    results = await rebuild(private_dsns["projector"], allow_unsafe_fsync=True)
 
     assert [(result.projection, result.equal) for result in results] == [
         ("runs/1", False),
@@ -191,12 +191,12 @@ async def test_g09_rebuild_replaces_edited_projection(
         ("bindings/1", True),
         ("ownership/1", True),
     ]
-    assert await _read_table(ledger_dsns["reader"]) == original
+    assert await _read_table(private_dsns["reader"]) == original
 
 
 @pytest.mark.rules("G9")
 async def test_g09_crash_before_commit_rolls_back_cursor(
-    recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
+    recording: Recorder, store: ProjectionStore, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await _record_runs(recording)
 
@@ -208,25 +208,25 @@ async def test_g09_crash_before_commit_rolls_back_cursor(
         # The cursor has already moved within the transaction.
         with pytest.raises(KeyboardInterrupt):
             await store.catch_up()
-    assert await _read_table(ledger_dsns["reader"]) == []
+    assert await _read_table(private_dsns["reader"]) == []
 
     await store.catch_up()
-    assert [result.equal for result in await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True)] == [
+    assert [result.equal for result in await rebuild(private_dsns["projector"], allow_unsafe_fsync=True)] == [
         True
     ] * len(PROJECTIONS)
 
 
 @pytest.mark.rules("G9", "G3")
 async def test_g09_concurrent_projectors_process_events_once(
-    recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str]
+    recording: Recorder, store: ProjectionStore, private_dsns: dict[str, str]
 ) -> None:
     await _record_runs(recording)
-    async with await ProjectionStore.open(ledger_dsns["projector"], allow_unsafe_fsync=True) as other:
+    async with await ProjectionStore.open(private_dsns["projector"], allow_unsafe_fsync=True) as other:
         processed = await asyncio.gather(store.catch_up(page_size=1), other.catch_up(page_size=1))
 
     head = (await recording.ledger.list_bindings())[0].head_position
     assert sum(processed) == head * len(PROJECTIONS)
-    assert [result.equal for result in await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True)] == [
+    assert [result.equal for result in await rebuild(private_dsns["projector"], allow_unsafe_fsync=True)] == [
         True
     ] * len(PROJECTIONS)
 
@@ -250,18 +250,18 @@ async def test_g09_stale_cursor_raises_collision(
 
 @pytest.mark.rules("G8", "G9")
 async def test_g09_cursor_hash_mismatch_raises_drift(
-    recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str]
+    recording: Recorder, store: ProjectionStore, private_dsns: dict[str, str]
 ) -> None:
     await _record_runs(recording)
     await store.catch_up()
     await _execute(
-        ledger_dsns["projector"], "update ledger.projection_cursor set hash = decode(repeat('ab', 32), 'hex')"
+        private_dsns["projector"], "update ledger.projection_cursor set hash = decode(repeat('ab', 32), 'hex')"
     )
 
     with pytest.raises(ProjectionDriftedError, match="apply-ledger verify"):
         await store.catch_up()
 
-    await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True)
+    await rebuild(private_dsns["projector"], allow_unsafe_fsync=True)
     assert await store.catch_up() == 0
 
 
@@ -272,20 +272,20 @@ async def test_g09_cursor_hash_mismatch_raises_drift(
     ids=["a gap", "a broken link"],
 )
 async def test_g09_broken_chain_raises_drift(
-    recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str], statement: str
+    recording: Recorder, store: ProjectionStore, private_dsns: dict[str, str], statement: str
 ) -> None:
     await _record_runs(recording)
-    await _execute(ledger_dsns["admin"], "alter table ledger.event disable trigger all")
-    await _execute(ledger_dsns["admin"], statement)
+    await _execute(private_dsns["admin"], "alter table ledger.event disable trigger all")
+    await _execute(private_dsns["admin"], statement)
 
     with pytest.raises(ProjectionDriftedError, match="event 4"):
         await store.catch_up()
-    assert await _read_table(ledger_dsns["reader"]) == []
+    assert await _read_table(private_dsns["reader"]) == []
 
 
 @pytest.mark.rules("G9")
 async def test_g09_rebuild_catches_up_with_live_projection(
-    recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
+    recording: Recorder, store: ProjectionStore, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await _record_runs(recording)
     await store.catch_up()
@@ -302,19 +302,19 @@ async def test_g09_rebuild_catches_up_with_live_projection(
         return reached
 
     monkeypatch.setattr(ProjectionStore, "follow", follow_and_append)
-    results = await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True)
+    results = await rebuild(private_dsns["projector"], allow_unsafe_fsync=True)
 
     assert appends == 2
     assert [result.equal for result in results] == [True] * len(PROJECTIONS)
     assert results[0].position == (await recording.ledger.list_bindings())[0].head_position
 
 
-async def test_concurrent_rebuild_is_rejected(recording: Recorder, ledger_dsns: dict[str, str]) -> None:
-    connection = await asyncpg.connect(ledger_dsns["projector"])
+async def test_concurrent_rebuild_is_rejected(recording: Recorder, private_dsns: dict[str, str]) -> None:
+    connection = await asyncpg.connect(private_dsns["projector"])
     try:
         await connection.execute("select pg_advisory_lock(hashtextextended('ledger.projection_rebuild', 0))")
         with pytest.raises(RebuildBusyError):
-            await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True)
+            await rebuild(private_dsns["projector"], allow_unsafe_fsync=True)
     finally:
         await connection.close()
 
@@ -328,25 +328,25 @@ async def test_concurrent_rebuild_is_rejected(recording: Recorder, ledger_dsns: 
         "delete from ledger.event",
         "truncate ledger.event",
         "update ledger.binding set head_position = 0",
-        "select ledger.register_binding_v1('http://x', 'y')",
+        "select ledger.register_binding('http://x', 'y')",
         "truncate ledger.projection_document",
         "create table ledger.mine (n int)",
     ],
 )
 async def test_g08_projector_role_can_only_change_projections(
-    recording: Recorder, ledger_dsns: dict[str, str], statement: str
+    recording: Recorder, private_dsns: dict[str, str], statement: str
 ) -> None:
     with pytest.raises(asyncpg.InsufficientPrivilegeError):
-        await _execute(ledger_dsns["projector"], statement)
+        await _execute(private_dsns["projector"], statement)
 
 
 @pytest.mark.parametrize("role", ["reader", "writer"])
 async def test_other_roles_can_only_read_projections(
-    recording: Recorder, ledger_dsns: dict[str, str], role: str
+    recording: Recorder, private_dsns: dict[str, str], role: str
 ) -> None:
-    assert await _read_table(ledger_dsns[role]) == []
+    assert await _read_table(private_dsns[role]) == []
     with pytest.raises(asyncpg.InsufficientPrivilegeError):
-        await _execute(ledger_dsns[role], "delete from ledger.projection_cursor")
+        await _execute(private_dsns[role], "delete from ledger.projection_cursor")
 
 
 @pytest.mark.rules("G9")

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 import pytest
 
 from ledger.store.ledger import Ledger
-from ledger.store.queries.syncs import SyncTarget
+from ledger.store.syncs import SyncTarget
 
 pytestmark = pytest.mark.integration
 
@@ -18,9 +18,9 @@ TARGET = SyncTarget("tags", "http://infrahub", "main")
 
 
 @pytest.fixture
-async def ledger(ledger_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
+async def ledger(private_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
     """Yield a ledger with a schedule that has missed many passes."""
-    async with await Ledger.open(ledger_dsns["writer"], allow_unsafe_fsync=True) as opened:
+    async with await Ledger.open(private_dsns["writer"], allow_unsafe_fsync=True) as opened:
         await opened.declare_schedule("tags", TARGET, "* * * * *", PAST)
         yield opened
 

@@ -8,20 +8,20 @@ from typing import Any
 import pytest
 
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import Lease
+from ledger.store.records import Lease
 from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import BINDING, claim, connection_to, open_writer
 
 
 @pytest.fixture
-async def ledger(ledger_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
-    async with await Ledger.open(ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger:
+async def ledger(private_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
+    async with await Ledger.open(private_dsns["writer"], allow_unsafe_fsync=True) as ledger:
         yield ledger
 
 
 @pytest.fixture
-async def admin(ledger_dsns: dict[str, str]) -> AsyncIterator[Any]:
-    async with connection_to(ledger_dsns["admin"]) as connection:
+async def admin(private_dsns: dict[str, str]) -> AsyncIterator[Any]:
+    async with connection_to(private_dsns["admin"]) as connection:
         yield connection
 
 
@@ -31,8 +31,8 @@ async def binding_id(ledger: Ledger) -> int:
 
 
 @pytest.fixture
-async def writer(ledger_dsns: dict[str, str]) -> AsyncIterator[WriterStore]:
-    async with open_writer(ledger_dsns["writer"]) as store:
+async def writer(private_dsns: dict[str, str]) -> AsyncIterator[WriterStore]:
+    async with open_writer(private_dsns["writer"]) as store:
         yield store
 
 

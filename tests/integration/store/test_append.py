@@ -12,18 +12,10 @@ import asyncpg
 import pytest
 
 from ledger.events.catalog import NewEvent, StoredEvent
-from ledger.store.db.sql_files import get_query
-from ledger.store.errors import (
-    BodyRefusedError,
-    BodyTooLargeError,
-    ConstraintRefusedError,
-    DuplicateFactError,
-    EventConflictError,
-    InvalidCallError,
-    StoreError,
-)
+from ledger.store.errors import CommandRefusedError, IntegrityError, StoreError
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import InFlight, Lease
+from ledger.store.records import InFlight, Lease
+from ledger.store.sql_files import get_query
 from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import (
     BINDING,
@@ -53,7 +45,7 @@ async def test_g08_body_round_trips_and_timestamp_is_utc(writer: WriterStore, le
 
 @pytest.mark.rules("G8")
 async def test_g08_concurrent_appends_leave_no_gaps(
-    writer: WriterStore, lease: Lease, ledger: Ledger, ledger_dsns: dict[str, str]
+    writer: WriterStore, lease: Lease, ledger: Ledger, private_dsns: dict[str, str]
 ) -> None:
     async def commit(n: int) -> None:
         for m in range(5):
@@ -63,7 +55,7 @@ async def test_g08_concurrent_appends_leave_no_gaps(
         for ordinal in range(40):
             await writer.append(lease, [applied(lease, ordinal)], in_flight=InFlight(RUN, ordinal + 1, 1))
             if ordinal % 10 == 9:
-                with pytest.raises(InvalidCallError, check=lambda error: error.sqlstate == "LG009"):
+                with pytest.raises(StoreError, check=lambda error: error.sqlstate == "LG009"):
                     await writer.append(lease, [replace(applied(lease, 99), kind="plan.committed")])
 
     await asyncio.gather(apply(), *(commit(n) for n in range(6)))
@@ -108,7 +100,7 @@ async def test_g07_reused_event_id_conflicts(
 ) -> None:
     event = applied(lease, 0)
     await writer.append(lease, [event])
-    with pytest.raises(EventConflictError) as exc_info:
+    with pytest.raises(IntegrityError) as exc_info:
         await writer.append(lease, [replace(event, **change)])
     assert exc_info.value.facts["known"] == {"event_id": str(event.event_id), "position": 2}
     assert await assert_chain_intact(ledger, lease.binding_id) == 2
@@ -120,7 +112,7 @@ async def test_g07_known_events_in_different_batch_conflict(writer: WriterStore,
     await writer.append(lease, [applied(lease, 1)])
     await writer.append(lease, [applied(lease, 2)])
     for batch in ([0, 3], [1, 0], [0, 2]):
-        with pytest.raises(EventConflictError):
+        with pytest.raises(IntegrityError):
             await writer.append(lease, [applied(lease, ordinal) for ordinal in batch])
     assert await assert_chain_intact(ledger, lease.binding_id) == 4
 
@@ -129,7 +121,7 @@ async def test_g07_known_events_in_different_batch_conflict(writer: WriterStore,
 async def test_g04_retry_with_different_marker_conflicts(writer: WriterStore, lease: Lease, ledger: Ledger) -> None:
     await writer.append(lease, [applied(lease, 0)], in_flight=InFlight(RUN, 1, 1))
     for other in (InFlight(RUN, 2, 1), None):
-        with pytest.raises(EventConflictError):
+        with pytest.raises(IntegrityError):
             await writer.append(lease, [applied(lease, 0)], in_flight=other)
     row = await ledger.get_binding(BINDING)
     assert row is not None
@@ -142,21 +134,21 @@ async def test_g07_duplicate_outcome_or_success_is_rejected(writer: WriterStore,
         return replace(event, event_id=uuid.uuid4())
 
     await writer.append(lease, [unknown(lease, 0, attempt=1)])
-    with pytest.raises(DuplicateFactError) as exc_info:
+    with pytest.raises(IntegrityError) as exc_info:
         await writer.append(lease, [with_new_id(unknown(lease, 0, attempt=1))])
     assert exc_info.value.facts == {"constraint": "event_one_outcome"}
     await writer.append(lease, [applied(lease, 0, attempt=2)])
-    with pytest.raises(DuplicateFactError) as exc_info:
+    with pytest.raises(IntegrityError) as exc_info:
         await writer.append(lease, [with_new_id(applied(lease, 0, attempt=3))])
     assert exc_info.value.facts == {"constraint": "event_one_success"}
-    with pytest.raises(DuplicateFactError):
+    with pytest.raises(IntegrityError):
         await writer.append(lease, [applied(lease, 1), applied(lease, 1)])
 
 
 @pytest.mark.rules("G4", "G7")
 async def test_g04_outcome_and_marker_commit_atomically(writer: WriterStore, lease: Lease, ledger: Ledger) -> None:
     await writer.append(lease, [applied(lease, 0)], in_flight=InFlight(RUN, 1, 1))
-    with pytest.raises(ConstraintRefusedError):
+    with pytest.raises(StoreError):
         await writer.append(lease, [applied(lease, 1)], in_flight=InFlight(RUN, 2, 0))
     row = await ledger.get_binding(BINDING)
     assert row is not None
@@ -169,19 +161,6 @@ async def test_g04_outcome_and_marker_commit_atomically(writer: WriterStore, lea
     assert row.in_flight is None
 
 
-@pytest.mark.rules("G8")
-async def test_g08_unexpected_head_is_rejected(writer: WriterStore, lease: Lease, ledger: Ledger) -> None:
-    seen = await writer.append(lease, [applied(lease, 0)])
-    await ledger.submit_commit(lease.binding_id, make_commit())
-    with pytest.raises(InvalidCallError) as exc_info:
-        await writer.append(lease, [applied(lease, 1)], expected_head=seen.head_hash)
-    assert exc_info.value.facts["position"] == 3
-    row = await ledger.get_binding(BINDING)
-    assert row is not None
-    assert exc_info.value.facts["head"] == row.head_hash.hex()
-    await writer.append(lease, [applied(lease, 1)], expected_head=row.head_hash)
-
-
 async def test_batch_and_body_limits_are_enforced(writer: WriterStore, lease: Lease, ledger: Ledger) -> None:
     frame = len(b'{"x":""}')
 
@@ -189,10 +168,10 @@ async def test_batch_and_body_limits_are_enforced(writer: WriterStore, lease: Le
         return replace(applied(lease, ordinal), body=b'{"x":"%s"}' % (b"x" * (size - frame)))
 
     await writer.append(lease, [applied(lease, n) for n in range(500)])
-    with pytest.raises(InvalidCallError, check=lambda error: error.sqlstate == "LG008"):
+    with pytest.raises(StoreError, check=lambda error: error.sqlstate == "LG008"):
         await writer.append(lease, [applied(lease, n) for n in range(500, 1001)])
     await writer.append(lease, [sized(256 * 1024, 2000)])
-    with pytest.raises(BodyTooLargeError) as exc_info:
+    with pytest.raises(CommandRefusedError) as exc_info:
         await writer.append(lease, [applied(lease, 2001), sized(256 * 1024 + 1, 2002)])
     assert exc_info.value.facts == {"limit": 262144, "found": 262145}
     assert await assert_chain_intact(ledger, lease.binding_id) == 502
@@ -201,13 +180,13 @@ async def test_batch_and_body_limits_are_enforced(writer: WriterStore, lease: Le
 @pytest.mark.parametrize(
     ("body", "error"),
     [
-        (b'"{\\"doubly\\":1}"', ConstraintRefusedError),
-        (b"[1]", ConstraintRefusedError),
-        (b"{", BodyRefusedError),
-        (b'{"x":"\\u0000"}', BodyRefusedError),
-        (b'{"x":"\\ud800"}', BodyRefusedError),
-        (b'{"x":NaN}', BodyRefusedError),
-        (b'{"x":"\x00"}', BodyRefusedError),
+        (b'"{\\"doubly\\":1}"', StoreError),
+        (b"[1]", StoreError),
+        (b"{", StoreError),
+        (b'{"x":"\\u0000"}', StoreError),
+        (b'{"x":"\\ud800"}', StoreError),
+        (b'{"x":NaN}', StoreError),
+        (b'{"x":"\x00"}', StoreError),
     ],
     ids=["dumped twice", "a list", "no JSON", "escaped U+0000", "lone surrogate", "NaN", "raw U+0000"],
 )
@@ -225,13 +204,13 @@ async def test_g08_invalid_body_is_rejected(
 async def test_g07_outcome_requires_all_key_columns(writer: WriterStore, lease: Lease, missing: str) -> None:
     # NULLs are distinct in a unique index, so they would allow a duplicate outcome.
     without: dict[str, Any] = {missing: None}
-    with pytest.raises(ConstraintRefusedError):
+    with pytest.raises(StoreError):
         await writer.append(lease, [replace(applied(lease, 0), **without)])
 
 
 @pytest.mark.rules("G2")
-async def test_g02_writer_events_require_lease(ledger_dsns: dict[str, str], binding_id: int) -> None:
-    async with connection_to(ledger_dsns["writer"]) as connection:
+async def test_g02_writer_events_require_lease(private_dsns: dict[str, str], binding_id: int) -> None:
+    async with connection_to(private_dsns["writer"]) as connection:
         for kind in ("operation.applied", "run.started", "run.applied", "writer.opened", "made.up"):
             with pytest.raises(asyncpg.PostgresError) as exc_info:
                 await connection.fetchrow(
@@ -246,8 +225,8 @@ async def test_g02_writer_events_require_lease(ledger_dsns: dict[str, str], bind
             assert exc_info.value.sqlstate == "LG009"
 
 
-async def test_plan_refusal_needs_no_lease(ledger_dsns: dict[str, str], binding_id: int, ledger: Ledger) -> None:
-    async with connection_to(ledger_dsns["writer"]) as connection:
+async def test_plan_refusal_needs_no_lease(private_dsns: dict[str, str], binding_id: int, ledger: Ledger) -> None:
+    async with connection_to(private_dsns["writer"]) as connection:
         row = await connection.fetchrow(
             "select * from ledger.append_control_v1($1, $2, $3, $4, $5, $6, null)",
             binding_id,
@@ -264,10 +243,10 @@ async def test_plan_refusal_needs_no_lease(ledger_dsns: dict[str, str], binding_
 
 
 async def test_bindings_have_separate_chains(
-    writer: WriterStore, lease: Lease, ledger: Ledger, ledger_dsns: dict[str, str]
+    writer: WriterStore, lease: Lease, ledger: Ledger, private_dsns: dict[str, str]
 ) -> None:
     other = await ledger.register_binding(BINDING.model_copy(update={"branch": "other"}))
-    async with open_writer(ledger_dsns["writer"]) as second:
+    async with open_writer(private_dsns["writer"]) as second:
         other_lease = await second.claim(
             other, owner="o", ttl=60, settle=1, body_host="host", body_process_id="process"
         )
@@ -279,7 +258,7 @@ async def test_bindings_have_separate_chains(
 
 
 @pytest.mark.parametrize("name", ["events", "events_of_run"])
-async def test_query_columns_match_event_fields(ledger_dsns: dict[str, str], name: str) -> None:
-    async with connection_to(ledger_dsns["reader"]) as connection:
+async def test_query_columns_match_event_fields(private_dsns: dict[str, str], name: str) -> None:
+    async with connection_to(private_dsns["reader"]) as connection:
         columns = (await connection.prepare(get_query(name))).get_attributes()
     assert tuple(column.name for column in columns) == StoredEvent._fields

@@ -7,10 +7,10 @@ from typing import Any
 import asyncpg
 import pytest
 
-from ledger.store.db.migrate import migrate
 from ledger.store.errors import LedgerPermissionError
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import Lease
+from ledger.store.migrate import migrate
+from ledger.store.records import Lease
 from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import TinyPlan, applied, connection_to, make_commit
 
@@ -69,7 +69,7 @@ ATTACKS = {
 
 @pytest.fixture
 async def populated_dsns(
-    ledger: Ledger, writer: WriterStore, lease: Lease, admin: Any, ledger_dsns: dict[str, str]
+    ledger: Ledger, writer: WriterStore, lease: Lease, admin: Any, private_dsns: dict[str, str]
 ) -> dict[str, str]:
     """Add a row to every guarded table, and migrate again to set the database-level privileges."""
     plan = TinyPlan.of(["a"])
@@ -88,8 +88,8 @@ async def populated_dsns(
     relay = await ledger.claim_relay(lease.binding_id, "topic", owner="relay-1", ttl=60.0)
     (first,) = [event async for event in ledger.iter_events(lease.binding_id, until=1)]
     await ledger.advance_relay(relay, position=1, hash_=first.hash, ttl=60.0)
-    assert await migrate(ledger_dsns["admin"]) == []
-    return ledger_dsns
+    assert await migrate(private_dsns["admin"]) == []
+    return private_dsns
 
 
 @pytest.mark.rules("G8")
@@ -227,8 +227,8 @@ async def test_g08_hostile_search_path_has_no_effect(
     assert row.has_live_lease
 
 
-async def test_reader_write_raises_permission_error(ledger_dsns: dict[str, str], binding_id: int) -> None:
-    async with await Ledger.open(ledger_dsns["reader"], allow_unsafe_fsync=True) as reader:
+async def test_reader_write_raises_permission_error(private_dsns: dict[str, str], binding_id: int) -> None:
+    async with await Ledger.open(private_dsns["reader"], allow_unsafe_fsync=True) as reader:
         assert [row.id for row in await reader.list_bindings()] == [binding_id]
         with pytest.raises(LedgerPermissionError):
             await reader.submit_commit(binding_id, make_commit())

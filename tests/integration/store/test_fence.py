@@ -10,15 +10,9 @@ import asyncpg
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.store.errors import (
-    FencedWriterError,
-    InvalidCallError,
-    LeaseHeldError,
-    SettlePeriodError,
-    UnknownBindingError,
-)
+from ledger.store.errors import FencedError, LeaseHeldError, SettlePeriodError, StoreError
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import InFlight, Lease
+from ledger.store.records import InFlight, Lease
 from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import (
     BINDING,
@@ -37,13 +31,13 @@ pytestmark = pytest.mark.integration
 
 @pytest.mark.rules("G2")
 async def test_g02_fenced_writer_cannot_append(
-    ledger: Ledger, writer: WriterStore, lease: Lease, admin: Any, ledger_dsns: dict[str, str]
+    ledger: Ledger, writer: WriterStore, lease: Lease, admin: Any, private_dsns: dict[str, str]
 ) -> None:
     await writer.append(lease, [applied(lease, 0)])
     await expire_lease(admin, lease.binding_id)
-    async with open_writer(ledger_dsns["writer"]) as other:
+    async with open_writer(private_dsns["writer"]) as other:
         successor = await claim(other, lease.binding_id, "writer-2")
-        with pytest.raises(FencedWriterError) as exc_info:
+        with pytest.raises(FencedError) as exc_info:
             await writer.append(lease, [applied(lease, 1)])
         await other.append(successor, [applied(successor, 2)])
     assert exc_info.value.facts["own_epoch"] == 1
@@ -55,51 +49,51 @@ async def test_g02_fenced_writer_cannot_append(
 
 @pytest.mark.rules("G2")
 async def test_g02_old_epoch_is_fenced_despite_same_owner(
-    writer: WriterStore, lease: Lease, admin: Any, ledger_dsns: dict[str, str]
+    writer: WriterStore, lease: Lease, admin: Any, private_dsns: dict[str, str]
 ) -> None:
     await expire_lease(admin, lease.binding_id)
-    async with open_writer(ledger_dsns["writer"]) as other:
+    async with open_writer(private_dsns["writer"]) as other:
         await claim(other, lease.binding_id, lease.owner)
-        with pytest.raises(FencedWriterError):
+        with pytest.raises(FencedError):
             await writer.append(lease, [applied(lease, 0)])
-        with pytest.raises(FencedWriterError):
+        with pytest.raises(FencedError):
             await writer.renew(lease)
-        with pytest.raises(FencedWriterError):
+        with pytest.raises(FencedError):
             await writer.release(lease)
 
 
 @pytest.mark.rules("G2")
 async def test_g02_fenced_writer_cannot_retry(
-    writer: WriterStore, lease: Lease, admin: Any, ledger_dsns: dict[str, str]
+    writer: WriterStore, lease: Lease, admin: Any, private_dsns: dict[str, str]
 ) -> None:
     await writer.append(lease, [applied(lease, 0)])
     await expire_lease(admin, lease.binding_id)
-    async with open_writer(ledger_dsns["writer"]) as other:
+    async with open_writer(private_dsns["writer"]) as other:
         await claim(other, lease.binding_id, "writer-2")
-    with pytest.raises(FencedWriterError):
+    with pytest.raises(FencedError):
         await writer.append(lease, [applied(lease, 0)])
 
 
 @pytest.mark.rules("G2")
 async def test_g02_release_fences_owner_and_frees_lease(
-    writer: WriterStore, lease: Lease, ledger: Ledger, ledger_dsns: dict[str, str]
+    writer: WriterStore, lease: Lease, ledger: Ledger, private_dsns: dict[str, str]
 ) -> None:
     await writer.release(lease)
     await writer.release(lease)
-    with pytest.raises(FencedWriterError):
+    with pytest.raises(FencedError):
         await writer.append(lease, [applied(lease, 0)])
     row = await ledger.get_binding(BINDING)
     assert row is not None
     assert (row.lease_owner, row.lease_expires_in, row.has_live_lease) == (None, None, False)
-    async with open_writer(ledger_dsns["writer"]) as other:
+    async with open_writer(private_dsns["writer"]) as other:
         assert (await claim(other, lease.binding_id, "writer-2")).epoch == 2
 
 
 @pytest.mark.rules("G2")
 async def test_g02_held_lease_reports_holder_and_expiry(
-    lease: Lease, ledger: Ledger, ledger_dsns: dict[str, str]
+    lease: Lease, ledger: Ledger, private_dsns: dict[str, str]
 ) -> None:
-    async with open_writer(ledger_dsns["writer"]) as other:
+    async with open_writer(private_dsns["writer"]) as other:
         with pytest.raises(LeaseHeldError) as exc_info:
             await claim(other, lease.binding_id, "writer-2")
         with pytest.raises(LeaseHeldError):
@@ -113,9 +107,9 @@ async def test_g02_held_lease_reports_holder_and_expiry(
 
 
 @pytest.mark.rules("G2")
-async def test_g02_one_concurrent_claim_wins(binding_id: int, ledger: Ledger, ledger_dsns: dict[str, str]) -> None:
+async def test_g02_one_concurrent_claim_wins(binding_id: int, ledger: Ledger, private_dsns: dict[str, str]) -> None:
     async def try_claim(owner: str) -> Lease | LeaseHeldError:
-        async with open_writer(ledger_dsns["writer"]) as store:
+        async with open_writer(private_dsns["writer"]) as store:
             try:
                 return await claim(store, binding_id, owner)
             except LeaseHeldError as held:
@@ -173,12 +167,12 @@ async def test_g02_renewal_extends_lease(writer: WriterStore, lease: Lease, ledg
 
 @pytest.mark.rules("G2")
 async def test_g02_takeover_with_operation_in_flight_starts_settle_period(
-    writer: WriterStore, lease: Lease, ledger: Ledger, admin: Any, ledger_dsns: dict[str, str]
+    writer: WriterStore, lease: Lease, ledger: Ledger, admin: Any, private_dsns: dict[str, str]
 ) -> None:
     marker = InFlight(RUN, 0, 1)
     await writer.append(lease, [], in_flight=marker)
     await expire_lease(admin, lease.binding_id)
-    async with open_writer(ledger_dsns["writer"]) as other:
+    async with open_writer(private_dsns["writer"]) as other:
         successor = await claim(other, lease.binding_id, "writer-2")
         assert successor.in_flight == marker
         assert 25 < successor.settle_for <= 30
@@ -215,10 +209,10 @@ async def test_g02_settle_period_is_never_shortened(writer: WriterStore, lease: 
 
 
 async def test_marker_and_settle_period_are_mutually_exclusive(writer: WriterStore, lease: Lease) -> None:
-    with pytest.raises(InvalidCallError):
+    with pytest.raises(StoreError):
         await writer.append(lease, [], in_flight=InFlight(RUN, 0, 1), settle=1.0)
 
 
 async def test_claim_of_unknown_binding_is_rejected(writer: WriterStore) -> None:
-    with pytest.raises(UnknownBindingError):
+    with pytest.raises(StoreError):
         await claim(writer, 4711)

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from ledger.store.db.connect import Timeouts
-from ledger.store.errors import FencedWriterError, LedgerBusyError, LedgerUnavailableError
+from ledger.store.connection import Timeouts
+from ledger.store.errors import FencedError, LedgerUnavailableError
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import InFlight, Lease
+from ledger.store.records import InFlight, Lease
 from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import (
     BINDING,
@@ -42,9 +42,9 @@ async def wait_until_blocked(admin: Any, application_name: str = "apply-ledger w
 
 @pytest.mark.rules("G4", "G7")
 async def test_g07_append_is_recorded_once_after_lost_response(
-    ledger_dsns: dict[str, str], binding_id: int, ledger: Ledger
+    private_dsns: dict[str, str], binding_id: int, ledger: Ledger
 ) -> None:
-    async with postgres_proxy(ledger_dsns["writer"]) as (proxy, dsn), open_writer(dsn) as writer:
+    async with postgres_proxy(private_dsns["writer"]) as (proxy, dsn), open_writer(dsn) as writer:
         lease = await claim(writer, binding_id)
         await writer.append(lease, [applied(lease, 0)], in_flight=InFlight(RUN, 1, 1))
         proxy.arm("lose response")
@@ -58,8 +58,8 @@ async def test_g07_append_is_recorded_once_after_lost_response(
 
 
 @pytest.mark.rules("G4", "G7")
-async def test_g07_lost_request_is_retried(ledger_dsns: dict[str, str], binding_id: int, ledger: Ledger) -> None:
-    async with postgres_proxy(ledger_dsns["writer"]) as (proxy, dsn), open_writer(dsn) as writer:
+async def test_g07_lost_request_is_retried(private_dsns: dict[str, str], binding_id: int, ledger: Ledger) -> None:
+    async with postgres_proxy(private_dsns["writer"]) as (proxy, dsn), open_writer(dsn) as writer:
         lease = await claim(writer, binding_id)
         await writer.append(lease, [applied(lease, 0)])
         proxy.arm("lose request")
@@ -70,9 +70,9 @@ async def test_g07_lost_request_is_retried(ledger_dsns: dict[str, str], binding_
 @pytest.mark.parametrize("fault", ["lose response", "lose request"])
 @pytest.mark.rules("G2", "G7")
 async def test_g07_lease_calls_are_idempotent(
-    ledger_dsns: dict[str, str], binding_id: int, ledger: Ledger, fault: Any
+    private_dsns: dict[str, str], binding_id: int, ledger: Ledger, fault: Any
 ) -> None:
-    async with postgres_proxy(ledger_dsns["writer"]) as (proxy, dsn), open_writer(dsn) as writer:
+    async with postgres_proxy(private_dsns["writer"]) as (proxy, dsn), open_writer(dsn) as writer:
         first = await claim(writer, binding_id)
         await writer.release(first)
         proxy.arm(fault, after=1)  # one message reads the epoch, the next one claims
@@ -91,9 +91,9 @@ async def test_g07_lease_calls_are_idempotent(
 
 
 @pytest.mark.rules("G7")
-async def test_g07_command_is_stored_once_after_lost_response(ledger_dsns: dict[str, str], binding_id: int) -> None:
+async def test_g07_command_is_stored_once_after_lost_response(private_dsns: dict[str, str], binding_id: int) -> None:
     async with (
-        postgres_proxy(ledger_dsns["writer"]) as (proxy, dsn),
+        postgres_proxy(private_dsns["writer"]) as (proxy, dsn),
         await Ledger.open(dsn, connections=1, allow_unsafe_fsync=True) as ledger,
     ):
         proxy.arm("lose response", after=1)  # one message reads the binding, the next one submits
@@ -108,9 +108,9 @@ async def test_g07_command_is_stored_once_after_lost_response(ledger_dsns: dict[
 
 @pytest.mark.rules("G4", "G7")
 async def test_g07_append_survives_terminated_backend(
-    writer: WriterStore, lease: Lease, ledger: Ledger, admin: Any, ledger_dsns: dict[str, str]
+    writer: WriterStore, lease: Lease, ledger: Ledger, admin: Any, private_dsns: dict[str, str]
 ) -> None:
-    async with connection_to(ledger_dsns["admin"]) as holder:
+    async with connection_to(private_dsns["admin"]) as holder:
         lock = holder.transaction()
         await lock.start()
         await holder.execute("select from ledger.binding for update")
@@ -128,9 +128,9 @@ async def test_g07_append_survives_terminated_backend(
 
 @pytest.mark.rules("G4", "G7")
 async def test_g04_cancelled_append_completes(
-    writer: WriterStore, lease: Lease, ledger: Ledger, admin: Any, ledger_dsns: dict[str, str]
+    writer: WriterStore, lease: Lease, ledger: Ledger, admin: Any, private_dsns: dict[str, str]
 ) -> None:
-    async with connection_to(ledger_dsns["admin"]) as holder:
+    async with connection_to(private_dsns["admin"]) as holder:
         lock = holder.transaction()
         await lock.start()
         await holder.execute("select from ledger.binding for update")
@@ -150,9 +150,9 @@ async def test_g04_cancelled_append_completes(
 
 @pytest.mark.rules("G4")
 async def test_g04_append_completes_despite_caller_timeout(
-    writer: WriterStore, lease: Lease, ledger: Ledger, admin: Any, ledger_dsns: dict[str, str]
+    writer: WriterStore, lease: Lease, ledger: Ledger, admin: Any, private_dsns: dict[str, str]
 ) -> None:
-    async with connection_to(ledger_dsns["admin"]) as holder:
+    async with connection_to(private_dsns["admin"]) as holder:
         lock = holder.transaction()
         await lock.start()
         await holder.execute("select from ledger.binding for update")
@@ -166,14 +166,14 @@ async def test_g04_append_completes_despite_caller_timeout(
 
 
 @pytest.mark.rules("G2")
-async def test_g02_fencing_is_not_retried(ledger_dsns: dict[str, str], binding_id: int, admin: Any) -> None:
-    async with postgres_proxy(ledger_dsns["writer"]) as (proxy, dsn), open_writer(dsn) as writer:
+async def test_g02_fencing_is_not_retried(private_dsns: dict[str, str], binding_id: int, admin: Any) -> None:
+    async with postgres_proxy(private_dsns["writer"]) as (proxy, dsn), open_writer(dsn) as writer:
         lease = await claim(writer, binding_id)
         await expire_lease(admin, binding_id)
-        async with open_writer(ledger_dsns["writer"]) as other:
+        async with open_writer(private_dsns["writer"]) as other:
             await claim(other, binding_id, "writer-2")
         before = await admin.fetchval("select xact_rollback from pg_stat_database where datname = current_database()")
-        with pytest.raises(FencedWriterError):
+        with pytest.raises(FencedError):
             await writer.append(lease, [applied(lease, 0)])
         await admin.execute("select pg_stat_clear_snapshot()")
         after = await admin.fetchval("select xact_rollback from pg_stat_database where datname = current_database()")
@@ -183,11 +183,11 @@ async def test_g02_fencing_is_not_retried(ledger_dsns: dict[str, str], binding_i
 
 @pytest.mark.rules("G4")
 async def test_g04_unresponsive_connection_is_replaced(
-    ledger_dsns: dict[str, str], binding_id: int, ledger: Ledger
+    private_dsns: dict[str, str], binding_id: int, ledger: Ledger
 ) -> None:
     timeouts = Timeouts(lock=0.2, statement=3.0, grace=0.2)
     async with (
-        postgres_proxy(ledger_dsns["writer"]) as (proxy, dsn),
+        postgres_proxy(private_dsns["writer"]) as (proxy, dsn),
         open_writer(dsn, timeouts=timeouts, retry_for=30.0) as writer,
     ):
         lease = await claim(writer, binding_id)
@@ -204,8 +204,8 @@ async def repeat_fault(proxy: PostgresProxy, fault: Any) -> None:
         await proxy.triggered.wait()
 
 
-async def test_persistent_outage_raises_unavailable(ledger_dsns: dict[str, str], binding_id: int) -> None:
-    async with postgres_proxy(ledger_dsns["writer"]) as (proxy, dsn), open_writer(dsn, retry_for=0.3) as writer:
+async def test_persistent_outage_raises_unavailable(private_dsns: dict[str, str], binding_id: int) -> None:
+    async with postgres_proxy(private_dsns["writer"]) as (proxy, dsn), open_writer(dsn, retry_for=0.3) as writer:
         lease = await claim(writer, binding_id)
         outage = asyncio.ensure_future(repeat_fault(proxy, "lose request"))
         with pytest.raises(LedgerUnavailableError) as exc_info:
@@ -217,13 +217,13 @@ async def test_persistent_outage_raises_unavailable(ledger_dsns: dict[str, str],
         await writer.append(lease, [applied(lease, 0)])
 
 
-async def test_persistent_lock_raises_busy(ledger_dsns: dict[str, str], binding_id: int) -> None:
+async def test_persistent_lock_raises_busy(private_dsns: dict[str, str], binding_id: int) -> None:
     timeouts = Timeouts(lock=0.05)
-    async with open_writer(ledger_dsns["writer"], timeouts=timeouts, retry_for=0.2) as writer:
+    async with open_writer(private_dsns["writer"], timeouts=timeouts, retry_for=0.2) as writer:
         lease = await claim(writer, binding_id)
-        async with connection_to(ledger_dsns["admin"]) as holder, holder.transaction():
+        async with connection_to(private_dsns["admin"]) as holder, holder.transaction():
             await holder.execute("select from ledger.binding for update")
-            with pytest.raises(LedgerBusyError) as exc_info:
+            with pytest.raises(LedgerUnavailableError) as exc_info:
                 await writer.append(lease, [applied(lease, 0)])
         assert exc_info.value.exit_code == 8
         await writer.append(lease, [applied(lease, 0)])
@@ -236,13 +236,13 @@ async def test_concurrent_calls_are_serialized(writer: WriterStore, lease: Lease
     assert await assert_chain_intact(ledger, lease.binding_id) == 6
 
 
-async def test_pool_acquire_times_out(ledger_dsns: dict[str, str], binding_id: int) -> None:
+async def test_pool_acquire_times_out(private_dsns: dict[str, str], binding_id: int) -> None:
     timeouts = Timeouts(acquire=3.0, lock=20.0)
     async with (
         await Ledger.open(
-            ledger_dsns["writer"], timeouts=timeouts, connections=1, retry_for=0.1, allow_unsafe_fsync=True
+            private_dsns["writer"], timeouts=timeouts, connections=1, retry_for=0.1, allow_unsafe_fsync=True
         ) as ledger,
-        connection_to(ledger_dsns["admin"]) as holder,
+        connection_to(private_dsns["admin"]) as holder,
     ):
         lock = holder.transaction()
         await lock.start()

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from ledger.store.db.notifications import CommandListener
+from ledger.store.notifications import CommandListener
 from tests.support.harness.real_writer import RealWriter
 from tests.support.plans.inventory_operations import manufacturer
 from tests.support.waiting import until, until_true

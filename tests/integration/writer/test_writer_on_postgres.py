@@ -34,10 +34,10 @@ pytestmark = pytest.mark.integration
 
 @pytest.fixture
 async def versioned_writer(
-    ledger_dsns: dict[str, str], sandbox: RunningSandbox, branch: str, tmp_path: Path
+    private_dsns: dict[str, str], sandbox: RunningSandbox, branch: str, tmp_path: Path
 ) -> AsyncIterator[RealWriter]:
     """Provide a writer on the oldest and the newest supported PostgreSQL."""
-    dsn = ledger_dsns["writer"]
+    dsn = private_dsns["writer"]
     async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
         yield RealWriter(dsn=dsn, ledger=ledger, sandbox=sandbox, branch=branch, root=tmp_path)
 

@@ -94,7 +94,7 @@ async def _until_an_append_waits(administrator: Any) -> None:
 
     PostgreSQL caches activity statistics within a transaction, so each check clears the snapshot.
     """
-    waiting = "select count(*) from pg_stat_activity where wait_event_type = 'Lock' and query like '%append_v1%'"
+    waiting = "select count(*) from pg_stat_activity where wait_event_type = 'Lock' and query like '%append%'"
 
     async def waits() -> bool:
         await administrator.execute("select pg_stat_clear_snapshot()")

@@ -21,12 +21,12 @@ from consumers.writer.failpoints import Failpoint
 from consumers.writer.ports import postgres_connector
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
-from ledger.store.errors import FencedWriterError, LeaseHeldError
+from ledger.store.errors import FencedError, LeaseHeldError
 from tests.support.harness.real_writer import SHORT_LEASE, build_writer_settings, opener_for
 
 Action = Literal["kill", "freeze", "wait"]
 WAITING = "waiting"
-_LOST = (FencedWriterError, LeaseLostError)
+_LOST = (FencedError, LeaseLostError)
 
 
 @dataclass(frozen=True)

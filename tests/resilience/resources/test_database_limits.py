@@ -14,7 +14,7 @@ from consumers.writer.failpoints import Failpoint
 from ledger.audit.verification.verify import verify_binding
 from ledger.core.exit_codes import ExitCode
 from ledger.store import writer as store_writer
-from ledger.store.db.connect import Timeouts
+from ledger.store.connection import Timeouts
 from ledger.store.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
 from ledger.store.writer import WriterStore

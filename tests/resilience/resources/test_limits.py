@@ -22,7 +22,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.core.resources import ResourceExhaustedError, find_resource_error
 from ledger.plan.format.model import PlannedOperation
 from ledger.plan.storage.snapshot_process import digest_in_subprocess
-from ledger.store.db.sqlstates import translate_error
+from ledger.store.errors import translate_errors
 from tests.resilience.resources.program import CallResult, Limits, call, plan
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.memory_writer import WriterHarness
@@ -232,7 +232,8 @@ def test_g11_connection_error_distinguishes_local_limits(
     lost = asyncpg.ConnectionDoesNotExistError("connection was closed in the middle of operation")
 
     def broken(**_: object) -> object:
-        raise translate_error(lost, action="the list of runs") from _with_cause(lost, cause)
+        with translate_errors("list the runs"):
+            raise _with_cause(lost, cause)
 
     monkeypatch.setattr("ledger.cli.main.build_cli", lambda: broken)
     assert main(["runs"]) == code

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from ledger.store.db.migrate import migrate
 from ledger.store.ledger import ApiLedger
+from ledger.store.migrate import migrate
 from tests.support.ledgers.store import (
     BINDING,
     TinyPlan,

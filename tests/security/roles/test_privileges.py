@@ -9,9 +9,9 @@ from typing import Any
 import asyncpg
 import pytest
 
-from ledger.store.db.migrate import migrate
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import Lease
+from ledger.store.migrate import migrate
+from ledger.store.records import Lease
 from ledger.store.writer import WriterStore
 from scripts.paths import ROOT
 from tests.security.roles.conftest import OWNER

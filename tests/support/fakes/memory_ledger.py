@@ -32,16 +32,9 @@ from ledger.events.precedence import Precedence
 from ledger.ownership.model import Ownership
 from ledger.projections.ownership.documents import IDENTITIES, OBJECTS, MemoryStore, load_documents, load_precedence
 from ledger.projections.ownership.fold import fold_event
-from ledger.store.errors import (
-    DuplicateFactError,
-    EventConflictError,
-    FencedWriterError,
-    LeaseHeldError,
-    SettlePeriodError,
-    StoreError,
-)
-from ledger.store.queries.approvals import ApprovalQueries
-from ledger.store.queries.records import (
+from ledger.store.approvals import ApprovalQueries
+from ledger.store.errors import FencedError, IntegrityError, LeaseHeldError, SettlePeriodError, StoreError
+from ledger.store.records import (
     AppendResult,
     BindingRow,
     CommandKind,
@@ -57,14 +50,11 @@ _EPOCH = datetime(2026, 11, 29, tzinfo=UTC)
 
 
 def _build_error(kind: type[StoreError], found: str, **facts: Any) -> StoreError:
-    return kind(
-        "Simulated failure.",
-        checked="the memory ledger",
-        expected="its rules",
-        found=found,
-        next_action="none",
-        facts=facts,
+    error = kind(
+        "Simulated failure.", checked="the memory ledger", expected="its rules", found=found, next_action="none"
     )
+    error.facts = facts
+    return error
 
 
 class ManualClock:
@@ -401,7 +391,7 @@ class MemoryLedger:
 
     def _require(self, lease: Lease) -> None:
         if lease.epoch != self.epoch or lease.owner != self.owner:
-            raise _build_error(FencedWriterError, f"epoch {self.epoch}")
+            raise _build_error(FencedError, f"epoch {self.epoch}")
 
     def _require_new(self, events: Sequence[NewEvent]) -> None:
         known = {event.event_id for event in self.log}
@@ -411,14 +401,14 @@ class MemoryLedger:
         }
         for event in events:
             if event.event_id in known:
-                raise _build_error(EventConflictError, f"{event.kind} is known")
+                raise _build_error(IntegrityError, f"{event.kind} is known")
             if event.kind in OUTCOME_KINDS and (event.run_id, event.operation_id, event.attempt) in outcomes:
-                raise _build_error(DuplicateFactError, "two outcomes of one attempt")
+                raise _build_error(IntegrityError, "two outcomes of one attempt")
             if (event.run_id, event.operation_id) in successes and event.kind in (
                 "operation.applied",
                 "operation.skipped",
             ):
-                raise _build_error(DuplicateFactError, "two successes of one operation")
+                raise _build_error(IntegrityError, "two successes of one operation")
 
     def _store(self, event: NewEvent) -> None:
         self.log.append(

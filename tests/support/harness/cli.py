@@ -26,8 +26,8 @@ import pytest
 import structlog
 
 from ledger.cli.main import main
-from ledger.store.db import pool as session
-from ledger.store.db.connect import check_server
+from ledger.store import database as session
+from ledger.store.connection import check_server
 from ledger.store.embedded.server import EmbeddedPostgres
 from scripts.paths import ROOT
 from tests.support.servers.sandbox import RunningSandbox

@@ -33,7 +33,7 @@ from ledger.plan.artifact.checksum import artifact_digest, encode_checksum_body,
 from ledger.plan.format.canonical import canonical_json_bytes, object_key, operation_id
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import AppendResult, CommandState, Lease
+from ledger.store.records import AppendResult, CommandState, Lease
 from ledger.store.writer import WriterStore
 from tests.support.ledgers.events import BRANCH, RUN, URL
 from tests.support.servers.postgres import ROLES, PostgresServer, migrate_fully

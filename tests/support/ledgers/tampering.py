@@ -68,17 +68,19 @@ declare
     v_position bigint := 0;
     v_head bytea;
     v_hash bytea;
+    v_old_position bigint;
 begin
     for v_binding in select * from ledger.binding loop
         v_head := decode(repeat('00', 32), 'hex');
         v_position := 0;
         for v_event in select * from ledger.event where binding_id = v_binding.id order by position loop
             v_position := v_position + 1;
-            v_hash := ledger.event_hash_v1(v_head, v_binding.url, v_binding.branch, v_position,
-                v_event.event_id, v_event.kind, v_event.schema_version, v_event.writer_epoch, v_event.run_id,
-                v_event.operation_id, v_event.ordinal, v_event.attempt, v_event.recorded_at, v_event.body);
+            v_old_position := v_event.position;
+            v_event.position := v_position;
+            v_event.prev_hash := v_head;
+            v_hash := ledger.hash_event(v_binding.url, v_binding.branch, v_event);
             update ledger.event set position = v_position, prev_hash = v_head, hash = v_hash
-            where binding_id = v_binding.id and position = v_event.position;
+            where binding_id = v_binding.id and position = v_old_position;
             v_head := v_hash;
         end loop;
     end loop;
@@ -268,7 +270,7 @@ async def _weaken_guard(admin: Any, random: Random, signed: int) -> str | None:
                 "create trigger refuse_row_change before delete on ledger.artifact for each row"
                 " execute function ledger.refuse_change()",
             ),
-            ("alter function ledger.append_v1 set search_path = public, ledger",),
+            ("alter function ledger.append set search_path = public, ledger",),
         )
     )
     for statement in statements:

@@ -25,17 +25,17 @@ import asyncpg
 import psutil
 import pytest
 
-from ledger.store.db.migrate import migrate, set_role_passwords
 from ledger.store.embedded.binaries import PostgresBinaries, ensure_runnable, find_binaries, inspect_folder
 from ledger.store.embedded.cluster import SUPERUSER, Cluster, choose_socket_folder, find_processes
 from ledger.store.embedded.system_account import get_server_account
+from ledger.store.migrate import migrate
 
 Version = Literal["15", "18"]
 VERSIONS: tuple[Version, ...] = ("15", "18")
 VERSION_PARAMS = (pytest.param("15", id="pg15", marks=pytest.mark.postgres15), pytest.param("18", id="pg18"))
 PASSWORD = "test-only"
 ROLES = {name: f"ledger_{name}" for name in ("writer", "projector", "reader", "committer")}
-_FAST = {"fsync": "off", "full_page_writes": "off", "autovacuum": "off"}
+_FAST = {"fsync": "off", "full_page_writes": "off", "autovacuum": "off", "shared_buffers": "32MB"}
 _DURABLE = {"recovery_init_sync_method": "syncfs"}
 """Production settings, with a faster file sync during crash recovery."""
 _PREFIX = "apply-ledger-test-"
@@ -76,14 +76,16 @@ class PostgresServer:
     _templates: dict[str, str] = field(default_factory=dict)
 
     @classmethod
-    def start(cls, version: Version, *, durable: bool = False) -> PostgresServer:
+    def start(cls, version: Version = "18", *, durable: bool = False) -> PostgresServer:
         """Create and start a private cluster. A ``durable`` one uses fsync and survives being killed."""
         _remove_leftovers()
         account = get_server_account()
-        root = Path(tempfile.mkdtemp(prefix=f"{_PREFIX}{version}-"))
+        root = Path(tempfile.mkdtemp(prefix=f"{_PREFIX}{version}-", dir=_choose_parent_folder()))
         (root / "owner.pid").write_text(str(os.getpid()), encoding="utf-8")
         account.take_ownership(root, mode=0o700)
-        binaries = ensure_runnable(get_binaries(version), account, copy_under=root / "programs")
+        binaries = ensure_runnable(
+            get_binaries(version), account, copy_under=Path(tempfile.gettempdir()) / f"apply-ledger-programs-{version}"
+        )
         cluster = Cluster(
             binaries=binaries,
             account=account,
@@ -134,6 +136,14 @@ class PostgresServer:
         run_in_thread(self._execute(f'create database "{name}" template "{template}" strategy {strategy}'))
         return name
 
+    def create_ledger(self) -> str:
+        """Create a migrated database and return its name."""
+        return self.create_database(self.template("newest", migrate_fully))
+
+    def get_dsns(self, database: str) -> dict[str, str]:
+        """Return the DSNs of a database for ``admin`` and for each of ``ROLES``."""
+        return {"admin": self.dsn(database)} | {name: self.dsn(database, user=role) for name, role in ROLES.items()}
+
     def drop_database(self, name: str) -> None:
         """Drop a database even if it has connections."""
         run_in_thread(self._execute(f'drop database if exists "{name}" with (force)'))
@@ -157,16 +167,31 @@ class PostgresServer:
 async def migrate_fully(admin_dsn: str) -> None:
     """Apply all migrations and give the service roles the test password."""
     await migrate(admin_dsn)
-    await set_role_passwords(admin_dsn, dict.fromkeys(ROLES.values(), PASSWORD))
+    connection = await asyncpg.connect(admin_dsn)
+    try:
+        # The usual 4,096 iterations would be most of the cost of a connection. PostgreSQL 15 has no such setting.
+        await connection.execute("select set_config(name, '1', false) from pg_settings where name = 'scram_iterations'")
+        for role in [SUPERUSER, *ROLES.values()]:
+            await connection.execute(f"alter role {role} login password '{PASSWORD}'")
+    finally:
+        await connection.close()
 
 
 async def _migrate(migration: Migration, dsn: str) -> None:
     await migration(dsn)
 
 
+def _choose_parent_folder() -> Path:
+    """Prefer a file system in memory. That of a container is often too small."""
+    memory = Path("/dev/shm")
+    if os.access(memory, os.W_OK) and shutil.disk_usage(memory).free > 2 * 1024**3:
+        return memory
+    return Path(tempfile.gettempdir())
+
+
 def _remove_leftovers() -> None:
     """Remove the clusters of test sessions that were killed."""
-    for root in Path(tempfile.gettempdir()).glob(f"{_PREFIX}*"):
+    for root in _choose_parent_folder().glob(f"{_PREFIX}*"):
         try:
             owner = int((root / "owner.pid").read_text(encoding="utf-8"))
         except (OSError, ValueError):

@@ -9,7 +9,7 @@ import pytest
 
 from ledger.app.audit.service import Audit, NothingToVerifyError
 from ledger.kafka.event_message import encode_event
-from ledger.store.queries.records import MessageLocation
+from ledger.store.records import MessageLocation
 from tests.support.ledgers.events import EventLog
 
 

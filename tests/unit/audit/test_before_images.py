@@ -16,7 +16,7 @@ from ledger.audit.history.before_images import find_coverage
 from ledger.plan.format.asserted import get_sort_key
 from ledger.plan.format.canonical import operation_id
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import StoredPlan
+from ledger.store.records import StoredPlan
 
 
 @dataclass

@@ -9,7 +9,7 @@ import pytest
 
 from ledger.audit.checkpoints.published import count_events_after_checkpoint, count_uncovered_events
 from ledger.events.catalog import CheckpointPublished
-from ledger.store.queries.checkpoints import CheckpointEvent
+from ledger.store.checkpoints import CheckpointEvent
 
 
 @pytest.mark.rules("G8")

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ledger.audit.history.timeline import build_timeline, format_policy
-from ledger.store.queries.pages import LifecycleEvent
+from ledger.store.pages import LifecycleEvent
 
 AT = datetime(2026, 11, 30, 12, 0, tzinfo=UTC)
 

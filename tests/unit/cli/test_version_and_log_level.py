@@ -12,7 +12,7 @@ from ledger.cli.invocation import Invocation
 from ledger.cli.main import main
 from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
-from ledger.store.db.sql_files import load_migrations
+from ledger.store.sql_files import load_migrations
 
 
 def test_version_includes_schema(capsys: pytest.CaptureFixture[str]) -> None:

@@ -21,7 +21,7 @@ from ledger.core.tracing import export_spans, is_tracing_configured
 from ledger.infrahub.exchange import FailedExchange
 from ledger.infrahub.transport import PooledTransport
 from ledger.kafka.commit_message import encode_commit
-from ledger.store.queries.records import MessageLocation
+from ledger.store.records import MessageLocation
 from tests.support.fakes.scripted_destination import refused
 from tests.support.fakes.scripted_infrahub import URL, Guard, ScriptedInfrahub, graphql, lab_settings
 from tests.support.harness.memory_writer import WriterHarness

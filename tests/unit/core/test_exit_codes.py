@@ -6,7 +6,7 @@ import pytest
 
 from consumers.writer.errors import LeaseLostError
 from ledger.core.exit_codes import EXIT_CODE_DESCRIPTIONS, ExitCode
-from ledger.store.errors import FencedWriterError, LeaseHeldError, RelayFencedError, RelayHeldError
+from ledger.store.errors import FencedError, LeaseHeldError
 from scripts.paths import ROOT
 
 PAGE = ROOT / "docs/reference/exit-codes.md"
@@ -23,5 +23,5 @@ def test_every_code_is_documented(code: ExitCode) -> None:
 
 
 def test_all_lease_losses_exit_busy() -> None:
-    errors = (LeaseLostError, LeaseHeldError, FencedWriterError, RelayHeldError, RelayFencedError)
+    errors = (LeaseLostError, LeaseHeldError, FencedError, LeaseHeldError, FencedError)
     assert {error.exit_code for error in errors} == {ExitCode.BUSY}

@@ -10,8 +10,8 @@ from ledger.app.queries.run_models import Progress
 from ledger.app.queries.runs import estimate_progress, parse_findings
 from ledger.app.queries.views import build_writer_process
 from ledger.infrahub.classification import TABLE, Row
-from ledger.store.queries.pages import LifecycleEvent
-from ledger.store.queries.timeline import WriterOpenedEvent
+from ledger.store.pages import LifecycleEvent
+from ledger.store.timeline import WriterOpenedEvent
 from ledger.web.dashboard.run_view import needs_new_plan, strip_next_action
 from tests.support.ledgers.run_documents import make_run
 

@@ -22,7 +22,7 @@ from ledger.kafka.event_message import (
     decode_event,
     encode_event,
 )
-from ledger.store.queries.records import MessageLocation
+from ledger.store.records import MessageLocation
 from tests.support.ledgers.events import EventLog
 
 pytestmark = pytest.mark.rules("G8")

@@ -13,8 +13,8 @@ from ledger.metrics.catalog import get_metrics
 from ledger.metrics.declarations import Meters, Process
 from ledger.metrics.ledger_state import REFRESH_INTERVAL, LedgerStateMetrics
 from ledger.store.errors import LedgerUnavailableError
-from ledger.store.queries.bindings import BindingState, ProjectionLag
-from ledger.store.queries.syncs import SyncStatus
+from ledger.store.log import BindingState, ProjectionLag
+from ledger.store.syncs import SyncStatus
 
 BINDING = DestinationBinding(url="http://infrahub.example", branch="main")
 

@@ -7,8 +7,8 @@ from contextlib import suppress
 
 import pytest
 
-from ledger.store.db.connect import Timeouts
-from ledger.store.db.pool import Session
+from ledger.store.connection import Timeouts
+from ledger.store.database import Session
 
 
 class _FakePool:

@@ -7,8 +7,8 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from ledger.store.db.migrate import set_role_passwords
 from ledger.store.embedded.server import EmbeddedPostgres
+from ledger.store.migrate import set_role_passwords
 from tests.e2e.cli.runs.test_require_approval import SYNC, declare
 from tests.support.harness.cli import CommandLine, InProcessCli
 

@@ -15,7 +15,7 @@ from ledger.audit.checkpoints.verifier import load_trusted_checkpoint
 from ledger.audit.model.errors import CannotSignError
 from ledger.audit.verification.verify import verify_binding
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 from tests.support.ledgers.recorded_runs import BINDING, make_commit, make_plan
 from tests.support.waiting import until, until_true
 

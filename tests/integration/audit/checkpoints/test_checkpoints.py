@@ -160,13 +160,13 @@ async def test_g08_checkpoint_before_resume_point_is_compared(scenario_dsns: dic
 @pytest.mark.rules("G8")
 @pytest.mark.parametrize("gone", ["the plan", "the run"])
 async def test_g08_seal_without_plan_or_run_is_detected(
-    recording: Recorder, ledger_dsns: dict[str, str], gone: str
+    recording: Recorder, private_dsns: dict[str, str], gone: str
 ) -> None:
     plan = make_plan("run-sealed", creates=1, deletes=0)
     await recording.commit(plan)
     await _publish(recording.ledger)
-    assert (await _verify(ledger_dsns)).findings == ()
-    async with connection_to(ledger_dsns["admin"]) as admin, unguarded(admin):
+    assert (await _verify(private_dsns)).findings == ()
+    async with connection_to(private_dsns["admin"]) as admin, unguarded(admin):
         await admin.execute("delete from ledger.artifact where run_id = 'run-sealed'")
         if gone == "the plan":
             for table in ("plan_operation", "plan_coverage"):
@@ -175,7 +175,7 @@ async def test_g08_seal_without_plan_or_run_is_detected(
                 )
             for table in ("plan_seal", "plan"):
                 await admin.execute(f"delete from ledger.{table} where checksum = $1", bytes.fromhex(plan.checksum))
-    report = await _verify(ledger_dsns)
+    report = await _verify(private_dsns)
     assert [finding.code for finding in report.findings] == ["SealedPlanMissing"]
     assert report.get_level(Level.PLANS).status is Status.FAILED
 

@@ -27,7 +27,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import NewEvent, new_event
 from ledger.events.chain import GENESIS
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import AppendResult, BindingRow
+from ledger.store.records import AppendResult, BindingRow
 from tests.support.ledgers.audit_scenario import CREATED
 from tests.support.ledgers.recorded_runs import BINDING
 from tests.support.ledgers.store import connection_to

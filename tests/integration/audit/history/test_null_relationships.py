@@ -58,13 +58,13 @@ async def test_readers_omit_null_relationship_but_keep_null_attribute(
 
 
 @pytest.mark.rules("P90")
-async def test_null_relationship_without_note_keeps_earlier_peer(ledger_dsns: dict[str, str]) -> None:
+async def test_null_relationship_without_note_keeps_earlier_peer(private_dsns: dict[str, str]) -> None:
     """Version 0.1.0 did not record the omitted fields."""
     operations = [
         create(KIND, IDENTITY, {**IDENTITY, "cluster_type": "kvm"}, one("site", "LocationSite", name="ams")),
         update(KIND, IDENTITY, PAYLOAD, destination_id="node-c1"),
     ]
-    async with recorder(ledger_dsns) as recording:
+    async with recorder(private_dsns) as recording:
         for operation in operations:
             plan = make_covered_plan(
                 f"run-{operation.action}",

@@ -123,9 +123,9 @@ async def test_blame_lists_recorded_deletes(scenario_dsns: dict[str, str]) -> No
 
 
 @pytest.mark.rules("H16")
-async def test_recreated_object_does_not_inherit_blame(ledger_dsns: dict[str, str]) -> None:
+async def test_recreated_object_does_not_inherit_blame(private_dsns: dict[str, str]) -> None:
     again = make_covered_plan("run-again", "netbox", [tag("red", note="back")])
-    async with recorder(ledger_dsns) as recording:
+    async with recorder(private_dsns) as recording:
         await record_audit_scenario(recording)
         await commit(recording, again, actor="ada", reason="")
         await recording.started(again)
@@ -146,9 +146,9 @@ def _rack(name: str, site: str) -> PlannedOperation:
 
 
 @pytest.mark.rules("H16")
-async def test_object_is_found_by_partial_identity(ledger_dsns: dict[str, str]) -> None:
+async def test_object_is_found_by_partial_identity(private_dsns: dict[str, str]) -> None:
     racks = make_covered_plan("run-racks", "netbox", [_rack("r1", "lab"), _rack("r1", "attic"), _rack("r2", "lab")])
-    async with recorder(ledger_dsns) as recording:
+    async with recorder(private_dsns) as recording:
         await commit(recording, racks, actor="ada", reason="")
         await recording.started(racks)
         for ordinal in range(3):

@@ -13,7 +13,7 @@ from ledger.audit.history.window import parse_bound, resolve_lower_bound, resolv
 from ledger.audit.model.errors import StoredPlanMissingError
 from ledger.core.errors import UsageError
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import BindingRow
+from ledger.store.records import BindingRow
 from tests.support.ledgers.store import connection_to
 
 pytestmark = pytest.mark.integration

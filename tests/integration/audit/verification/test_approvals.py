@@ -65,7 +65,7 @@ async def test_each_run_is_judged_by_the_policy_of_its_time(recording: Recorder,
 )
 async def test_start_needs_a_matching_approval(
     recording: Recorder,
-    ledger_dsns: dict[str, str],
+    private_dsns: dict[str, str],
     tmp_path: Path,
     kind: str,
     by: str,
@@ -77,7 +77,7 @@ async def test_start_needs_a_matching_approval(
     await recording.refused(PLAN)
     await recording.started(PLAN)
     body = PlanDecided(plan_checksum=checksum, actor=by, token_id="0" * 16, reason="seen").canonical_bytes().decode()
-    await edit(ledger_dsns, f"update ledger.event set kind = '{kind}', body = '{body}' where kind = 'plan.refused'")
+    await edit(private_dsns, f"update ledger.event set kind = '{kind}', body = '{body}' where kind = 'plan.refused'")
     assert await list_problems(recording, tmp_path) == problems
 
 

@@ -9,8 +9,8 @@ import pytest
 from ledger.audit.model.report import Level, LevelReport
 from ledger.audit.verification.inbox import check_commands
 from ledger.audit.verification.verify import verify_binding
+from ledger.store.inbox import AuditedCommand
 from ledger.store.ledger import Ledger
-from ledger.store.queries.inbox import AuditedCommand
 from tests.support.ledgers.audit_reports import edit, get_failed_levels, run_verify
 from tests.support.ledgers.inbox_scenario import WAITS
 from tests.support.ledgers.recorded_runs import BINDING, make_plan, recorder

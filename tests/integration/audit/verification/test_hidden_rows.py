@@ -15,10 +15,10 @@ from tests.support.ledgers.tampering import unguarded
 pytestmark = pytest.mark.integration
 
 _PAGES = (
-    "ledger.store.db.pool.PAGE_SIZE",
-    "ledger.store.queries.bindings.PAGE_SIZE",
-    "ledger.store.queries.plans.PAGE_SIZE",
-    "ledger.store.queries.live_projections.PAGE_SIZE",
+    "ledger.store.database.PAGE_SIZE",
+    "ledger.store.log.PAGE_SIZE",
+    "ledger.store.plans.PAGE_SIZE",
+    "ledger.store.live_projections.PAGE_SIZE",
     "ledger.audit.verification.events._PAGE_SIZE",
 )
 _END_OF_PAGE = 4

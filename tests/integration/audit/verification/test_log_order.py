@@ -67,12 +67,12 @@ async def test_g08_removed_event_contradicts_later_events(
 
 
 @pytest.mark.rules("G8")
-async def test_g08_verify_rejects_plan_position_after_commit(recording: Recorder, ledger_dsns: dict[str, str]) -> None:
+async def test_g08_verify_rejects_plan_position_after_commit(recording: Recorder, private_dsns: dict[str, str]) -> None:
     head = (await recording.ledger.list_bindings())[0].head_position
     commit = make_commit(make_plan("run-later", creates=1)).model_copy(update={"ledger_position": head})
     await recording.ledger.submit_commit(recording.binding_id, commit)
-    assert (await run_verify(ledger_dsns)).is_intact
-    findings = await _edit_and_verify(ledger_dsns, "delete from ledger.event where position = 5")
+    assert (await run_verify(private_dsns)).is_intact
+    findings = await _edit_and_verify(private_dsns, "delete from ledger.event where position = 5")
     assert f"event {head}, plan.committed: the end of the log when the plan was made: " in findings[-1]
     assert findings[-1].endswith(f"expected a position before {head}, found {head}")
 
@@ -89,9 +89,9 @@ async def test_g08_shifted_epochs_are_detected(scenario_dsns: dict[str, str]) ->
 
 
 @pytest.mark.rules("G8")
-async def test_g08_checkpoint_of_later_position_is_detected(ledger_dsns: dict[str, str], recording: Recorder) -> None:
+async def test_g08_checkpoint_of_later_position_is_detected(private_dsns: dict[str, str], recording: Recorder) -> None:
     row = (await recording.ledger.list_bindings())[0]
     await publish_checkpoint(recording.ledger, row, (KEY,))
-    assert (await run_verify(ledger_dsns)).is_intact
-    findings = await _edit_and_verify(ledger_dsns, "delete from ledger.event where position = 3")
+    assert (await run_verify(private_dsns)).is_intact
+    findings = await _edit_and_verify(private_dsns, "delete from ledger.event where position = 3")
     assert any("checkpoint.published: the event that was signed" in text for text in findings)

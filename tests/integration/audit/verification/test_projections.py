@@ -30,12 +30,12 @@ async def _verify_projections(dsns: dict[str, str]) -> LevelReport:
 
 
 async def test_verify_checks_applied_operations_in_batches(
-    ledger_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
+    private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Fails if a new fold or a new field in ``operation.applied`` disables the fast path."""
-    async with recorder(ledger_dsns) as recording:
+    async with recorder(private_dsns) as recording:
         await recording.whole_run(make_plan(creates=30))
-    async with await ProjectionStore.open(ledger_dsns["projector"], allow_unsafe_fsync=True) as store:
+    async with await ProjectionStore.open(private_dsns["projector"], allow_unsafe_fsync=True) as store:
         await store.catch_up()
     decoded_kinds = []
 
@@ -46,7 +46,7 @@ async def test_verify_checks_applied_operations_in_batches(
 
     monkeypatch.setattr("ledger.audit.verification.events.decode_event", decode_and_count)
     monkeypatch.setattr("ledger.projections.fold.decode_event", decode_and_count)
-    assert (await _verify_projections(ledger_dsns)).status is Status.PASSED
+    assert (await _verify_projections(private_dsns)).status is Status.PASSED
     assert decoded_kinds.count("operation.applied") == 1, "only the binding's status needs the last event"
 
 

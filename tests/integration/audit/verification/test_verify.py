@@ -152,9 +152,8 @@ declare
 begin
     for v_event in select * from ledger.event order by position loop
         select * into v_binding from ledger.binding where id = v_event.binding_id;
-        v_event.hash := ledger.event_hash_v1(v_head, v_binding.url, v_binding.branch, v_event.position,
-            v_event.event_id, v_event.kind, v_event.schema_version, v_event.writer_epoch, v_event.run_id,
-            v_event.operation_id, v_event.ordinal, v_event.attempt, v_event.recorded_at, v_event.body);
+        v_event.prev_hash := v_head;
+        v_event.hash := ledger.hash_event(v_binding.url, v_binding.branch, v_event);
         update ledger.event set prev_hash = v_head, hash = v_event.hash where position = v_event.position;
         v_head := v_event.hash;
     end loop;
@@ -244,7 +243,7 @@ async def test_g08_edited_plan_is_detected(recorded_dsns: dict[str, str], statem
 
 @pytest.mark.rules("G8")
 async def test_g08_missing_detail_of_truncated_list_is_detected(
-    recording: Recorder, ledger_dsns: dict[str, str]
+    recording: Recorder, private_dsns: dict[str, str]
 ) -> None:
     finding = Finding(code="N", message="M.", checked="c", expected="e", found="f", next_action="n")
     full_list = canonical_json_bytes([finding.model_dump(mode="json")] * 3)
@@ -254,11 +253,11 @@ async def test_g08_missing_detail_of_truncated_list_is_detected(
         recording.binding_id, run_id="run-2", by="somebody", reason="again", policy=Policy()
     )
     await recording.event("plan.refused", body, "run-2", n="refusal")
-    assert (await run_verify(ledger_dsns)).is_intact
+    assert (await run_verify(private_dsns)).is_intact
 
-    await edit(ledger_dsns, "alter table ledger.detail drop constraint detail_check", "delete from ledger.detail")
+    await edit(private_dsns, "alter table ledger.detail drop constraint detail_check", "delete from ledger.detail")
 
-    assert get_failed_levels(await run_verify(ledger_dsns)) == {Level.PLANS}
+    assert get_failed_levels(await run_verify(private_dsns)) == {Level.PLANS}
 
 
 async def test_unknown_binding_raises_error(recording: Recorder) -> None:
@@ -267,16 +266,16 @@ async def test_unknown_binding_raises_error(recording: Recorder) -> None:
 
 
 @pytest.mark.rules("G8")
-async def test_g08_replay_is_exact_in_any_database_time_zone(recording: Recorder, ledger_dsns: dict[str, str]) -> None:
+async def test_g08_replay_is_exact_in_any_database_time_zone(recording: Recorder, private_dsns: dict[str, str]) -> None:
     # The server's time zone must not affect timestamps (FF40).
-    connection = await asyncpg.connect(ledger_dsns["admin"])
+    connection = await asyncpg.connect(private_dsns["admin"])
     try:
         name = await connection.fetchval("select current_database()")
         await connection.execute(f"alter database \"{name}\" set timezone = 'Asia/Tokyo'")
     finally:
         await connection.close()
 
-    assert (await run_verify(ledger_dsns)).is_intact
+    assert (await run_verify(private_dsns)).is_intact
     events = [event async for event in recording.ledger.iter_events(recording.binding_id)]
     for event in events:
         record = json.loads(json.dumps(event_to_dict(event)))
@@ -289,7 +288,7 @@ async def test_g08_replay_is_exact_in_any_database_time_zone(recording: Recorder
 
 @pytest.mark.rules("G8")
 async def test_g08_bug_in_verify_is_not_treated_as_unreadable_page(
-    recording: Recorder, ledger_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
+    recording: Recorder, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Falling back to the per-event path would skip the event at which the bug occurred.
     positions: list[int] = []
@@ -301,4 +300,4 @@ async def test_g08_bug_in_verify_is_not_treated_as_unreadable_page(
 
     monkeypatch.setattr("ledger.audit.checkpoints.verifier.CheckpointVerifier.feed", fails_once)
     with pytest.raises(ValueError, match="a bug"):
-        await run_verify(ledger_dsns)
+        await run_verify(private_dsns)

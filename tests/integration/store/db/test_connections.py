@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from ledger.core.errors import ConfigurationError
-from ledger.store.db.connect import Timeouts, check_server
-from ledger.store.db.migrate import migrate
-from ledger.store.db.sql_files import get_query
-from ledger.store.errors import LedgerPermissionError, LedgerUnavailableError, UnsafeServerError
+from ledger.store.connection import Timeouts, check_server
+from ledger.store.errors import LedgerPermissionError, LedgerSetupError, LedgerUnavailableError
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import Lease
+from ledger.store.migrate import migrate
+from ledger.store.records import Lease
+from ledger.store.sql_files import get_query
 from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import applied, claim, connection_to, open_writer
 from tests.support.servers.postgres import PostgresServer
@@ -22,9 +22,9 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.mark.rules("G4", "G11")
-async def test_g04_server_without_fsync_is_rejected(ledger_dsns: dict[str, str]) -> None:
-    for opening in (Ledger.open(ledger_dsns["writer"]), WriterStore.open(ledger_dsns["writer"])):
-        with pytest.raises(UnsafeServerError) as exc_info:
+async def test_g04_server_without_fsync_is_rejected(private_dsns: dict[str, str]) -> None:
+    for opening in (Ledger.open(private_dsns["writer"]), WriterStore.open(private_dsns["writer"])):
+        with pytest.raises(LedgerSetupError) as exc_info:
             await opening
         assert exc_info.value.checked == "the server's setting fsync"
         assert exc_info.value.found == "off"
@@ -65,13 +65,13 @@ class FakeSettings:
 @pytest.mark.rules("G4")
 async def test_g04_unsafe_setting_is_named(admin: Any, setting: str, value: Any, allowed_in_tests: bool) -> None:
     await check_server(FakeSettings(admin), allow_unsafe_fsync=False)
-    with pytest.raises(UnsafeServerError) as exc_info:
+    with pytest.raises(LedgerSetupError) as exc_info:
         await check_server(FakeSettings(admin, **{setting: value}), allow_unsafe_fsync=False)
     assert setting in exc_info.value.checked
     if allowed_in_tests:
         await check_server(FakeSettings(admin, **{setting: value}), allow_unsafe_fsync=True)
     else:
-        with pytest.raises(UnsafeServerError):
+        with pytest.raises(LedgerSetupError):
             await check_server(FakeSettings(admin, **{setting: value}), allow_unsafe_fsync=True)
 
 
@@ -81,7 +81,7 @@ async def test_g01_non_utf8_database_is_rejected(postgres_server: PostgresServer
     await admin.execute(f"create database {name} encoding 'LATIN1' locale 'C' template template0")
     try:
         async with connection_to(postgres_server.dsn(name)) as connection:
-            with pytest.raises(UnsafeServerError) as exc_info:
+            with pytest.raises(LedgerSetupError) as exc_info:
                 await check_server(connection, allow_unsafe_fsync=True)
     finally:
         postgres_server.drop_database(name)
@@ -90,8 +90,8 @@ async def test_g01_non_utf8_database_is_rejected(postgres_server: PostgresServer
 
 
 @pytest.mark.rules("G4")
-async def test_g04_functions_force_synchronous_commit(ledger_dsns: dict[str, str], lease: Lease) -> None:
-    async with connection_to(ledger_dsns["writer"]) as connection:
+async def test_g04_functions_force_synchronous_commit(private_dsns: dict[str, str], lease: Lease) -> None:
+    async with connection_to(private_dsns["writer"]) as connection:
         for requested, expected in (("off", "on"), ("local", "on"), ("remote_apply", "remote_apply")):
             await connection.execute(f"set synchronous_commit = {requested}")
             async with connection.transaction():
@@ -101,9 +101,9 @@ async def test_g04_functions_force_synchronous_commit(ledger_dsns: dict[str, str
                 assert await connection.fetchval("show synchronous_commit") == expected
 
 
-async def test_session_sets_server_timeouts(ledger_dsns: dict[str, str], admin: Any) -> None:
+async def test_session_sets_server_timeouts(private_dsns: dict[str, str], admin: Any) -> None:
     timeouts = Timeouts(lock=1.5, statement=2.5, idle_in_transaction=3.5)
-    async with open_writer(ledger_dsns["writer"], timeouts=timeouts) as writer:
+    async with open_writer(private_dsns["writer"], timeouts=timeouts) as writer:
         settings = {
             name: await writer._connection.fetchval(f"show {name}")
             for name in (
@@ -155,10 +155,10 @@ async def test_g11_unreachable_server_exits_with_busy_code(tmp_path: Any) -> Non
         assert "s3cret" not in str(exc_info.value)
 
 
-async def test_wrong_password_or_database_is_reported(ledger_dsns: dict[str, str]) -> None:
+async def test_wrong_password_or_database_is_reported(private_dsns: dict[str, str]) -> None:
     with pytest.raises(LedgerPermissionError):
-        await WriterStore.open(ledger_dsns["writer"].replace("test-only", "wrong"), allow_unsafe_fsync=True)
-    scheme, rest = ledger_dsns["writer"].split("@/", 1)
+        await WriterStore.open(private_dsns["writer"].replace("test-only", "wrong"), allow_unsafe_fsync=True)
+    scheme, rest = private_dsns["writer"].split("@/", 1)
     with pytest.raises(LedgerUnavailableError, match="does not exist"):
         await Ledger.open(f"{scheme}@/nowhere?{rest.split('?', 1)[1]}", allow_unsafe_fsync=True)
 

@@ -10,10 +10,10 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from ledger.store.db.migrate import LOGIN_ROLES, migrate, set_role_passwords
-from ledger.store.db.sql_files import get_sql_dir, load_migrations
-from ledger.store.errors import LedgerPermissionError, MigrationError, NewerDatabaseError, NotMigratedError
+from ledger.store.errors import LedgerPermissionError, LedgerSetupError
 from ledger.store.ledger import Ledger
+from ledger.store.migrate import LOGIN_ROLES, migrate, set_role_passwords
+from ledger.store.sql_files import get_sql_dir, load_migrations
 from tests.support.ledgers.store import BINDING, connection_to, until
 from tests.support.servers.postgres import VERSION_PARAMS, PostgresServer, Version, migrate_fully
 
@@ -112,7 +112,7 @@ async def test_g08_edited_migration_is_rejected(empty_admin_dsn: str, tmp_path: 
     await migrate(empty_admin_dsn, folder=folder)
     path = sorted(folder.glob("*.sql"))[1]
     path.write_text(path.read_text(encoding="utf-8") + "-- edited\n", encoding="utf-8")
-    with pytest.raises(MigrationError, match="edited after it was applied") as exc_info:
+    with pytest.raises(LedgerSetupError, match="edited after it was applied") as exc_info:
         await migrate(empty_admin_dsn, folder=folder)
     assert path.stem in exc_info.value.checked
 
@@ -122,7 +122,7 @@ async def test_newer_database_is_rejected(empty_admin_dsn: str, tmp_path: Path) 
     (folder / "9999_later.sql").write_text("-- migrate:up\nselect 1;\n", encoding="utf-8")
     assert (await migrate(empty_admin_dsn, folder=folder))[-1] == "9999_later"
     for attempt in (migrate(empty_admin_dsn), Ledger.open(empty_admin_dsn, allow_unsafe_fsync=True)):
-        with pytest.raises(NewerDatabaseError) as exc_info:
+        with pytest.raises(LedgerSetupError) as exc_info:
             await attempt
         assert "9999_later" in exc_info.value.found
 
@@ -131,7 +131,7 @@ async def test_unmigrated_database_is_rejected(empty_admin_dsn: str, tmp_path: P
     for folder in (None, copy_migrations(tmp_path / "sql", 2)):
         if folder is not None:
             await migrate(empty_admin_dsn, folder=folder)
-        with pytest.raises(NotMigratedError) as exc_info:
+        with pytest.raises(LedgerSetupError) as exc_info:
             await Ledger.open(empty_admin_dsn, allow_unsafe_fsync=True)
         assert VERSIONS[-1] in exc_info.value.found
         assert "migrate" in exc_info.value.next_action
@@ -141,7 +141,7 @@ async def test_failed_migration_is_rolled_back(empty_admin_dsn: str, tmp_path: P
     folder = copy_migrations(tmp_path / "sql")
     broken = folder / "9998_broken.sql"
     broken.write_text("-- migrate:up\ncreate table ledger.half (x int);\nselect 1 / 0;\n", encoding="utf-8")
-    with pytest.raises(MigrationError) as exc_info:
+    with pytest.raises(LedgerSetupError) as exc_info:
         await migrate(empty_admin_dsn, folder=folder)
     assert "9998_broken" in exc_info.value.checked
     assert "22012" in exc_info.value.found
@@ -168,7 +168,7 @@ async def test_killed_migration_can_be_retried(empty_admin_dsn: str, tmp_path: P
             )
 
         await until(killed)
-        with pytest.raises(MigrationError) as exc_info:
+        with pytest.raises(LedgerSetupError) as exc_info:
             await running
         assert "terminating connection" in exc_info.value.found, "the first error is the one reported"
         assert await connection.fetchval("select to_regclass('ledger.half')") is None
@@ -189,7 +189,7 @@ async def test_killed_migration_can_be_retried(empty_admin_dsn: str, tmp_path: P
 def test_invalid_file_name_or_header_is_rejected(tmp_path: Path, name: str, text: str) -> None:
     folder = copy_migrations(tmp_path / "sql")
     (folder / name).write_text(text, encoding="utf-8")
-    with pytest.raises(MigrationError, match="Cannot load SQL"):
+    with pytest.raises(LedgerSetupError, match="Cannot load SQL"):
         load_migrations(folder)
 
 
@@ -197,20 +197,20 @@ async def test_out_of_order_migration_is_rejected(empty_admin_dsn: str, tmp_path
     folder = copy_migrations(tmp_path / "sql")
     await migrate(empty_admin_dsn, folder=folder)
     (folder / "0000_late.sql").write_text("-- migrate:up\nselect 1;\n", encoding="utf-8")
-    with pytest.raises(MigrationError, match="0000_late is numbered before"):
+    with pytest.raises(LedgerSetupError, match="0000_late is numbered before"):
         await migrate(empty_admin_dsn, folder=folder)
 
 
 async def test_empty_migration_directory_is_rejected(tmp_path: Path) -> None:
-    with pytest.raises(MigrationError, match="expected migration files"):
+    with pytest.raises(LedgerSetupError, match="expected migration files"):
         load_migrations(tmp_path)
 
 
-async def test_service_role_cannot_migrate(ledger_dsns: dict[str, str], tmp_path: Path) -> None:
+async def test_service_role_cannot_migrate(private_dsns: dict[str, str], tmp_path: Path) -> None:
     folder = copy_migrations(tmp_path / "sql")
     (folder / "9999_later.sql").write_text("-- migrate:up\ncreate table ledger.mine (x int);\n", encoding="utf-8")
-    with pytest.raises((MigrationError, LedgerPermissionError), match="42501"):
-        await migrate(ledger_dsns["writer"], folder=folder)
+    with pytest.raises((LedgerSetupError, LedgerPermissionError), match="42501"):
+        await migrate(private_dsns["writer"], folder=folder)
 
 
 @pytest.mark.rules("G12")
@@ -235,9 +235,9 @@ async def test_g12_password_is_sent_as_scram_verifier(
 
 @pytest.mark.parametrize(("role", "password"), [("ledger_owner", "x"), ("postgres", "x"), ("ledger_reader", "")])
 async def test_invalid_role_or_password_is_rejected(admin_dsn: str, role: str, password: str) -> None:
-    with pytest.raises(MigrationError, match="Cannot set the password"):
+    with pytest.raises(LedgerSetupError, match="Cannot set the password"):
         await set_role_passwords(admin_dsn, {role: password})
-    with pytest.raises(MigrationError, match="not printable ASCII"):
+    with pytest.raises(LedgerSetupError, match="not printable ASCII"):
         await set_role_passwords(admin_dsn, {"ledger_reader": "contraseña"})
 
 

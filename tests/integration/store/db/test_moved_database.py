@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from ledger.audit.verification.verify import verify_binding
-from ledger.store.db.migrate import migrate
 from ledger.store.ledger import Ledger
+from ledger.store.migrate import migrate
 from tests.support.ledgers.audit_scenario import create_audit_database
 from tests.support.ledgers.recorded_runs import BINDING, make_plan, recorder
 from tests.support.ledgers.store import connection_to

@@ -28,7 +28,7 @@ OBJECTS = 30
 @pytest.fixture(autouse=True)
 def _use_small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledger.store.coverage._PAGE_LINES", 4)
-    monkeypatch.setattr("ledger.store.queries.plans._CHUNK_LINES", 7)
+    monkeypatch.setattr("ledger.store.plans._CHUNK_LINES", 7)
 
 
 def _build_report(creates: Collection[int], *, tiers: int = 2) -> list[bytes]:
@@ -93,9 +93,9 @@ async def test_line_of_operation_is_found_between_pooled_lines(ledger: Ledger) -
     assert [await find_coverage(ledger, checksum, record) for record in records] == records
 
 
-async def test_run_pools_next_lines_of_the_objects_that_it_wrote(ledger_dsns: dict[str, str], admin: Any) -> None:
+async def test_run_pools_next_lines_of_the_objects_that_it_wrote(private_dsns: dict[str, str], admin: Any) -> None:
     plan = _build_plan(OBJECTS)
-    async with recorder(ledger_dsns) as recording:
+    async with recorder(private_dsns) as recording:
         await recording.commit(plan)
         await recording.started(plan)
         for ordinals in (range(10), range(10, OBJECTS)):
@@ -119,9 +119,9 @@ async def test_run_pools_next_lines_of_the_objects_that_it_wrote(ledger_dsns: di
     ],
 )
 async def test_tampering_is_detected_and_spares_later_plans(
-    ledger_dsns: dict[str, str], admin: Any, statement: str
+    private_dsns: dict[str, str], admin: Any, statement: str
 ) -> None:
-    async with recorder(ledger_dsns) as recording:
+    async with recorder(private_dsns) as recording:
         await recording.whole_run(_build_plan(1))
         assert (await verify_binding(recording.ledger, BINDING)).is_intact
         async with unguarded(admin):

@@ -14,22 +14,9 @@ from consumers.writer.history import read_history
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.store.errors import (
-    BodyTooLargeError,
-    CommandConflictError,
-    CommitConflictError,
-    FencedWriterError,
-    InvalidCallError,
-    PolicyConflictError,
-    RunChecksumConflictError,
-    RunFinishedError,
-    RunStillOpenError,
-    UnknownBindingError,
-    UnknownPositionError,
-    UnknownRunError,
-)
+from ledger.store.errors import CommandRefusedError, FencedError, StoreError
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import Lease
+from ledger.store.records import Lease
 from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import (
     BINDING,
@@ -92,7 +79,7 @@ async def test_commit_is_recorded_as_received(ledger: Ledger, binding_id: int) -
 async def test_g07_conflicting_commit_names_the_field(ledger: Ledger, binding_id: int, field: str) -> None:
     await ledger.submit_commit(binding_id, make_commit())
     changed: dict[str, Any] = {field: 7 if field in {"operations_count", "format_version"} else "other"}
-    with pytest.raises(CommitConflictError) as exc_info:
+    with pytest.raises(CommandRefusedError) as exc_info:
         await ledger.submit_commit(binding_id, make_commit(**changed))
     assert field in exc_info.value.facts["fields"]
     assert exc_info.value.exit_code is ExitCode.REFUSED
@@ -104,7 +91,7 @@ async def test_g01_different_artifact_is_rejected_after_run_ends(
 ) -> None:
     await ledger.submit_commit(binding_id, make_commit())
     for _ in range(2):
-        with pytest.raises(CommitConflictError) as exc_info:
+        with pytest.raises(CommandRefusedError) as exc_info:
             await ledger.submit_commit(binding_id, make_commit(artifact_digest="e" * 64))
         assert exc_info.value.facts["fields"] == ["artifact_digest"]
         await writer.append(lease, [run_applied(lease)], close_commands=[(1, "done")])
@@ -114,7 +101,7 @@ async def test_g01_different_artifact_is_rejected_after_run_ends(
 @pytest.mark.rules("G7")
 async def test_g07_different_plan_for_same_run_is_rejected(ledger: Ledger, binding_id: int) -> None:
     await ledger.submit_commit(binding_id, make_commit())
-    with pytest.raises(RunChecksumConflictError) as exc_info:
+    with pytest.raises(CommandRefusedError) as exc_info:
         await ledger.submit_commit(binding_id, make_commit(checksum="a" * 64))
     assert exc_info.value.facts["checksum"] == "c" * 64
     assert await assert_chain_intact(ledger, binding_id) == 1
@@ -124,32 +111,32 @@ async def test_different_policy_conflicts_only_while_run_is_open(
     ledger: Ledger, binding_id: int, writer: WriterStore, lease: Lease
 ) -> None:
     await ledger.submit_commit(binding_id, make_commit())
-    with pytest.raises(PolicyConflictError):
+    with pytest.raises(CommandRefusedError):
         await ledger.submit_commit(binding_id, make_commit(policy=OTHER_POLICY))
     await writer.append(lease, [run_started(lease), run_stopped(lease)], close_commands=[(1, "done")])
     assert not (await ledger.submit_commit(binding_id, make_commit(policy=OTHER_POLICY))).first
     await writer.append(lease, [run_resumed(lease, n=1)])
-    with pytest.raises(PolicyConflictError):
+    with pytest.raises(CommandRefusedError):
         await ledger.submit_commit(binding_id, make_commit(policy=OTHER_POLICY))
 
 
 async def test_wrong_or_unknown_binding_is_rejected(ledger: Ledger, binding_id: int) -> None:
     other = make_commit(binding=DestinationBinding(url=BINDING.url, branch="other"))
-    with pytest.raises(InvalidCallError):
+    with pytest.raises(StoreError):
         await ledger.submit_commit(binding_id, other)
-    with pytest.raises(UnknownBindingError):
+    with pytest.raises(StoreError):
         await ledger.submit_commit(4711, make_commit())
-    with pytest.raises(UnknownBindingError):
+    with pytest.raises(StoreError):
         await ledger.submit_stop(4711, run_id=RUN, by="me", reason="")
 
 
 async def test_oversized_reason_is_rejected(ledger: Ledger, binding_id: int) -> None:
     await ledger.submit_commit(binding_id, make_commit("limit", reason="é" * (32 * 1024)))
-    with pytest.raises(BodyTooLargeError, match="reason"):
+    with pytest.raises(CommandRefusedError, match="reason"):
         await ledger.submit_commit(binding_id, make_commit(reason="é" * (32 * 1024) + "x"))
-    with pytest.raises(BodyTooLargeError):
+    with pytest.raises(CommandRefusedError):
         await ledger.submit_stop(binding_id, run_id="limit", by="me", reason="x" * (64 * 1024 + 1))
-    with pytest.raises(BodyTooLargeError):
+    with pytest.raises(CommandRefusedError):
         await ledger.submit_commit(binding_id, make_commit(artifact="x" * (256 * 1024)))
     assert await assert_chain_intact(ledger, binding_id) == 1
 
@@ -157,9 +144,9 @@ async def test_oversized_reason_is_rejected(ledger: Ledger, binding_id: int) -> 
 async def test_oversized_actor_is_rejected(ledger: Ledger, binding_id: int) -> None:
     """The actor must also fit in the events that the writer appends later."""
     await ledger.submit_commit(binding_id, make_commit("limit", actor="é" * 512))
-    with pytest.raises(BodyTooLargeError, match="The actor is"):
+    with pytest.raises(CommandRefusedError, match="The actor is"):
         await ledger.submit_commit(binding_id, make_commit(actor="é" * 512 + "x"))
-    with pytest.raises(BodyTooLargeError, match="The actor is"):
+    with pytest.raises(CommandRefusedError, match="The actor is"):
         await ledger.submit_stop(binding_id, run_id="limit", by="x" * 1025, reason="")
     assert await assert_chain_intact(ledger, binding_id) == 1
 
@@ -167,7 +154,7 @@ async def test_oversized_actor_is_rejected(ledger: Ledger, binding_id: int) -> N
 @pytest.mark.rules("G11")
 async def test_plan_position_beyond_head_is_rejected(ledger: Ledger, binding_id: int) -> None:
     """Such a plan comes from another ledger and would bypass the staleness check."""
-    with pytest.raises(UnknownPositionError) as exc_info:
+    with pytest.raises(CommandRefusedError) as exc_info:
         await ledger.submit_commit(binding_id, make_commit(ledger_position=1))
     assert exc_info.value.exit_code is ExitCode.REFUSED
     await ledger.submit_commit(binding_id, make_commit("first", ledger_position=0))
@@ -181,20 +168,20 @@ async def test_resume_requires_ended_incomplete_run(
         receipt = await ledger.submit_resume(binding_id, run_id=RUN, by="me", reason="go", policy=policy)
         return receipt.first
 
-    with pytest.raises(UnknownRunError):
+    with pytest.raises(CommandRefusedError):
         await resume()
     await ledger.submit_commit(binding_id, make_commit())
-    with pytest.raises(RunStillOpenError):
+    with pytest.raises(CommandRefusedError):
         await resume()
     await writer.append(lease, [run_started(lease), run_stopped(lease)], close_commands=[(1, "done")])
     assert await resume()
     assert not await resume()
-    with pytest.raises(CommandConflictError):
+    with pytest.raises(CommandRefusedError):
         await resume(Policy())
     (command,) = await ledger.list_open_commands(binding_id)
     assert (command.kind, command.body["policy"]["on_unknown"], command.position) == ("resume", "converge", 4)
     await writer.append(lease, [run_resumed(lease, n=1), run_applied(lease, n=1)], close_commands=[(2, "done")])
-    with pytest.raises(RunFinishedError) as exc_info:
+    with pytest.raises(CommandRefusedError) as exc_info:
         await resume()
     assert exc_info.value.facts["state"] == "run.applied"
 
@@ -205,7 +192,7 @@ async def test_stop_requires_open_run_or_pending_resume(
     async def stop() -> bool:
         return (await ledger.submit_stop(binding_id, run_id=RUN, by="me", reason="enough")).first
 
-    with pytest.raises(UnknownRunError):
+    with pytest.raises(CommandRefusedError):
         await stop()
     await ledger.submit_commit(binding_id, make_commit())
     assert await ledger.get_pending_stop(binding_id, RUN) is None
@@ -215,7 +202,7 @@ async def test_stop_requires_open_run_or_pending_resume(
     assert pending is not None
     assert pending.body == {"by": "me", "reason": "enough"}
     await writer.append(lease, [run_started(lease), run_stopped(lease)], close_commands=[(1, "done"), (2, "done")])
-    with pytest.raises(RunFinishedError):
+    with pytest.raises(CommandRefusedError):
         await stop()
     await ledger.submit_resume(binding_id, run_id=RUN, by="me", reason="go", policy=Policy())
     assert await stop()
@@ -228,9 +215,9 @@ async def test_g02_run_interrupted_by_crash_stays_open(
     """The next writer continues the open command, so a resume is redundant but a stop is valid."""
     await ledger.submit_commit(binding_id, make_commit())
     await writer.append(lease, [run_started(lease), unknown(lease, 0), run_interrupted(lease)])
-    with pytest.raises(RunStillOpenError):
+    with pytest.raises(CommandRefusedError):
         await ledger.submit_resume(binding_id, run_id=RUN, by="me", reason="", policy=Policy())
-    with pytest.raises(PolicyConflictError):
+    with pytest.raises(CommandRefusedError):
         await ledger.submit_commit(binding_id, make_commit(policy=OTHER_POLICY))
     assert (await ledger.submit_stop(binding_id, run_id=RUN, by="me", reason="enough")).first
 
@@ -261,7 +248,7 @@ async def test_g07_retry_finds_closed_command_by_id(
     command = await ledger.get_command(binding_id, command_id)
     assert command is not None
     assert command.state == "done"
-    with pytest.raises(CommandConflictError):
+    with pytest.raises(CommandRefusedError):
         await ledger.submit_resume(binding_id, run_id=RUN, by="me", reason="", policy=Policy(), command_id=command_id)
 
 
@@ -272,13 +259,13 @@ async def test_g02_closing_command_requires_lease(
     await ledger.submit_commit(binding_id, make_commit())
     await writer.close_command(lease, 1, "refused")
     await writer.close_command(lease, 1, "refused")
-    with pytest.raises(CommandConflictError):
+    with pytest.raises(CommandRefusedError):
         await writer.close_command(lease, 1, "done")
-    with pytest.raises(CommandConflictError):
+    with pytest.raises(CommandRefusedError):
         await writer.close_command(lease, 99, "done")
     assert await ledger.list_open_commands(binding_id) == []
     await writer.release(lease)
-    with pytest.raises(FencedWriterError):
+    with pytest.raises(FencedError):
         await writer.close_command(lease, 1, "refused")
 
 
@@ -287,7 +274,7 @@ async def test_g03_command_closes_atomically_with_event(
     ledger: Ledger, binding_id: int, writer: WriterStore, lease: Lease
 ) -> None:
     await ledger.submit_commit(binding_id, make_commit())
-    with pytest.raises(CommandConflictError):
+    with pytest.raises(CommandRefusedError):
         await writer.append(lease, [run_applied(lease)], close_commands=[(1, "done"), (99, "done")])
     assert [command.inbox_id for command in await ledger.list_open_commands(binding_id)] == [1]
     assert (await read_history(RUN, ledger.iter_events(binding_id, run_id=RUN))).last_terminal is None

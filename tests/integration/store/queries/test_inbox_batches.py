@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from ledger.store.errors import CommitConflictError, InvalidCallError
+from ledger.store.errors import CommandRefusedError, StoreError
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.store import BINDING, assert_chain_intact, make_commit
 
@@ -46,10 +46,10 @@ async def test_g07_batch_keeps_order_and_ignores_duplicates(ledger: Ledger, bind
 async def test_g07_one_invalid_commit_rejects_batch(ledger: Ledger, binding_id: int) -> None:
     first, second = (make_commit(f"run-{number}", f"{number:064x}") for number in range(2))
     conflicting = make_commit("run-0", f"{0:064x}", source="another")
-    with pytest.raises(CommitConflictError):
+    with pytest.raises(CommandRefusedError):
         await ledger.submit_commits(binding_id, [first, second, conflicting])
     wrong_binding = make_commit("run-2", f"{2:064x}", binding=BINDING.model_copy(update={"branch": "other"}))
-    with pytest.raises(InvalidCallError):
+    with pytest.raises(StoreError):
         await ledger.submit_commits(binding_id, [first, wrong_binding])
     assert await _list_open_runs(ledger, binding_id) == []
 

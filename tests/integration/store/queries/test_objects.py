@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from ledger.store.db.sql_files import get_query
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import Lease
+from ledger.store.records import Lease
+from ledger.store.sql_files import get_query
 from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import (
     TinyPlan,

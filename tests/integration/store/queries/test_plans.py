@@ -10,9 +10,9 @@ from typing import Any
 import asyncpg
 import pytest
 
-from ledger.store.errors import AlarmError, ConstraintRefusedError, InvalidCallError, PlanNotStoredError
+from ledger.store.errors import IntegrityError, StoreError
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import StoredArtifact
+from ledger.store.records import StoredArtifact
 from tests.support.ledgers.store import TinyPlan, connection_to
 from tests.support.proxies.postgres import postgres_proxy
 
@@ -53,10 +53,10 @@ async def test_g01_checksum_mismatch_stores_nothing(ledger: Ledger) -> None:
         replace(plan, checksum="0" * 64),
     )
     for other in changed:
-        with pytest.raises(AlarmError, check=lambda error: error.sqlstate == "LG019"):
+        with pytest.raises(IntegrityError, check=lambda error: error.sqlstate == "LG019"):
             await other.store(ledger)
         assert await ledger.get_plan(other.checksum) is None
-    with pytest.raises(PlanNotStoredError):
+    with pytest.raises(StoreError):
         [line async for line in ledger.iter_plan_lines(plan.checksum)]
     await plan.store(ledger)
 
@@ -65,10 +65,10 @@ async def test_g01_checksum_mismatch_stores_nothing(ledger: Ledger) -> None:
 async def test_g08_different_content_for_stored_checksum_is_rejected(ledger: Ledger) -> None:
     plan = TinyPlan.of(NAMES)
     await plan.store(ledger, COVERAGE)
-    with pytest.raises(AlarmError, check=lambda error: error.sqlstate == "LG019"):
+    with pytest.raises(IntegrityError, check=lambda error: error.sqlstate == "LG019"):
         await replace(plan, body=b'{"format_version":4}').store(ledger, COVERAGE)
     for coverage in (None, COVERAGE[:1], COVERAGE[::-1]):
-        with pytest.raises(AlarmError, check=lambda error: error.sqlstate == "LG019"):
+        with pytest.raises(IntegrityError, check=lambda error: error.sqlstate == "LG019"):
             await plan.store(ledger, coverage)
 
 
@@ -98,18 +98,18 @@ async def test_plan_with_huge_lines_round_trips(ledger: Ledger) -> None:
 
 
 @pytest.mark.rules("G8")
-async def test_g08_unsealed_plan_is_rolled_back(ledger_dsns: dict[str, str]) -> None:
-    async with connection_to(ledger_dsns["writer"]) as connection:
+async def test_g08_unsealed_plan_is_rolled_back(private_dsns: dict[str, str]) -> None:
+    async with connection_to(private_dsns["writer"]) as connection:
         with pytest.raises(asyncpg.ForeignKeyViolationError):
             await connection.execute("select ledger.open_plan_v1(sha256('x'), '{}', 0, null, null)")
         assert await connection.fetchval("select count(*) from ledger.plan") == 0
 
 
 @pytest.mark.rules("G8")
-async def test_g08_sealed_plan_rejects_new_lines(ledger: Ledger, ledger_dsns: dict[str, str]) -> None:
+async def test_g08_sealed_plan_rejects_new_lines(ledger: Ledger, private_dsns: dict[str, str]) -> None:
     plan = TinyPlan.of(["a"])
     await plan.store(ledger)
-    async with connection_to(ledger_dsns["writer"]) as connection:
+    async with connection_to(private_dsns["writer"]) as connection:
         for statement in (
             "select ledger.add_plan_lines_v1($1, 1, array[E'{}\\n'], array[sha256('x')])",
             "select ledger.add_plan_coverage_v1($1, 0, array[E'{}\\n'])",
@@ -121,10 +121,10 @@ async def test_g08_sealed_plan_rejects_new_lines(ledger: Ledger, ledger_dsns: di
 
 
 @pytest.mark.rules("G8")
-async def test_g08_sealing_checks_counts_and_digests(ledger_dsns: dict[str, str]) -> None:
+async def test_g08_sealing_checks_counts_and_digests(private_dsns: dict[str, str]) -> None:
     plan = TinyPlan.of(["a"])
     digest = hashlib.sha256(b"{}\n").digest()
-    async with connection_to(ledger_dsns["writer"]) as connection:
+    async with connection_to(private_dsns["writer"]) as connection:
         for count, coverage_count, coverage_digest in ((2, 1, digest), (1, 2, digest), (1, 1, bytes(32))):
             with pytest.raises(asyncpg.PostgresError) as exc_info:
                 async with connection.transaction():
@@ -150,16 +150,16 @@ async def test_g08_sealing_checks_counts_and_digests(ledger_dsns: dict[str, str]
 
 async def test_invalid_object_keys_are_rejected(ledger: Ledger) -> None:
     plan = TinyPlan.of(["a", "b"])
-    with pytest.raises(InvalidCallError):
+    with pytest.raises(StoreError):
         await replace(plan, object_keys=plan.object_keys[:1]).store(ledger)
-    with pytest.raises(ConstraintRefusedError):
+    with pytest.raises(StoreError):
         await replace(plan, object_keys=(b"short", b"short")).store(ledger)
 
 
 @pytest.mark.rules("G7")
-async def test_g07_plan_is_stored_once_after_lost_response(ledger_dsns: dict[str, str]) -> None:
+async def test_g07_plan_is_stored_once_after_lost_response(private_dsns: dict[str, str]) -> None:
     async with (
-        postgres_proxy(ledger_dsns["writer"]) as (proxy, dsn),
+        postgres_proxy(private_dsns["writer"]) as (proxy, dsn),
         await Ledger.open(dsn, connections=1, allow_unsafe_fsync=True) as ledger,
     ):
         await TinyPlan.of(["warm up"]).store(ledger)
@@ -183,7 +183,7 @@ async def test_g01_artifact_is_stored_once_with_raw_bytes(ledger: Ledger, bindin
         "manifest": b'{ "spelled": "its own way" }\xff',
         "digest": "a" * 64,
     }
-    with pytest.raises(ConstraintRefusedError):
+    with pytest.raises(StoreError):
         await ledger.store_artifact(**values)
     assert await ledger.get_artifact(binding_id, "run") is None
     await plan.store(ledger)
@@ -193,7 +193,7 @@ async def test_g01_artifact_is_stored_once_with_raw_bytes(ledger: Ledger, bindin
     assert isinstance(stored, StoredArtifact)
     assert (stored.manifest, stored.digest, stored.checksum) == (values["manifest"], "a" * 64, plan.checksum)
     for change in ({"manifest": b"{}"}, {"digest": "b" * 64}, {"source": "other"}):
-        with pytest.raises(AlarmError, check=lambda error: error.sqlstate == "LG020"):
+        with pytest.raises(IntegrityError, check=lambda error: error.sqlstate == "LG020"):
             await ledger.store_artifact(**(values | change))
     await ledger.store_artifact(**(values | {"run_id": "another run", "manifest": b"{}"}))
 

@@ -13,9 +13,9 @@ from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.core.binding import DestinationBinding
 from ledger.projections.registry import PROJECTIONS
-from ledger.store.db.sql_files import get_query
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore
+from ledger.store.sql_files import get_query
 from scripts.paths import ROOT
 from tests.support.ledgers.recorded_runs import BINDING, make_plan, recorder
 from tests.support.ledgers.store import connection_to
@@ -27,8 +27,8 @@ KEY = SigningKey("tests", Ed25519PrivateKey.from_private_bytes(bytes(range(32)))
 OTHER = DestinationBinding(url="http://infrahub.example", branch="other")
 
 
-async def test_binding_states_match_ledger(ledger_dsns: dict[str, str]) -> None:
-    async with recorder(ledger_dsns) as recording:
+async def test_binding_states_match_ledger(private_dsns: dict[str, str]) -> None:
+    async with recorder(private_dsns) as recording:
         ledger = recording.ledger
         await ledger.register_binding(OTHER)
         await recording.whole_run(make_plan("run-1"))
@@ -53,13 +53,13 @@ async def test_binding_states_match_ledger(ledger_dsns: dict[str, str]) -> None:
         assert 0 <= signed.checkpoint_age < 60
 
 
-async def test_projection_lag_counts_unprocessed_events(ledger_dsns: dict[str, str]) -> None:
-    async with recorder(ledger_dsns) as recording:
+async def test_projection_lag_counts_unprocessed_events(private_dsns: dict[str, str]) -> None:
+    async with recorder(private_dsns) as recording:
         await recording.whole_run(make_plan("run-1"))
         [state] = await recording.ledger.list_binding_states()
         lags = await recording.ledger.list_projection_lags()
         assert {lag.projection: lag.events for lag in lags} == {p.name: state.head_position for p in PROJECTIONS}
-        async with await ProjectionStore.open(ledger_dsns["projector"], allow_unsafe_fsync=True) as projections:
+        async with await ProjectionStore.open(private_dsns["projector"], allow_unsafe_fsync=True) as projections:
             await projections.catch_up()
         await recording.commit(make_plan("run-2", creates=1), store=False)
         assert {lag.events for lag in await recording.ledger.list_projection_lags()} == {1}
@@ -80,8 +80,8 @@ analyze ledger.event, ledger.binding, ledger.inbox;
 
 
 @pytest.mark.parametrize("filled", [False, True], ids=["young", "filled"])
-async def test_binding_states_use_partial_indexes(ledger_dsns: dict[str, str], filled: bool) -> None:
-    async with connection_to(ledger_dsns["admin"]) as admin:
+async def test_binding_states_use_partial_indexes(private_dsns: dict[str, str], filled: bool) -> None:
+    async with connection_to(private_dsns["admin"]) as admin:
         await admin.execute(FILL if filled else "select 1")
         await admin.execute("set enable_seqscan = off; set plan_cache_mode = force_generic_plan")
         await admin.execute(f"prepare states as {get_query('binding_states')}")
@@ -98,11 +98,11 @@ async def test_binding_states_use_partial_indexes(ledger_dsns: dict[str, str], f
 
 
 @pytest.mark.slow
-async def test_worker_metrics_report_state_and_outage(ledger_dsns: dict[str, str]) -> None:
-    async with recorder(ledger_dsns) as recording:
+async def test_worker_metrics_report_state_and_outage(private_dsns: dict[str, str]) -> None:
+    async with recorder(private_dsns) as recording:
         await recording.whole_run(make_plan("run-1"))
         metrics = ServiceMetrics()
-        async with LedgerSampler(ledger_dsns["reader"], allow_unsafe_fsync=True) as sampler:
+        async with LedgerSampler(private_dsns["reader"], allow_unsafe_fsync=True) as sampler:
             await sampler.refresh(metrics.ledger_state)
         row = await recording.ledger.get_binding(BINDING)
         assert row is not None
@@ -133,17 +133,17 @@ async def test_api_metrics_include_projection_lag(postgres18_ledger_dsns: dict[s
     assert "apply_ledger_database_up 1.0" in exposition
 
 
-async def test_reader_role_can_query_states(ledger_dsns: dict[str, str]) -> None:
-    async with await Ledger.open(ledger_dsns["reader"], allow_unsafe_fsync=True) as ledger:
+async def test_reader_role_can_query_states(private_dsns: dict[str, str]) -> None:
+    async with await Ledger.open(private_dsns["reader"], allow_unsafe_fsync=True) as ledger:
         assert await ledger.list_binding_states() == []
         assert await ledger.list_projection_lags() == []
 
 
-async def test_sizes_script_lists_all_tables(ledger_dsns: dict[str, str]) -> None:
+async def test_sizes_script_lists_all_tables(private_dsns: dict[str, str]) -> None:
     text = (ROOT / "examples/deploy/sizes.sql").read_text(encoding="utf-8")
-    async with connection_to(ledger_dsns["admin"]) as admin:
+    async with connection_to(private_dsns["admin"]) as admin:
         tables = await admin.fetch("select tablename from pg_tables where schemaname = 'ledger'")
-    async with connection_to(ledger_dsns["reader"]) as reader:
+    async with connection_to(private_dsns["reader"]) as reader:
         rows = await reader.fetch(text)
     assert {row["table"] for row in rows} == {table["tablename"] for table in tables}
     assert [row["bytes"] for row in rows] == sorted((row["bytes"] for row in rows), reverse=True)

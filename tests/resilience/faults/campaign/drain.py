@@ -14,7 +14,7 @@ from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import Policy
 from ledger.infrahub.connection import InfrahubOpener, InfrahubSettings
-from ledger.store.errors import LeaseHeldError, RunFinishedError, RunStillOpenError
+from ledger.store.errors import CommandRefusedError, LeaseHeldError
 from ledger.store.ledger import Ledger
 from tests.resilience.faults.campaign.operator_process import submit
 from tests.resilience.faults.campaign.runs import SavedRun
@@ -55,10 +55,9 @@ async def _finish_run(ledger: Ledger, writer: BindingWriter, run: SavedRun) -> N
         before = ending if stays else ""
         try:
             await submit(ledger, run.commit.binding, "resume", run.commit, policy)
-        except RunFinishedError:
-            return
-        except RunStillOpenError:
-            continue
+        except CommandRefusedError as exc:
+            if exc.sqlstate != "LG017":  # The run is still open.
+                return
 
 
 async def _drain(writer: BindingWriter, run_id: str) -> str:

@@ -15,23 +15,20 @@ import structlog
 
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit, Policy
-from ledger.store.errors import (
-    CommandConflictError,
-    LedgerBusyError,
-    LedgerUnavailableError,
-    PolicyConflictError,
-    RunFinishedError,
-    RunStillOpenError,
-    StoreError,
-    UnknownRunError,
-)
+from ledger.store.errors import CommandRefusedError, LedgerUnavailableError, StoreError
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import Receipt
+from ledger.store.records import Receipt
 from tests.resilience.faults.campaign.script import ScheduledAction
 from tests.resilience.faults.campaign.trail import Trail
 
 _OPEN_AGAIN_AFTER = 0.1
-_EXPECTED_ERRORS = (PolicyConflictError, UnknownRunError, RunFinishedError, RunStillOpenError, CommandConflictError)
+_EXPECTED_ERRORS = (
+    CommandRefusedError,
+    CommandRefusedError,
+    CommandRefusedError,
+    CommandRefusedError,
+    CommandRefusedError,
+)
 """The expected errors for a badly timed command."""
 
 
@@ -69,7 +66,7 @@ async def _work(task: OperatorTask) -> None:
         try:
             binding = DestinationBinding(url=task.url, branch=branch)
             receipt = await submit(ledger, binding, command.what, commit, policy)
-        except (*_EXPECTED_ERRORS, LedgerUnavailableError, LedgerBusyError) as refusal:
+        except LedgerUnavailableError as refusal:
             trail.step("refused", branch, error=type(refusal).__name__)
         except StoreError as wrong:
             trail.step("wrong", branch, error=f"{type(wrong).__name__}: {wrong}")
@@ -82,7 +79,7 @@ async def _open(dsn: str) -> Ledger:
     while True:
         try:
             return await Ledger.open(dsn, retry_for=1.0)
-        except (LedgerUnavailableError, LedgerBusyError):
+        except LedgerUnavailableError:
             await asyncio.sleep(_OPEN_AGAIN_AFTER)
 
 

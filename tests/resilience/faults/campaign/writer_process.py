@@ -31,7 +31,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent
 from ledger.infrahub.connection import InfrahubOpener, InfrahubSettings
 from ledger.infrahub.transport import KEEPALIVE_SECONDS
-from ledger.store.queries.records import AppendResult, CommandState, InFlight, Lease
+from ledger.store.records import AppendResult, CommandState, InFlight, Lease
 from scripts.servers.sandbox.journal import SENDER_HEADER
 from tests.resilience.faults.campaign.trail import SelfFault, Trail
 from tests.support.harness.real_writer import TOKEN

@@ -12,7 +12,7 @@ import asyncpg
 from aiokafka import AIOKafkaConsumer, TopicPartition
 
 from ledger.core.binding import DestinationBinding
-from ledger.store.errors import RunFinishedError, RunStillOpenError, StoreError
+from ledger.store.errors import CommandRefusedError, StoreError
 from ledger.store.ledger import Ledger
 from tests.resilience.faults.soak.plans import POLICY
 from tests.resilience.faults.soak.reconciliation import Message
@@ -68,7 +68,7 @@ async def _resume(deployment: Deployment) -> None:
     async with await Ledger.open(deployment.writer) as ledger:
         for row in ended:
             binding_id = await ledger.register_binding(DestinationBinding(url=row["url"], branch=row["branch"]))
-            with suppress(RunFinishedError, RunStillOpenError):
+            with suppress(CommandRefusedError, CommandRefusedError):
                 await ledger.submit_resume(
                     binding_id, run_id=row["run_id"], by="the soak", reason="looked at", policy=POLICY
                 )

@@ -15,7 +15,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit, Policy
 from ledger.kafka.commit_message import Message, encode_commit, encode_message_key
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import MessageLocation, Receipt
+from ledger.store.records import MessageLocation, Receipt
 from tests.support.kafka.commit_paths import parse_refusal_code
 from tests.support.kafka.commit_topic import CommitTopic, RawMessage
 from tests.support.ledgers.store import BINDING, assert_chain_intact, connection_to, is_run_open, make_commit

@@ -10,7 +10,7 @@ import pytest
 
 from consumers.writer.worker import Worker
 from ledger.core.exit_codes import ExitCode
-from ledger.store.errors import AlarmError, DuplicateFactError, EventConflictError, LedgerUnavailableError
+from ledger.store.errors import IntegrityError, LedgerUnavailableError
 from ledger.store.writer import WriterStore
 from scripts.servers.sandbox import FaultRule
 from tests.support.harness.real_writer import SHORT_LEASE, RealWriter
@@ -82,15 +82,15 @@ async def test_ff26_duplicate_event_in_batch_reports_original_error(
     async with open_writer(real.dsn) as writer:
         lease = await claim(writer, await real.binding_id())
         event = applied(lease, 0)
-        with pytest.raises(DuplicateFactError, match="duplicate key") as caught:
+        with pytest.raises(IntegrityError, match="duplicate key") as caught:
             await writer.append(lease, [event, event])
-        assert isinstance(caught.value, AlarmError)
+        assert isinstance(caught.value, IntegrityError)
         first = await writer.append(lease, [event])
         assert await writer.append(lease, [event]) == first
         for batch in ([applied(lease, 0, node_id="other")], [event, applied(lease, 1)]):
-            with pytest.raises(EventConflictError, match="different content or in another batch") as conflict:
+            with pytest.raises(IntegrityError, match="different content or in another batch") as conflict:
                 await writer.append(lease, batch)
-            assert isinstance(conflict.value, AlarmError)
+            assert isinstance(conflict.value, IntegrityError)
         assert await real.head() == first.last_position
     await assert_chain_intact(real.ledger, await real.binding_id())
 

@@ -17,9 +17,9 @@ from consumers.writer.errors import LeaseLostError
 from consumers.writer.failpoints import Failpoint
 from consumers.writer.worker import Worker
 from ledger.core.exit_codes import ExitCode
-from ledger.store.db.connect import Timeouts
-from ledger.store.db.pool import Session
-from ledger.store.errors import LedgerBusyError, LedgerUnavailableError, StoreError
+from ledger.store.connection import Timeouts
+from ledger.store.database import Session
+from ledger.store.errors import LedgerUnavailableError, StoreError
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore
 from ledger.store.writer import WriterStore
@@ -184,7 +184,7 @@ async def test_ff33_lock_wait_times_out(real: RealWriter, postgres18_ledger_dsns
     ):
         await holder.execute("select from ledger.binding for update")
         async with asyncio.timeout(HANG_TIMEOUT):
-            with pytest.raises(LedgerBusyError) as caught:
+            with pytest.raises(LedgerUnavailableError) as caught:
                 await writer.claim(
                     binding_id, owner="me", ttl=60, settle=0, body_host="host", body_process_id="process"
                 )

@@ -19,8 +19,8 @@ from ledger.core.exit_codes import ExitCode
 from ledger.infrahub.connection import InfrahubOpener
 from ledger.infrahub.destination import DispatchGuard, OpenDestination
 from ledger.projections.errors import RebuildBusyError
-from ledger.store.db.migrate import migrate
-from ledger.store.errors import FencedWriterError, LeaseHeldError, PoolerSessionError
+from ledger.store.errors import FencedError, LeaseHeldError, LedgerSetupError
+from ledger.store.migrate import migrate
 from ledger.store.projection_rebuild import rebuild
 from scripts.servers.sandbox import FaultRule
 from tests.resilience.faults.writer_process import Task, run
@@ -128,7 +128,7 @@ async def test_ff32_frozen_writer_is_fenced_after_takeover(real: RealWriter) -> 
         status, result = await frozen.wait_for_exit()
     finally:
         frozen.clean_up()
-    assert (status, result in ("FencedWriterError", "LeaseLostError")) == (0, True)
+    assert (status, result in ("FencedError", "LeaseLostError")) == (0, True)
     assert (await real.head(), len(real.sent())) == (position, requests)
     assert await real.outcomes("run-1") == [
         (0, "applied", 1),
@@ -166,7 +166,7 @@ async def test_ff32_no_request_starts_after_lease_expires(
 
     failpoints.actions[Failpoint.BEFORE_DISPATCH] = suspend_and_lose_lease
     writer = real.writer(failpoints=failpoints, clock=lambda: suspend_clock() + clock_offset[0])
-    with pytest.raises((FencedWriterError, LeaseLostError)):
+    with pytest.raises((FencedError, LeaseLostError)):
         await writer.drain("run-1", by="ada")
     outcomes = await real.outcomes("run-1")
     assert outcomes == [(0, "applied", 1), (1, "unknown", 1), (1, "applied", 2), (2, "applied", 1)]
@@ -221,7 +221,7 @@ async def test_ff32_incompatible_pooler_is_reported_before_claim(
     await commit_plan(real)
     position = await real.head()
     async with transaction_pooler(real.dsn, keeps_statements=False) as (_, dsn):
-        with pytest.raises(PoolerSessionError, match="session mode") as caught:
+        with pytest.raises(LedgerSetupError, match="session mode") as caught:
             await real.writer(dsn=dsn).drain("run-1", by="ada")
     assert "as a bug" not in str(caught.value)
     assert (await real.head(), len(real.sent())) == (position, 0)
@@ -245,6 +245,6 @@ async def test_ff32_append_is_fenced_after_unnoticed_lease_loss(
             seen.update(position=await real.head(), requests=len(real.sent()))
 
     failpoints.actions[Failpoint.AFTER_WRITE_BEFORE_APPEND] = lose_lease
-    with pytest.raises(FencedWriterError):
+    with pytest.raises(FencedError):
         await real.writer(failpoints=failpoints).drain("run-1", by="ada")
     assert {"position": await real.head(), "requests": len(real.sent())} == seen

@@ -20,8 +20,8 @@ from consumers.intake.settings import IntakeSettings
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit
 from ledger.kafka.commit_message import encode_commit
-from ledger.store.errors import CommitConflictError, LedgerUnavailableError, UnknownBindingError
-from ledger.store.queries.records import MessageLocation, Receipt
+from ledger.store.errors import CommandRefusedError, LedgerUnavailableError, StoreError
+from ledger.store.records import MessageLocation, Receipt
 from tests.support.ledgers.store import BINDING, make_commit
 
 
@@ -45,18 +45,16 @@ class _Inbox:
 
     async def submit_commit(self, binding_id: int, commit: PlanCommit) -> Receipt:
         if commit.run_id in self.conflicts:
-            raise CommitConflictError("Simulated failure.", checked="x", expected="x", found="x", next_action="x")
+            raise CommandRefusedError("Simulated failure.", checked="x", expected="x", found="x", next_action="x")
         if binding_id != self.id:
-            raise UnknownBindingError(
-                "Simulated failure.", checked="id", expected="known", found="not", next_action="register"
-            )
+            raise StoreError("Simulated failure.", checked="id", expected="known", found="not", next_action="register")
         self.taken.append(commit.run_id)
         return Receipt(command_id=uuid.uuid4(), inbox_id=len(self.taken), first=True, position=1)
 
     async def submit_commits(self, binding_id: int, commits: Sequence[PlanCommit]) -> list[Receipt]:
         self.together.append(len(commits))
         if any(commit.run_id in self.conflicts for commit in commits):
-            raise CommitConflictError("Simulated failure.", checked="x", expected="x", found="x", next_action="x")
+            raise CommandRefusedError("Simulated failure.", checked="x", expected="x", found="x", next_action="x")
         return [await self.submit_commit(binding_id, commit) for commit in commits]
 
     async def refuse_message(self, place: MessageLocation, **_: Any) -> bool:
@@ -155,7 +153,7 @@ async def test_g10_slow_split_batch_sends_heartbeats() -> None:
     ("raised", "level", "expected"),
     [
         (
-            CommitConflictError("Simulated failure.", checked="x", expected="x", found="x", next_action="x"),
+            CommandRefusedError("Simulated failure.", checked="x", expected="x", found="x", next_action="x"),
             "info",
             "was refused",
         ),

@@ -21,8 +21,8 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.infrahub.destination import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.plan.format.model import PlannedOperation
-from ledger.store.errors import TransientStoreError
-from ledger.store.queries.records import InFlight
+from ledger.store.errors import LedgerUnavailableError
+from ledger.store.records import InFlight
 from tests.support.fakes.scripted_destination import refused, unknown
 from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import changed_tag, deleted_tag, tag
@@ -53,7 +53,7 @@ async def test_g03_operations_are_applied_in_stored_order_with_one_outcome_each(
 
 
 async def test_failure_to_pool_coverage_keeps_outcome(harness: WriterHarness, monkeypatch: pytest.MonkeyPatch) -> None:
-    pool = AsyncMock(side_effect=TransientStoreError("Gone.", checked="c", expected="e", found="f", next_action="n"))
+    pool = AsyncMock(side_effect=LedgerUnavailableError("Gone.", checked="c", expected="e", found="f", next_action="n"))
     monkeypatch.setattr(harness.ledger, "pool_next_coverage", pool)
     harness.commit([tag(f"tag-{number}") for number in range(50)])
     assert (await harness.drain()).exit_code is ExitCode.DONE

@@ -11,8 +11,8 @@ import pytest
 from consumers.writer.balancing import BalancerSettings, LoadBalancer
 from ledger.core.binding import DestinationBinding
 from ledger.store.errors import LedgerUnavailableError
-from ledger.store.queries.records import BindingRow
-from ledger.store.queries.workers import OtherWorker
+from ledger.store.records import BindingRow
+from ledger.store.workers import OtherWorker
 from tests.support.waiting import until
 
 BINDINGS = [DestinationBinding(url="http://infrahub.example:8000", branch=f"b{number}") for number in range(4)]

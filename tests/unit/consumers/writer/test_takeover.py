@@ -12,8 +12,8 @@ from consumers.writer.failpoints import Failpoint
 from consumers.writer.takeover import UnknownMarkerError
 from ledger.events.commit import Policy
 from ledger.plan.format.model import PlannedOperation
-from ledger.store.errors import FencedWriterError, LeaseHeldError, LedgerUnavailableError
-from ledger.store.queries.records import InFlight
+from ledger.store.errors import FencedError, LeaseHeldError, LedgerUnavailableError
+from ledger.store.records import InFlight
 from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import tag
 from tests.support.plans.operations import step
@@ -140,7 +140,7 @@ async def test_g02_fenced_writer_appends_and_sends_nothing(harness: WriterHarnes
         return harness.destination.write(operation)
 
     harness.destination.answers = {operations[0].operation_id: [lose_the_lease]}
-    with pytest.raises(FencedWriterError):
+    with pytest.raises(FencedError):
         await harness.drain()
     assert harness.destination.received == [operations[0].operation_id]
     assert len(harness.ledger.log) == at_loss[0]
@@ -159,7 +159,7 @@ async def test_g02_guard_blocks_thawed_writer(harness: WriterHarness) -> None:
         at_thaw.append(len(harness.ledger.log))
 
     harness.failpoints.actions[Failpoint.BEFORE_DISPATCH] = freeze
-    with pytest.raises(FencedWriterError):
+    with pytest.raises(FencedError):
         await harness.drain()
     assert harness.destination.received == []
     assert len(harness.ledger.log) == at_thaw[0]

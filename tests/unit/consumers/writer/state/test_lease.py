@@ -9,7 +9,7 @@ import pytest
 from consumers.writer.errors import DispatchRefusedError, LeaseLostError
 from consumers.writer.lease import LeaseGuard, LeaseKeeper, run_to_completion, suspend_clock
 from consumers.writer.settings import WriterSettings
-from ledger.store.errors import FencedWriterError, LedgerUnavailableError, UnexpectedDatabaseError
+from ledger.store.errors import FencedError, LedgerUnavailableError, StoreError
 from tests.support.fakes.memory_ledger import MemoryLedger
 from tests.support.harness.memory_writer import WriterHarness
 from tests.support.waiting import until
@@ -111,7 +111,7 @@ async def test_short_outage_keeps_lease(harness: WriterHarness) -> None:
 async def test_g02_nothing_is_appended_after_fencing(harness: WriterHarness) -> None:
     keeper = await _keeper(harness.ledger, harness.settings)
     harness.ledger.owner, harness.ledger.epoch = "other", 2
-    with pytest.raises(FencedWriterError):
+    with pytest.raises(FencedError):
         await keeper.append([], in_flight=None)
     with pytest.raises(LeaseLostError):
         await keeper.append([], in_flight=None)
@@ -197,7 +197,7 @@ async def test_g02_any_store_error_is_retried_until_deadline(
     """An unexpected database error must not silently end an idle writer's renewals."""
     harness.changes |= {"lease_ttl": 0.03, "request_timeout": 0.01, "margin": 0.0}
     keeper = await _keeper(harness.ledger, harness.settings)
-    harness.ledger.fail_renewals = UnexpectedDatabaseError(
+    harness.ledger.fail_renewals = StoreError(
         "Simulated failure.",
         checked="the renewal",
         expected="an answer",

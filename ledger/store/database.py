@@ -1,0 +1,248 @@
+"""A connection pool that runs named queries with timeouts and retries.
+
+Every query is a read or an idempotent write, so it is safe to retry after a lost connection. Connections are not reset
+on release: do not use the pool for session settings, session locks or LISTEN.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import asynccontextmanager, suppress
+from typing import Any, Self, TypeVar
+
+import asyncpg
+from tenacity import AsyncRetrying, retry_if_exception, stop_after_delay, wait_random_exponential
+
+from ledger.store.connection import Timeouts, build_session_settings, check_server, validate_dsn
+from ledger.store.errors import DRIVER_ERRORS, is_transient, translate_errors
+from ledger.store.notifications import CommandNotifier
+from ledger.store.sql_files import get_query
+
+QUERY_ACTIONS: Mapping[str, str] = {
+    "append": "append events",
+    "append_control": "append control events",
+    "add_plan_coverage": "store the plan",
+    "add_plan_coverage_range": "store the plan",
+    "pool_coverage": "store the coverage lines",
+    "add_plan_lines": "store the plan",
+    "add_plan_claims": "store the plan",
+    "open_plan": "store the plan",
+    "seal_plan": "store the plan",
+    "store_artifact": "store the manifest",
+    "store_detail": "store the event details",
+    "register_binding": "register the destination",
+    "submit_commit": "submit the commit",
+    "submit_command": "submit the command",
+    "refuse_message": "record the refused message",
+    "claim": "claim the writer lease",
+    "renew": "renew the writer lease",
+    "release": "release the writer lease",
+    "claim_relay": "claim the relay",
+    "advance_relay": "advance the relay cursor",
+    "set_relay_topic": "record the relay's topic",
+    "release_relay": "release the relay",
+    "send_heartbeat": "send the worker heartbeat",
+    "remove_worker": "unregister the worker",
+    "save_outbox": "save the outbox of notifications",
+    "submit_checked": "submit the command",
+    "decide_plan": "record the decision",
+    "create_api_token": "create the token",
+    "revoke_api_token": "revoke the token",
+    "use_api_token": "record the token's last use",
+    "declare_schedule": "store the schedule",
+    "control_schedule": "change the schedule",
+    "pause_source": "pause the sync",
+    "claim_pass": "claim the pass",
+    "renew_pass": "renew the lease of the pass",
+    "record_pass": "record the pass",
+    "notify_writers": "notify the writers",
+}
+"""Descriptions of the queries that write, for error messages."""
+
+
+def describe_query(name: str) -> str:
+    """Return a verb phrase that describes a named query."""
+    return QUERY_ACTIONS.get(name) or f"read the ledger ({name.replace('_', ' ')})"
+
+
+T = TypeVar("T")
+_CLOSE_TIMEOUT = 5.0
+
+
+async def retry_transient(seconds: float, func: Callable[..., Awaitable[T]], *arguments: Any) -> T:
+    """Call ``func``, and retry transient driver errors for up to ``seconds``."""
+    retrying = AsyncRetrying(
+        retry=retry_if_exception(is_transient),
+        stop=stop_after_delay(seconds),
+        wait=wait_random_exponential(multiplier=0.02, max=1.0),
+        reraise=True,
+    )
+    return await retrying(func, *arguments)
+
+
+@asynccontextmanager
+async def transaction(connection: Any) -> AsyncIterator[None]:
+    """Run a transaction, preserving the original error if the rollback fails too.
+
+    The driver's context manager would replace it with the rollback's error on a lost connection.
+    """
+    tx = connection.transaction()
+    await tx.start()
+    try:
+        yield
+    except BaseException:  # Roll back on cancellation too.
+        if not connection.is_closed():
+            with suppress(*DRIVER_ERRORS):
+                await tx.rollback()
+        raise
+    await tx.commit()
+
+
+class Session:
+    """A connection pool for named queries."""
+
+    def __init__(self, pool: Any, timeouts: Timeouts, retry_for: float) -> None:
+        self._pool = pool
+        self._timeouts = timeouts
+        self._retry_for = retry_for
+        self.notifier = CommandNotifier(lambda bindings: self.fetch_all("notify_writers", bindings))
+
+    @classmethod
+    async def open(
+        cls,
+        dsn: str,
+        *,
+        application_name: str,
+        timeouts: Timeouts,
+        connections: int,
+        retry_for: float,
+        allow_unsafe_fsync: bool,
+    ) -> Self:
+        """Open the pool and check the server. See ``Ledger.open`` for the errors."""
+        pool = asyncpg.create_pool(
+            validate_dsn(dsn),
+            min_size=0,
+            max_size=connections,
+            timeout=timeouts.connect,
+            command_timeout=timeouts.command,
+            server_settings=build_session_settings(application_name, timeouts),
+            # Queries leave no session state, so save the round trip. Open transactions are still rolled back.
+            reset=_skip_reset,
+        )
+        with translate_errors("connect to the ledger database"):
+            await pool
+        try:
+            # Report an unreachable server quickly, since a user may be waiting.
+            await cls(pool, timeouts, min(retry_for, timeouts.open)).run(
+                lambda connection: check_server(connection, allow_unsafe_fsync=allow_unsafe_fsync),
+                action="connect to the ledger database",
+            )
+        except BaseException:
+            pool.terminate()
+            raise
+        return cls(pool, timeouts, retry_for)
+
+    async def close(self) -> None:
+        """Close the pool, terminating connections that are still busy after a few seconds."""
+        try:
+            await self.notifier.close()
+        finally:
+            await self._close_pool()
+
+    async def _close_pool(self) -> None:
+        try:
+            async with asyncio.timeout(_CLOSE_TIMEOUT):
+                await self._pool.close()
+        except TimeoutError:
+            self._pool.terminate()
+
+    async def run(self, func: Callable[[Any], Awaitable[T]], *, action: str) -> T:
+        """Call ``func`` with a connection. Retry transient errors and raise others as ``StoreError``."""
+        with translate_errors(action):
+            return await retry_transient(self._retry_for, self._run_once, func)
+
+    async def fetch_all(self, name: str, *arguments: Any, action: str | None = None) -> list[Any]:
+        """Return all rows of a named query. ``action`` overrides its description in errors."""
+        text, description = get_query(name), action or describe_query(name)
+        return await self.run(lambda connection: connection.fetch(text, *arguments), action=description)
+
+    async def fetch_one(self, name: str, *arguments: Any, action: str | None = None) -> Any:
+        """Return the first row of a named query, or None."""
+        text, description = get_query(name), action or describe_query(name)
+        return await self.run(lambda connection: connection.fetchrow(text, *arguments), action=description)
+
+    async def fetch_value(self, name: str, *arguments: Any) -> Any:
+        """Return the first column of the first row of a named query, or None."""
+        text = get_query(name)
+        return await self.run(lambda connection: connection.fetchval(text, *arguments), action=describe_query(name))
+
+    async def _run_once(self, func: Callable[[Any], Awaitable[T]]) -> T:
+        async with self._acquire() as connection:
+            return await func(connection)
+
+    @asynccontextmanager
+    async def _acquire(self) -> AsyncIterator[Any]:
+        task = asyncio.current_task()
+        cancellations = 0 if task is None else task.cancelling()
+        connection = await self._pool.acquire(timeout=self._timeouts.acquire)
+        try:
+            if task is not None and task.cancelling() > cancellations:
+                # The driver swallows a cancellation that arrives at the same time as the connection.
+                raise asyncio.CancelledError
+            yield connection
+        finally:
+            await self._pool.release(connection, timeout=_CLOSE_TIMEOUT)
+
+
+class PinnedSession(Session):
+    """Named queries on one connection, for use inside :meth:`Session.run`, which retries and translates errors."""
+
+    def __init__(self, connection: Any) -> None:
+        self._connection = connection
+        self._lock = asyncio.Lock()
+
+    async def run(self, func: Callable[[Any], Awaitable[T]], *, action: str) -> T:  # noqa: ARG002
+        """Call ``func`` with the connection, once any query that reads ahead has finished."""
+        async with self._lock:
+            return await func(self._connection)
+
+
+async def _skip_reset(_acquire: Any) -> None:
+    """Skip the reset of a released connection."""
+
+
+K = TypeVar("K")
+PAGE_SIZE = 5000
+_CHUNK_SIZE = 500
+"""Rows per chunk. The event loop drains the socket between chunks, so that the server keeps sending."""
+
+
+async def read_ahead(
+    fetch_page: Callable[[K], Awaitable[list[Any]]],
+    start: K,
+    get_last_key: Callable[[list[Any]], K],
+    *,
+    chunk_size: int = _CHUNK_SIZE,
+) -> AsyncGenerator[list[Any], None]:
+    """Yield rows in chunks while prefetching the next page.
+
+    Args:
+        fetch_page: Returns up to :data:`PAGE_SIZE` rows after a key. A short page is the last.
+        start: The key before the first row.
+        get_last_key: Returns the key of a page's last row.
+        chunk_size: The number of rows per chunk.
+    """
+    rows = await fetch_page(start)
+    while rows:
+        has_more = len(rows) == PAGE_SIZE
+        next_page = asyncio.ensure_future(fetch_page(get_last_key(rows))) if has_more else None
+        try:
+            for offset in range(0, len(rows), chunk_size):
+                await asyncio.sleep(0)
+                yield rows[offset : offset + chunk_size]
+            rows = [] if next_page is None else await next_page
+        finally:
+            if next_page is not None:
+                next_page.cancel()
+                await asyncio.gather(next_page, return_exceptions=True)

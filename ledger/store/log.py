@@ -1,0 +1,222 @@
+"""Queries for bindings and their events."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Collection, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any
+
+from ledger.core.binding import DestinationBinding
+from ledger.events.catalog import NewEvent, StoredEvent
+from ledger.events.encoding import decode_position
+from ledger.projections.registry import PROJECTIONS
+from ledger.store.database import PAGE_SIZE, Session, read_ahead
+from ledger.store.errors import StoreError
+from ledger.store.records import BindingRow, InFlight, OutcomeRow, build_record
+
+_COUNT_BATCH_SIZE = 1_000_000
+"""Positions counted per statement, so that a long log does not hit the statement timeout."""
+
+
+@dataclass(frozen=True, slots=True)
+class BindingState:
+    """The metrics of one binding.
+
+    Attributes:
+        oldest_open_command: The age of the oldest open command in seconds, or 0.
+        checkpoint_position: The position of the latest checkpoint event, or 0.
+        checkpoint_age: The age of that event in seconds, or None.
+    """
+
+    binding: DestinationBinding
+    head_position: int
+    open_commands: int
+    oldest_open_command: float
+    checkpoint_position: int
+    checkpoint_age: float | None
+
+
+@dataclass(frozen=True, slots=True)
+class ProjectionLag:
+    """The number of events of a binding that a projection has not processed."""
+
+    binding: DestinationBinding
+    projection: str
+    events: int
+
+
+class BindingQueries:
+    """The binding and event methods of ``Ledger``."""
+
+    _session: Session
+
+    async def register_binding(self, binding: DestinationBinding) -> int:
+        """Return the ID of a binding, registering its normalized form on first use."""
+        normalised = binding.normalised()
+        return int(await self._session.fetch_value("register_binding", normalised.url, normalised.branch))
+
+    async def get_binding(self, binding: DestinationBinding) -> BindingRow | None:
+        """Return the current state of a binding, or None if it is not registered."""
+        normalised = binding.normalised()
+        rows = await self._session.fetch_all("bindings", normalised.url, normalised.branch, None)
+        return _parse_binding(rows[0]) if rows else None
+
+    async def get_binding_by_id(self, binding_id: int) -> BindingRow | None:
+        """Return the binding with this ID, or None."""
+        rows = await self._session.fetch_all("bindings", None, None, binding_id)
+        return _parse_binding(rows[0]) if rows else None
+
+    async def list_bindings(self) -> list[BindingRow]:
+        """Return all bindings, oldest first."""
+        return [_parse_binding(row) for row in await self._session.fetch_all("bindings", None, None, None)]
+
+    async def iter_events(
+        self,
+        binding_id: int,
+        *,
+        after: int = 0,
+        until: int | None = None,
+        run_id: str | None = None,
+        page_size: int = 5000,
+    ) -> AsyncIterator[StoredEvent]:
+        """Yield stored events in order. Each page is read by a separate statement.
+
+        Args:
+            binding_id: The binding to read.
+            after: The exclusive lower position.
+            until: The inclusive upper position, or None to read to the end.
+            run_id: Yield only the events of this run.
+            page_size: The number of events per round trip.
+        """
+        name, run = ("events", ()) if run_id is None else ("events_of_run", (run_id,))
+        while True:
+            rows = await self._session.fetch_all(name, binding_id, after, until, page_size, *run)
+            for row in rows:
+                yield parse_event(row)
+            if len(rows) < page_size:
+                return
+            after = rows[-1]["position"]
+
+    async def iter_encoded_events(
+        self, binding_id: int, *, after: int = 0, until: int
+    ) -> AsyncGenerator[tuple[Sequence[bytes], Sequence[bytes]], None]:
+        """Yield batches of ``(encoded events, stored hashes)`` in order. See :mod:`ledger.events.encoding`."""
+
+        def fetch_page(position: int) -> Awaitable[list[Any]]:
+            return self._session.fetch_all("hashed_events", binding_id, position, until, PAGE_SIZE)
+
+        async with aclosing(read_ahead(fetch_page, after, lambda rows: decode_position(rows[-1][0]))) as pages:
+            async for rows in pages:
+                encoded, hashes = zip(*rows, strict=True)
+                yield encoded, hashes
+
+    async def list_events_of_kinds(
+        self, binding_id: int, after: int, until: int, kinds: Collection[str], limit: int | None = PAGE_SIZE
+    ) -> list[StoredEvent]:
+        """Return the events of these kinds in ``(after, until]``. Applied and skipped operations are never included."""
+        rows = await self._session.fetch_all("events_of_kinds", binding_id, after, until, sorted(kinds), limit)
+        return [parse_event(row) for row in rows]
+
+    async def count_events(self, binding_id: int, *, after: int, until: int) -> int:
+        """Count the rows in ``(after, until]`` plus those with an invalid position.
+
+        An audit uses this count to detect rows that pagination skipped.
+        """
+        count = int(await self._session.fetch_value("count_misplaced_events", binding_id))
+        for first in range(after, until, _COUNT_BATCH_SIZE):
+            count += int(
+                await self._session.fetch_value(
+                    "count_events", binding_id, first, min(first + _COUNT_BATCH_SIZE, until)
+                )
+            )
+        return count
+
+    async def get_recorded_at(self, binding_id: int, position: int) -> datetime | None:
+        """Return the UTC timestamp of the event at ``position``, or None."""
+        timestamp: datetime | None = await self._session.fetch_value("recorded_at", binding_id, position)
+        return timestamp
+
+    async def iter_outcome_pages(
+        self, binding_id: int, *, until: int, page_size: int = 5000
+    ) -> AsyncIterator[list[OutcomeRow]]:
+        """Yield pages of events up to ``until``, with the columns needed to reconstruct object state."""
+        after = 0
+        while after < until:
+            rows = await self._session.fetch_all("outcomes_page", binding_id, after, until, page_size)
+            if not rows:
+                return
+            yield [OutcomeRow._make(row) for row in rows]
+            after = rows[-1]["position"]
+
+    async def list_binding_states(self) -> list[BindingState]:
+        """Return the metrics of each binding, oldest first."""
+        return [
+            BindingState(
+                binding=DestinationBinding(url=row["url"], branch=row["branch"]),
+                head_position=row["head_position"],
+                open_commands=row["commands"],
+                oldest_open_command=row["oldest"],
+                checkpoint_position=row["checkpoint_position"],
+                checkpoint_age=row["checkpoint_age"],
+            )
+            for row in await self._session.fetch_all("binding_states")
+        ]
+
+    async def list_projection_lags(self) -> list[ProjectionLag]:
+        """Return the lag of each projection on each binding."""
+        names = [projection.name for projection in PROJECTIONS]
+        versions = [projection.version for projection in PROJECTIONS]
+        return [
+            ProjectionLag(DestinationBinding(url=row["url"], branch=row["branch"]), row["projection"], row["lag"])
+            for row in await self._session.fetch_all("projection_lags", names, versions)
+        ]
+
+    async def _require_binding(self, binding_id: int) -> BindingRow:
+        row = await self.get_binding_by_id(binding_id)
+        if row is not None:
+            return row
+        raise StoreError(
+            f"Binding {binding_id} does not exist.",
+            checked="the binding ID",
+            expected="a registered binding",
+            found=str(binding_id),
+            next_action="register the binding first",
+        )
+
+
+def _parse_binding(row: Any) -> BindingRow:
+    return build_record(BindingRow, row, in_flight=parse_in_flight(row))
+
+
+def parse_in_flight(row: Any) -> InFlight | None:
+    """Return the in-flight marker of a binding or lease row, if it is set."""
+    if row["in_flight_run"] is None:
+        return None
+    return InFlight(row["in_flight_run"], row["in_flight_ordinal"], row["in_flight_attempt"])
+
+
+def parse_event(row: Any) -> StoredEvent:
+    """Convert a row whose columns are in ``StoredEvent`` field order."""
+    *columns, body, prev_hash, event_hash = row
+    return StoredEvent._make((*columns, body.encode(), prev_hash, event_hash))
+
+
+def encode_events(events: Sequence[NewEvent]) -> str:
+    """Return the JSON array of ``ledger.new_event`` objects that the append functions take."""
+    objects = [
+        {
+            "event_id": str(event.event_id),
+            "kind": event.kind,
+            "schema_version": event.schema_version,
+            "run_id": event.run_id,
+            "operation_id": event.operation_id,
+            "ordinal": event.ordinal,
+            "attempt": event.attempt,
+            "body": event.body.decode(),
+        }
+        for event in events
+    ]
+    return json.dumps(objects)

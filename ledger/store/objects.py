@@ -1,0 +1,115 @@
+"""Queries for the write history of objects, based on stored plans and outcomes."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from itertools import count
+
+from ledger.events.catalog import PolicyChanged
+from ledger.events.precedence import Precedence
+from ledger.plan.format.canonical import canonical_json_text
+from ledger.plan.format.manifest import decode_manifest, parse_manifest
+from ledger.plan.format.model import PlanManifest
+from ledger.store.database import Session
+from ledger.store.records import ObjectOutcome, RecentOutcome, Resumption, build_record
+
+_SEARCH_SCAN_LIMIT = 200_000
+"""The number of plan lines that a search reads, starting with the newest plan."""
+
+
+class ObjectHistoryQueries:
+    """The object history methods of ``Ledger``."""
+
+    _session: Session
+
+    async def has_other_sources(self, binding_id: int, source: str) -> bool:
+        """Return whether any source but ``source`` can have claims."""
+        return bool(await self._session.fetch_value("has_other_sources", binding_id, source))
+
+    async def get_last_policy(self, binding_id: int) -> tuple[int, PolicyChanged]:
+        """Return the position and body of the last ``policy.changed``, or 0 and the defaults."""
+        row = await self._session.fetch_one("last_policy", binding_id)
+        if row is None:
+            return 0, PolicyChanged(precedence=Precedence())
+        return row["position"], PolicyChanged.model_validate_json(row["body"])
+
+    async def find_last_transfer(self, binding_id: int, source: str) -> int | None:
+        """Return the position of the last release or transfer of claims from or to ``source``, or None."""
+        position: int | None = await self._session.fetch_value("last_transfer", binding_id, source)
+        return position
+
+    async def find_newer_apply(self, binding_id: int, *, source: str, run_id: str, after_position: int) -> int | None:
+        """Return the last position after ``after_position`` at which another run of ``source`` wrote or claimed."""
+        position: int | None = await self._session.fetch_value(
+            "newer_apply", binding_id, source, run_id, after_position
+        )
+        return position
+
+    async def get_last_applied_manifest(self, binding_id: int, source: str) -> bytes | None:
+        """Return the raw manifest of the source's last fully applied run, or None."""
+        manifest: bytes | None = await self._session.fetch_value("last_applied_manifest", binding_id, source, 0)
+        return manifest
+
+    async def get_baseline_manifest(self, binding_id: int, source: str) -> bytes | None:
+        """Return the raw manifest of the last applied run that read the source and is not reverted, else the first."""
+        baseline: bytes | None = None
+        reverted, offsets = set(), count()
+        while raw := await self._session.fetch_value("last_applied_manifest", binding_id, source, next(offsets)):
+            manifest = json.loads(raw)
+            baseline = baseline if "reverts" in manifest else raw
+            if manifest["run_id"] not in reverted:
+                if "reverts" not in manifest:
+                    break
+                reverted.add(manifest["reverts"])
+        return baseline
+
+    async def list_manifests(self, binding_id: int, source: str) -> list[PlanManifest]:
+        """Return the manifests of a source's started runs, finished or not, newest first."""
+        rows = await self._session.fetch_all("started_manifests", binding_id, source)
+        return [parse_manifest(decode_manifest(row["manifest"])) for row in rows]
+
+    async def list_node_keys(self, binding_id: int, node_id: str) -> list[bytes]:
+        """Return the object keys of the creates and updates of a node."""
+        return [row["object_key"] for row in await self._session.fetch_all("node_keys", binding_id, node_id)]
+
+    async def list_object_outcomes(self, binding_id: int, object_key: bytes) -> list[ObjectOutcome]:
+        """Return the outcomes of all operations with an object key, oldest first."""
+        rows = await self._session.fetch_all("object_history", binding_id, object_key)
+        return [
+            build_record(
+                ObjectOutcome,
+                row,
+                body=row["body"].encode(),
+                plan_checksum=row["plan_checksum"].hex(),
+                line=row["line"].encode(),
+                commit=row["commit_body"].encode(),
+            )
+            for row in rows
+        ]
+
+    async def list_recent_outcomes(self, binding_id: int, *, scan_limit: int) -> list[RecentOutcome]:
+        """Return the outcomes in the last ``scan_limit`` events of a binding, newest first."""
+        rows = await self._session.fetch_all("recent_outcomes", binding_id, scan_limit)
+        return [build_record(RecentOutcome, row, line=row["line"].encode(), body=row["body"].encode()) for row in rows]
+
+    async def list_resumptions(self, binding_id: int, run_id: str) -> list[Resumption]:
+        """Return the start and resume events of a run, oldest first."""
+        rows = await self._session.fetch_all("resumptions", binding_id, run_id)
+        return [Resumption(row["position"], row["recorded_at"], row["body"].encode()) for row in rows]
+
+    async def list_known_kinds(self, binding_id: int, *, scan_limit: int) -> list[str]:
+        """Return the sorted object kinds in up to ``scan_limit`` lines of the newest plans."""
+        return [row["kind"] for row in await self._session.fetch_all("known_kinds", binding_id, scan_limit)]
+
+    async def search_plan_lines(
+        self, binding_id: int, kind: str | None, *, limit: int, containing: Sequence[str] = ()
+    ) -> list[bytes]:
+        """Return up to ``limit`` lines of recent plans that match ``kind`` and every text in ``containing``."""
+        texts = [canonical_json_text(text)[1:-1] for text in containing]
+        if kind is not None:
+            texts.append(f'"kind":{canonical_json_text(kind)}')
+        return [
+            row["line"].encode()
+            for row in await self._session.fetch_all("search_plan_lines", binding_id, texts, limit, _SEARCH_SCAN_LIMIT)
+        ]

@@ -1,1 +1,0 @@
-"""Database queries, grouped by subject."""

@@ -1,0 +1,158 @@
+"""Queries for schedules and the status of syncs."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import datetime
+from typing import Any, Literal, NamedTuple, Self
+
+from pydantic import BaseModel, ConfigDict, Field, ValidationError
+
+from ledger.core.errors import SafeText, format_sentence
+from ledger.events.catalog import PlanRefused
+from ledger.store.approvals import ApprovalQueries
+
+SyncState = Literal["paused", "failing", "syncing", "waiting", "conflicts", "pending", "in_sync"]
+SyncAction = Literal["trigger", "retry", "pause", "unpause", "forget"]
+
+_MAX_WARNINGS = 20
+_FAILURES = {
+    "plan.refused": "was refused",
+    "run.failed": "failed",
+    "run.interrupted": "was interrupted",
+    "run.stopped": "was stopped",
+}
+
+
+class SyncTarget(NamedTuple):
+    """A source and its destination, which is empty if the sync's configuration cannot be read."""
+
+    source: str
+    url: str = ""
+    branch: str = ""
+
+
+class SyncStatus(BaseModel):
+    """The state of one source at one destination."""
+
+    model_config = ConfigDict(frozen=True)
+
+    name: str = Field(description="The name of the `[[sync]]` entry, or else of the source.")
+    source: str
+    url: str = ""
+    branch: str = ""
+    binding_id: int | None = None
+    state: SyncState = Field(default="pending", description="The first one that applies. `pending`: no pass yet.")
+    schedule: str | None = Field(default=None, description="Null if no worker schedules the source.")
+    next_pass: datetime | None = None
+    served: bool = Field(default=False, description="Whether a worker looked at the schedule in the last minute.")
+    triggered: bool = False
+    running: bool = Field(default=False, description="Whether a scheduled pass is planning.")
+    applying: bool = Field(default=False, description="Whether a run is queued or in progress.")
+    paused: bool = False
+    paused_by: str | None = None
+    pause_reason: SafeText | None = None
+    last_check: datetime | None = None
+    last_success: datetime | None = Field(default=None, description="A plan that waits for approval counts.")
+    last_change: datetime | None = None
+    last_change_run: str | None = None
+    last_run: str | None = None
+    waiting_run: str | None = None
+    error: SafeText | None = None
+    conflicts: int = Field(default=0, description="The open conflicts in the last pass.")
+    skipped: int = Field(default=0, description="The objects that the last pass left out, apart from conflicts.")
+    warnings: tuple[SafeText, ...] = Field(
+        default=(), description="The warnings of the last pass, unless it failed. At most 20."
+    )
+
+    def redact(self) -> Self:
+        """Return a copy without the texts of the error and warnings, which may quote a server or a source."""
+        warnings = ("The last pass had warnings.",) if self.warnings else ()
+        return self.model_copy(update={"error": self.error and "The last pass failed.", "warnings": warnings})
+
+
+class SyncQueries(ApprovalQueries):
+    """The schedule methods of ``Ledger``. Durations are in seconds."""
+
+    async def list_syncs(self, name: str | None = None) -> list[SyncStatus]:
+        """Return the status of every source, or of those called ``name``, the scheduled one first."""
+        return [await self._build_status(dict(row)) for row in await self._session.fetch_all("sync_states", name)]
+
+    async def _build_status(self, row: dict[str, Any]) -> SyncStatus:
+        pending = await self.list_pending_approvals(row["binding_id"], row["source"]) if row["last_run"] else []
+        waiting_run = next((approval.run_id for approval in pending if approval.state == "waiting"), None)
+        is_stopped_on_purpose = row["paused"] and row["last_event"] == "run.stopped"
+        if row["last_event"] in _FAILURES and not (row["error"] or row["applying"] or is_stopped_on_purpose):
+            row["error"] = f"Run {row['last_run']} {_FAILURES[row['last_event']]}."
+            if row["refusal"]:
+                with suppress(ValidationError, IndexError):  # A damaged event must not hide the other syncs.
+                    first = PlanRefused.model_validate_json(row["refusal"]).findings[0]
+                    row["error"] += f" {first.message} {format_sentence(first.next_action)}"
+        states: dict[SyncState, object] = {
+            "paused": row["paused"],
+            "failing": row["error"],
+            "syncing": row["applying"],
+            "waiting": waiting_run,
+            "conflicts": row["conflicts"],
+            "pending": not row["last_success"] or row["last_event"] in ("plan.rejected", "plan.reopened"),
+            "in_sync": True,
+        }
+        return SyncStatus(**row, waiting_run=waiting_run, state=next(state for state in states if states[state]))
+
+    async def declare_schedule(self, name: str, target: SyncTarget, cron: str, next_pass: datetime) -> None:
+        """Create or update a schedule. ``next_pass`` only counts if ``cron`` is new."""
+        await self._session.fetch_value("declare_schedule", name, *target, cron, next_pass)
+
+    async def read_schedule_clock(self, name: str) -> datetime | None:
+        """Return the database's time, or None if the schedule does not exist."""
+        now: datetime | None = await self._session.fetch_value("schedule_clock", name)
+        return now
+
+    async def claim_pass(self, name: str, holder: str, ttl: float, next_pass: datetime) -> bool:
+        """Take the lease of a pass if one is due. Earlier triggers and missed passes are merged into it."""
+        return bool(await self._session.fetch_value("claim_pass", name, holder, ttl, next_pass))
+
+    async def renew_pass(self, name: str, holder: str, ttl: float) -> bool:
+        """Extend the lease of a pass, or return False if it was lost."""
+        return bool(await self._session.fetch_value("renew_pass", name, holder, ttl, True))
+
+    async def release_pass(self, name: str, holder: str, *, repeat: bool) -> None:
+        """End the lease of a pass. With ``repeat``, the pass is due again."""
+        await self._session.fetch_value("renew_pass", name, holder, 0, repeat)
+
+    async def control_schedule(self, name: str, action: SyncAction, by: str = "", reason: str = "") -> None:
+        """Change a schedule. ``by`` and ``reason`` are stored with a pause."""
+        await self._session.fetch_value("control_schedule", name, action, by, reason)
+
+    async def pause_source(self, binding_id: int, run_id: str, *, by: str, reason: str) -> None:
+        """Pause the schedule of an open run's source, if there is one."""
+        await self._session.fetch_value("pause_source", binding_id, run_id, by, reason)
+
+    async def record_pass(
+        self,
+        target: SyncTarget,
+        *,
+        succeeded: bool = False,
+        error: str = "",
+        conflicts: int = 0,
+        skipped: int = 0,
+        warnings: Sequence[str] = (),
+    ) -> None:
+        """Store the result of a pass. With neither ``succeeded`` nor ``error``, the source's last run decides."""
+        if len(warnings) > _MAX_WARNINGS:
+            shown = warnings[: _MAX_WARNINGS - 1]
+            warnings = [
+                *shown,
+                f"{len(warnings) - len(shown):,} more warnings. Run `apply-ledger plan` to see them all.",
+            ]
+        await self._session.fetch_value("record_pass", *target, succeeded, error, conflicts, skipped, list(warnings))
+
+    async def count_plan_failures(self, name: str, checksum: str) -> tuple[int, float]:
+        """Return how often a sync's recent runs of one plan have failed, and the time since the last of them."""
+        count, age = await self._session.fetch_one("plan_failures", name, bytes.fromhex(checksum))
+        return count, age
+
+    async def find_final_runs(self, run_ids: list[str]) -> dict[str, bool]:
+        """Return for each committed run among ``run_ids`` whether it can never start again."""
+        return dict(await self._session.fetch_all("final_runs", run_ids))

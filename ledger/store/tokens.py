@@ -1,0 +1,71 @@
+"""Queries for API tokens. Only a token's digest is stored."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Literal
+
+from ledger.store.database import Session
+
+TokenRole = Literal["reader", "auditor", "operator", "approver", "trigger"]
+
+
+@dataclass(frozen=True, slots=True)
+class StoredToken:
+    """An API token. ``digest`` is its SHA-256. It is ``active`` until it is revoked or expires."""
+
+    token_id: str
+    name: str
+    role: TokenRole
+    digest: bytes
+    created_at: datetime
+    created_by: str
+    expires_at: datetime | None
+    revoked_at: datetime | None
+    last_used_at: datetime | None
+    active: bool
+
+
+class TokenQueries:
+    """The token methods of ``ApiLedger``."""
+
+    _session: Session
+
+    async def create_token(
+        self, token_id: str, *, name: str, role: TokenRole, digest: bytes, seconds: float | None
+    ) -> datetime | None:
+        """Store a token and return its expiry time, or None if it never expires.
+
+        Args:
+            token_id: The public part of the token, 16 hex digits.
+            name: A label of 1 to 128 bytes, shared at most by an approver's token and one other active token.
+            role: The role that the token grants.
+            digest: The SHA-256 of the token.
+            seconds: A lifetime of at most ten years, or None.
+
+        Raises:
+            TokenNameTakenError: An active token has this name.
+            InvalidCallError: The lifetime is invalid.
+        """
+        expires_at: datetime | None = await self._session.fetch_value(
+            "create_api_token", token_id, name, role, digest, seconds
+        )
+        return expires_at
+
+    async def revoke_token(self, token_id: str) -> bool:
+        """Revoke a token and return whether it exists. Revoking it twice is harmless."""
+        return bool(await self._session.fetch_value("revoke_api_token", token_id))
+
+    async def record_token_use(self, token_id: str) -> None:
+        """Update the token's last-used time, at most once a minute."""
+        await self._session.fetch_value("use_api_token", token_id)
+
+    async def get_token(self, token_id: str) -> StoredToken | None:
+        """Return a token, even if it is revoked or expired, or None."""
+        row = await self._session.fetch_one("api_token", token_id)
+        return None if row is None else StoredToken(**row)
+
+    async def list_tokens(self) -> list[StoredToken]:
+        """Return all tokens, oldest first."""
+        return [StoredToken(**row) for row in await self._session.fetch_all("api_tokens")]

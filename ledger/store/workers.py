@@ -1,0 +1,47 @@
+"""Queries for the state that workers share outside the log: heartbeats and the outboxes of notifications."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass
+
+from ledger.core.binding import DestinationBinding
+from ledger.store.log import BindingQueries
+
+
+@dataclass(frozen=True, slots=True)
+class OtherWorker:
+    """Another live worker, the bindings it serves and the number of leases it holds."""
+
+    worker_id: str
+    serves: frozenset[str]
+    held: int
+
+
+class WorkerQueries(BindingQueries):
+    """The worker methods of ``Ledger``."""
+
+    async def send_heartbeat(
+        self, worker_id: str, *, host: str, serves: Collection[DestinationBinding], held: int, ttl: float
+    ) -> list[OtherWorker]:
+        """Register a worker as alive for ``ttl`` seconds and return the other live workers."""
+        names = sorted(str(binding) for binding in serves)
+        rows = await self._session.fetch_all("send_heartbeat", worker_id, host, names, held, ttl)
+        return [OtherWorker(row["worker_id"], frozenset(row["serves"]), row["held"]) for row in rows]
+
+    async def count_other_sessions(self, own_name: str) -> dict[str, int]:
+        """Count the database's connections by application name, excluding ``own_name``."""
+        return {row["name"]: row["sessions"] for row in await self._session.fetch_all("other_sessions", own_name)}
+
+    async def remove_worker(self, worker_id: str) -> None:
+        """Unregister a worker that is shutting down."""
+        await self._session.fetch_value("remove_worker", worker_id)
+
+    async def read_outbox(self, receiver: str) -> tuple[int, str, bool]:
+        """Return the version and JSON of a receiver's outbox, and whether it is locked. A new one has version 0."""
+        version, outbox, locked = await self._session.fetch_one("read_outbox", receiver) or (0, "", False)
+        return version, outbox, locked
+
+    async def save_outbox(self, receiver: str, version: int, outbox: str, lock_seconds: int = 0) -> bool:
+        """Store the next version of an outbox. Return False if another worker has stored it first."""
+        return bool(await self._session.fetch_value("save_outbox", receiver, version, outbox, lock_seconds))
