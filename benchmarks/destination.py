@@ -10,7 +10,8 @@ from multiprocessing.connection import Connection
 import httpx
 from pydantic import SecretStr
 
-from ledger.infrahub.connection import InfrahubOpener, InfrahubSettings
+from ledger.infrahub.destination import InfrahubOpener
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.format.model import PlannedOperation
 from scripts.servers.sandbox.faults import FaultRule
 from scripts.servers.sandbox.server import serve

@@ -195,7 +195,7 @@ MUTANTS = (
     ),
     Mutant(
         "G1 kept links keep their owner",
-        "ledger/infrahub/lineage.py",
+        "ledger/infrahub/mutations.py",
         "kept = _find_kept_peers(operation, name, ids)",
         "kept = set()",
         "tests/unit/infrahub/adapter/test_lineage.py::test_update_attributes_only_new_values_and_links",
@@ -230,21 +230,21 @@ MUTANTS = (
     ),
     Mutant(
         "G6 success requires ok: true",
-        "ledger/infrahub/observation.py",
+        "ledger/infrahub/classification.py",
         'if result.get("ok") is not True:',
         "if False:",
         "tests/unit/infrahub/client/test_classification.py::test_g05_row_matches_its_samples",
     ),
     Mutant(
         "G5 stale id requires status 404",
-        "ledger/infrahub/observation.py",
+        "ledger/infrahub/classification.py",
         "and error.http_status == 404",
         "",
         "tests/unit/infrahub/client/test_classification.py::test_g05_stale_id_needs_complete_proof_in_one_error",
     ),
     Mutant(
         "G5 stale id must match the request",
-        "ledger/infrahub/observation.py",
+        "ledger/infrahub/classification.py",
         'and error.data.get("identifier") == expected.node_id',
         "",
         "tests/unit/infrahub/client/test_classification.py::test_g05_stale_id_needs_complete_proof_in_one_error",
@@ -308,7 +308,7 @@ MUTANTS = (
     Mutant(
         "G2 lease is checked before sending",
         "ledger/infrahub/transport.py",
-        "self._guard.before_send(write=_may_write(method, payload))",
+        "self._guard.before_send(write=may_write)",
         "pass",
         "tests/unit/infrahub/client/test_transport.py::test_g02_guard_error_prevents_sending",
     ),

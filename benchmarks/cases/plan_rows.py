@@ -24,7 +24,8 @@ from benchmarks.memory import do_nothing, run_in_subprocess
 from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio, run_interleaved
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema
-from ledger.infrahub.destination import FieldSelection, ObservedObject, PeerPointer, Protection
+from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer, Protection
+from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership.model import Ownership
 from ledger.plan.artifact.reader import load_plan_artifact
 from ledger.plan.format.model import Account
@@ -137,12 +138,12 @@ def _derive_node_id(kind: str, identity: Mapping[str, Any]) -> str:
     return str(uuid.uuid5(uuid.NAMESPACE_URL, json.dumps([kind, identity], sort_keys=True)))
 
 
-class FileDestination:
+class FileDestination(InfrahubReader):
     """A destination that streams from files, so that it does not add to the measured memory."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
-        self._schema = real_schema()
+        self._schema: DestinationSchema = real_schema()
         self.binding = DestinationBinding(url="http://infrahub.example:8000", branch="main")
 
     async def schema(self) -> DestinationSchema:

@@ -9,7 +9,7 @@ from consumers.freshness.errors import CascadeChangedError, DeleteRefusedError, 
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.schema import DestinationSchema
 from ledger.infrahub.cascades import DeleteGraph, Link, read_graph
-from ledger.infrahub.destination import NodeReader, PeerPointer
+from ledger.infrahub.objects import NodeReader, PeerPointer
 from ledger.plan.artifact.reader import PlanArtifact
 from ledger.plan.artifact.stored_operations import collect_removed, list_deletes
 from ledger.plan.format.canonical import same_bytes

@@ -15,7 +15,7 @@ from ledger.core.errors import Finding
 from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import Freshness
 from ledger.events.commit import FreshnessMode, PlanCommit
-from ledger.infrahub.destination import NodeReader
+from ledger.infrahub.objects import NodeReader
 from ledger.plan.artifact.reader import PlanArtifact
 from ledger.plan.artifact.stored_operations import list_deletes
 from ledger.plan.format.model import PlannedOperation

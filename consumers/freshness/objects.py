@@ -10,8 +10,8 @@ from typing import Any
 from consumers.freshness.errors import FieldChangedError, ObjectDeletedError, ObjectExistsError
 from ledger.core.errors import Finding
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema, Kind
-from ledger.infrahub.destination import NodeReader, ObservedObject
 from ledger.infrahub.nodes import NodeLookup, get_pointers, is_readable, is_unset
+from ledger.infrahub.objects import NodeReader, ObservedObject
 from ledger.plan.artifact.coverage import iter_update_records
 from ledger.plan.artifact.reader import PlanArtifact
 from ledger.plan.artifact.steps import group_steps, merge_steps

@@ -36,7 +36,7 @@ from consumers.writer.settings import WriterSettings
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.events.catalog import BY_WRITER, MAX_EVENTS_PER_APPEND, NewEvent, RunStopped
 from ledger.events.commit import Policy
-from ledger.infrahub.destination import PlannedWriteDestination
+from ledger.infrahub.write_surface import PlannedWriteDestination
 from ledger.plan.artifact.reader import ObservedValues
 from ledger.plan.artifact.stored_operations import iter_operation_ids
 from ledger.plan.format.model import PartialUpdate, PlannedOperation

@@ -18,7 +18,7 @@ from consumers.writer.outcomes import (
     classify_response,
 )
 from ledger.core import spans
-from ledger.infrahub.destination import PlannedWriteDestination
+from ledger.infrahub.write_surface import PlannedWriteDestination
 from ledger.plan.format.model import PlannedOperation
 
 _MAX_GUARD_TRIES = 3

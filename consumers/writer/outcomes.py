@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from consumers.writer.recorder import sanitize_event_text
-from ledger.core.errors import ApplyLedgerError, get_error_code
+from ledger.core.errors import ApplyLedgerError, Remedy, get_error_code
 from ledger.core.resources import find_resource_error
 from ledger.events.catalog import (
     WRITER_CANCELLED,
@@ -20,7 +20,7 @@ from ledger.events.catalog import (
     OperationFailed,
     OperationUnknown,
 )
-from ledger.infrahub.destination import OutcomeUnknownError, ProvenUnwrittenError
+from ledger.infrahub.errors import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.plan.format.model import PlannedOperation
 
 OPERATIONAL_FAILURES: tuple[type[ApplyLedgerError], ...] = (ProvenUnwrittenError, OutcomeUnknownError)
@@ -87,7 +87,7 @@ def classify_failure(failure: ApplyLedgerError, origin: str = "") -> AttemptOutc
             next_action=sanitize_event_text(failure.next_action),
             remedy=failure.remedy,
         )
-        return AttemptOutcome("operation.unknown", body, settle=failure.sent, final=failure.final)
+        return AttemptOutcome("operation.unknown", body, settle=failure.sent, final=failure.remedy is Remedy.REPLAN)
     return AttemptOutcome(
         "operation.failed",
         OperationFailed(

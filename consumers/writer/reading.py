@@ -16,7 +16,8 @@ from consumers.writer.control import RunControl, StopRequest
 from consumers.writer.errors import DispatchRefusedError
 from consumers.writer.lease import LeaseKeeper
 from consumers.writer.settings import WriterSettings
-from ledger.infrahub.destination import DestinationUnavailableError, FieldSelection, NodeReader, ObservedObject
+from ledger.infrahub.errors import DestinationUnavailableError
+from ledger.infrahub.objects import FieldSelection, NodeReader, ObservedObject
 
 TRANSIENT_ERRORS = (DestinationUnavailableError, DispatchRefusedError)
 """Errors that are retried: the destination is unavailable, or the lease needs renewal."""

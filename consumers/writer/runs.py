@@ -57,7 +57,8 @@ from ledger.events.catalog import (
     new_event,
 )
 from ledger.events.commit import PlanCommit, Policy
-from ledger.infrahub.destination import DestinationOpener, DestinationUnavailableError, OpenDestination
+from ledger.infrahub.destination import DestinationOpener, OpenDestination
+from ledger.infrahub.errors import DestinationUnavailableError
 from ledger.plan.artifact.checksum import encode_checksum_body
 from ledger.plan.artifact.object_store import fetch_run
 from ledger.plan.artifact.reader import RawPlanArtifact

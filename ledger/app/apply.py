@@ -23,7 +23,7 @@ from ledger.app.queries.runs import build_open_command
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import shorten_text
-from ledger.infrahub.connection import InfrahubOpener
+from ledger.infrahub.destination import InfrahubOpener
 from ledger.plan.format.layout import MANIFEST_FILE
 from ledger.plan.format.manifest import decode_manifest, parse_manifest
 from ledger.store.errors import FencedError, LeaseHeldError

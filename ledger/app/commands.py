@@ -20,7 +20,6 @@ from ledger.app.settings import Settings
 from ledger.app.tokens import TOKEN_PATTERN
 from ledger.core.errors import ApplyLedgerError, SecretInTextError, UsageError
 from ledger.events.commit import NAMESPACE, Policy, PolicyChanges
-from ledger.infrahub.redaction import Redactor
 from ledger.plan.format.canonical import canonical_json_bytes
 from producers.config.loader import load_configuration
 from producers.config.settings import expand_variables, list_secrets
@@ -150,7 +149,7 @@ def validate_command(
 
 def _contains_secret(text: str, secrets: set[str]) -> bool:
     long_secrets = {secret for secret in secrets if len(secret) >= _MIN_SUBSTRING_LENGTH}
-    if TOKEN_PATTERN.search(text) or Redactor(long_secrets).contains_secret(text):
+    if TOKEN_PATTERN.search(text) or any(secret in text for secret in long_secrets):
         return True
     words = (secret for secret in secrets - long_secrets if len(secret) >= _MIN_WORD_LENGTH)
     return any(re.search(rf"(?<!\w){re.escape(word)}(?!\w)", text) for word in words)

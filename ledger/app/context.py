@@ -17,7 +17,7 @@ from pydantic import SecretStr
 from ledger.app.settings import DestinationSettings, ImplicitDestination, Settings
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
-from ledger.infrahub.destination import DestinationReader
+from ledger.infrahub.reader import InfrahubReader
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.store.embedded.server import Dsns, EmbeddedPostgres, get_default_data_dir
 from ledger.store.ledger import ApiLedger
@@ -288,12 +288,12 @@ def get_schema_cache() -> SchemaCache:
 async def open_infrahub_connector(destination: InfrahubSettings | None) -> AsyncIterator[InfrahubConnector]:
     """Yield the ``infrahub`` source's access to the Infrahub client, which producers cannot import."""
     # Most commands need neither the Infrahub SDK nor the sources, which are slow to import.
-    from ledger.infrahub.connection import open_reader
+    from ledger.infrahub.reader import open_reader
     from producers.sources.context import InfrahubConnector
 
     async with AsyncExitStack() as stack:
 
-        async def connect(source: InfrahubSourceSettings) -> DestinationReader:
+        async def connect(source: InfrahubSourceSettings) -> InfrahubReader:
             return await stack.enter_async_context(open_reader(_build_source_settings(source, destination)))
 
         yield InfrahubConnector("" if destination is None else destination.url, connect)

@@ -13,8 +13,8 @@ from pydantic import Field
 
 from ledger.app.queries.models import Position, View
 from ledger.core.schema import DestinationSchema
-from ledger.infrahub.destination import NodeReader, ObservedObject
 from ledger.infrahub.nodes import NodeLookup, get_pointers, is_readable, iter_batches, list_peers
+from ledger.infrahub.objects import NodeReader, ObservedObject
 from ledger.ownership.model import ObjectOwnership
 from ledger.plan import read_saved_plan
 from ledger.plan.format.canonical import canonical_json_text, same_bytes

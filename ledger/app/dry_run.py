@@ -20,7 +20,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.infrahub.connection import InfrahubOpener
+from ledger.infrahub.destination import InfrahubOpener
 from producers.runs.commit import build_commit
 
 

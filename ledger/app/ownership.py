@@ -57,7 +57,7 @@ class OwnershipService(OwnershipReports):
 
     async def has_unrecorded_policy(self, binding: DestinationBinding) -> bool:
         """Return whether this process would be the writer, and its policy differs from the recorded one."""
-        from ledger.infrahub.connection import open_reader
+        from ledger.infrahub.reader import open_reader
 
         ledger = await self._context.get_ledger()
         row = await ledger.get_binding(binding)

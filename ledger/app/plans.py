@@ -47,7 +47,8 @@ from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, SafeText
 from ledger.core.text import format_count
 from ledger.events.commit import Policy
-from ledger.infrahub.destination import DestinationReader, IncompleteExtractionError
+from ledger.infrahub.errors import IncompleteExtractionError
+from ledger.infrahub.reader import InfrahubReader
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.ownership.model import Ownership
 from ledger.plan import SavedPlan, read_saved_plan
@@ -262,7 +263,7 @@ class Plans:
         reported: int = 0,
     ) -> Plan:
         """Read the ledger and call ``make``. The caller has already shown the first ``reported`` warnings."""
-        from ledger.infrahub.connection import open_reader
+        from ledger.infrahub.reader import open_reader
 
         async with open_reader(infrahub, schema_cache=get_schema_cache()) as reader:
             # A writer with this mistake would leave the run queued, and a scheduled sync would not report it.
@@ -299,7 +300,7 @@ class Plans:
             await self._warn_about_rewrites(reader.binding, planned.run_dir)
         return await self._check_policy(_build_plan(planned), reader)
 
-    async def _check_policy(self, plan: Plan, reader: DestinationReader) -> Plan:
+    async def _check_policy(self, plan: Plan, reader: InfrahubReader) -> Plan:
         """Report why the writer will hold or refuse a plan. ``reader`` has its schema cached, and may be closed."""
         if not plan.needs_apply:
             return plan
@@ -327,7 +328,7 @@ class Plans:
             UsageError: A kind is unknown.
             ApplyLedgerError: The destination is not declared, or cannot be read completely.
         """
-        from ledger.infrahub.connection import open_reader
+        from ledger.infrahub.reader import open_reader
         from producers.documents.snapshot import take_snapshot
 
         infrahub = build_infrahub_settings(self._settings, self._context.select_destination(url, branch))
@@ -349,7 +350,7 @@ class Plans:
             DestinationBusyError: The run is queued or in progress.
         """
         from ledger.app.revert import plan_revert
-        from ledger.infrahub.connection import open_reader
+        from ledger.infrahub.reader import open_reader
 
         ledger, run_id, root = await self._context.get_existing_ledger(), parse_run_id(run), self._settings.cache_dir
         row = await select_binding(ledger, url, branch, run_id)

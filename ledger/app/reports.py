@@ -93,7 +93,7 @@ class DriftChecker:
             DestinationReadError: The destination cannot be read.
             RunInProgressError: A run wrote to the destination meanwhile.
         """
-        from ledger.infrahub.connection import open_reader
+        from ledger.infrahub.reader import open_reader
 
         infrahub = build_infrahub_settings(self._settings, destination or self._settings.get_destination(row.binding))
         async with self._lock, open_reader(infrahub, schema_cache=get_schema_cache()) as reader:

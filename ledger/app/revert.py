@@ -8,8 +8,8 @@ from consumers.writer.history import read_history
 from ledger.app.context import ProgressCallback
 from ledger.app.transfer import DestinationBusyError
 from ledger.core.errors import UsageError
-from ledger.infrahub.destination import DestinationReader
 from ledger.infrahub.mutations import derive_client_id
+from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.format.manifest import decode_manifest, parse_manifest
 from ledger.store.ledger import Ledger
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
@@ -22,7 +22,7 @@ async def plan_revert(
     ledger: Ledger,
     binding_id: int,
     run_id: str,
-    reader: DestinationReader,
+    reader: InfrahubReader,
     *,
     root: Path,
     report: ProgressCallback,

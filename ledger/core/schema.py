@@ -25,7 +25,7 @@ TEMPLATE_FIELD = "object_template"
 PROFILES_FIELD = "profiles"
 
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
-"""A GraphQL name. Kinds and fields are interpolated into queries, so no other name is safe (FF14)."""
+"""A GraphQL name. Kinds and fields are interpolated into queries, so no other name is safe."""
 
 _TEMPLATE_VARIABLE = re.compile(r"\b([a-z][a-z0-9_]*?)__\w+")
 """A path in the template of a computed attribute, such as ``site__name__value``."""
@@ -47,7 +47,7 @@ class KeyPath:
 
     @property
     def field(self) -> str:
-        """The attribute or relationship that an identity must include for this component (P44)."""
+        """The attribute or relationship that an identity must include for this component."""
         if self.relationship is not None:
             return self.relationship
         if self.attribute is None:
@@ -139,7 +139,7 @@ class Kind:
 
     @property
     def keyed_by_constraint_alone(self) -> bool:
-        """Whether an upsert cannot be trusted to find the object, but the server rejects a duplicate (P59).
+        """Whether an upsert cannot be trusted to find the object, but the server rejects a duplicate.
 
         A computed key can be equal for different objects, and an upsert would overwrite one with the other.
         """
@@ -171,13 +171,12 @@ class DestinationSchema:
 
     def find_suppliable_fields(self, kind: str, links: Container[str]) -> set[str]:
         """Return the fields that a new object can get from its template or profiles, if ``links`` names those."""
-        suppliers = {TEMPLATE_FIELD: self.node(f"Template{kind}"), PROFILES_FIELD: self.node(f"Profile{kind}")}
-        return {
-            name
-            for link, supplier in suppliers.items()
-            if supplier is not None and link in links
-            for name in (*supplier.attributes, *supplier.relationships)
-        }
+        fields: set[str] = set()
+        for link, supplier_kind in ((TEMPLATE_FIELD, f"Template{kind}"), (PROFILES_FIELD, f"Profile{kind}")):
+            supplier = self.node(supplier_kind)
+            if supplier is not None and link in links:
+                fields.update(supplier.attributes, supplier.relationships)
+        return fields
 
     def find_reverse(self, relationship: Relationship, peer_kind: str | None = None) -> Relationship | None:
         """Return the peer's end of a relationship, or None if the peer declares none.
@@ -203,10 +202,7 @@ def parse_schema(document: Mapping[str, Any]) -> DestinationSchema:
         generics = {_parse_kind_name(raw): _parse_kind(raw, is_node=False) for raw in document["generics"]}
     except (KeyError, TypeError, AttributeError, ValueError) as exc:
         raise ConfigurationError(
-            "The destination did not return a valid Infrahub schema.",
-            checked="the destination's schema document",
-            expected="the shape of Infrahub's GET /api/schema (nodes and generics with their fields)",
-            found=f"{type(exc).__name__}: {exc}",
+            f"The document is not a valid Infrahub schema ({type(exc).__name__}: {exc}).",
             next_action="check that the address is an Infrahub server of version 1.x",
         ) from exc
     main = document.get("main")
@@ -244,18 +240,21 @@ def _has_key_constraint(kind: Kind) -> bool:
 
 
 def _parse_kind_name(raw: Mapping[str, Any]) -> str:
-    return _validate_name(raw.get("kind") or f"{raw['namespace']}{raw['name']}")
+    return require_graphql_name(raw.get("kind") or f"{raw['namespace']}{raw['name']}")
 
 
-def _validate_name(value: Any) -> str:
+def require_graphql_name(value: Any) -> str:
+    """Return ``value`` if it is safe to put in a query as the name of a kind or field, or raise ``ValueError``."""
     if not isinstance(value, str) or _NAME.fullmatch(value) is None:
         raise ValueError("a kind or field name is not a valid GraphQL name")
     return value
 
 
 def _parse_kind(raw: Mapping[str, Any], *, is_node: bool) -> Kind:
-    attributes = {_validate_name(item["name"]): _parse_attribute(item) for item in raw.get("attributes") or ()}
-    relationships = {_validate_name(item["name"]): _parse_relationship(item) for item in raw.get("relationships") or ()}
+    attributes = {require_graphql_name(item["name"]): _parse_attribute(item) for item in raw.get("attributes") or ()}
+    relationships = {
+        require_graphql_name(item["name"]): _parse_relationship(item) for item in raw.get("relationships") or ()
+    }
     hfid = tuple(parse_key_path(path, relationships) for path in raw.get("human_friendly_id") or ())
     constraints = [
         tuple(parse_key_path(path, relationships) for path in group)
@@ -280,7 +279,7 @@ def _parse_kind(raw: Mapping[str, Any], *, is_node: bool) -> Kind:
 
 
 def parse_key_path(path: str, relationships: Mapping[str, Relationship]) -> KeyPath:
-    """Parse a schema path such as ``site__name__value``. Never use this on data values (A48)."""
+    """Parse a schema path such as ``site__name__value``. Never use this on data values."""
     parts = path.split("__")
     if parts[0] in relationships:
         attribute = parts[1] if len(parts) > 1 else None
@@ -300,7 +299,7 @@ def _parse_attribute(raw: Mapping[str, Any]) -> Attribute:
         read_only=bool(raw.get("read_only")),
         unique=bool(raw.get("unique")),
         default=raw.get("default_value"),
-        choices=None if choices is None else tuple(c["name"] if isinstance(c, Mapping) else str(c) for c in choices),
+        choices=None if choices is None else tuple(map(_parse_choice, choices)),
         enum=None if enum is None else tuple(enum),
         regex=_coalesce(parameters.get("regex"), raw.get("regex")),
         min_length=_coalesce(parameters.get("min_length"), raw.get("min_length")),
@@ -312,6 +311,10 @@ def _parse_attribute(raw: Mapping[str, Any]) -> Attribute:
         computed_from=tuple(dict.fromkeys(_TEMPLATE_VARIABLE.findall(computed.get("jinja2_template") or ""))),
         is_branch_agnostic=raw.get("branch") == "agnostic",
     )
+
+
+def _parse_choice(choice: Any) -> str:
+    return str(choice["name"] if isinstance(choice, Mapping) else choice)
 
 
 def _coalesce(*values: Any) -> Any:

@@ -1,1 +1,5 @@
-"""The Infrahub destination: HTTP client, reader, write surface and health checks."""
+"""The Infrahub client.
+
+A request goes from ``reader`` or ``write_surface`` through ``gateway`` (retries, redaction) and infrahub-sdk to
+``transport`` (connection, lease check). ``classification`` decides what the response proves.
+"""

@@ -10,11 +10,11 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from functools import cache
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from ledger.core.schema import PROFILES_FIELD, DestinationSchema, Kind, Relationship
-from ledger.infrahub.destination import FieldSelection, NodeReader, ObservedObject, PeerPointer
 from ledger.infrahub.nodes import READ_BATCH_SIZE, NodeLookup, get_pointers, is_unset, iter_batches
+from ledger.infrahub.objects import FieldSelection, NodeReader, ObservedObject, PeerPointer
 from ledger.plan.format.describe import format_object
 from ledger.plan.format.model import NODE_ID, RemovedObject
 from ledger.plan.validation.normal_form import normal_form
@@ -44,13 +44,21 @@ def is_dependent(end: Relationship, reverse: Relationship | None) -> bool:
 
     If the schema does not tell the ends apart, both are references.
     """
-    return not end.optional or (not end.read_only and (reverse is None or _rank(end) >= _rank(reverse)))
+    if not end.optional:
+        return True
+    if end.read_only:
+        return False
+    return reverse is None or _rank(end) >= _rank(reverse)
 
 
 def _rank(end: Relationship) -> tuple[bool, ...]:
-    is_assigned = end.kind in ("Attribute", "Group") or end.name == PROFILES_FIELD or end.on_delete == "cascade"
+    """Return the signs that users set this end of a link rather than the other, strongest first."""
     is_one = end.cardinality == "one"
-    return not end.read_only, not end.optional, is_one, end.kind == "Parent" if is_one else is_assigned
+    if is_one:
+        is_assigned = end.kind == "Parent"
+    else:
+        is_assigned = end.kind in ("Attribute", "Group") or end.name == PROFILES_FIELD or end.on_delete == "cascade"
+    return not end.read_only, not end.optional, is_one, is_assigned
 
 
 @dataclass(slots=True)
@@ -95,8 +103,11 @@ class DeleteGraph:
         Infrahub matches links by identifier and peer kind, and ignores their direction. If a kind cascades into
         itself, deleting a child therefore also deletes its parent.
         """
-        ends = self.schema.kinds[self.objects[node_id].kind].relationships.values() if node_id in self.objects else ()
-        for end in (end for end in ends if end.on_delete == "cascade"):
+        if node_id not in self.objects:
+            return
+        for end in self.schema.kinds[self.objects[node_id].kind].relationships.values():
+            if end.on_delete != "cascade":
+                continue
             kinds = self.schema.concrete_kinds(end.peer)
             for link in self.links[node_id]:
                 peer = link.peer if link.holder.id == node_id else link.holder
@@ -105,7 +116,8 @@ class DeleteGraph:
 
     def get_cascade(self, root: str) -> list[str]:
         """Return an object's id, followed by the ids of everything that is deleted with it, in order of name."""
-        found, pending = {root}, [root]
+        found = {root}
+        pending = [root]
         while pending:
             peers = {peer.id for peer in self.iter_cascading_peers(pending.pop())} - found
             found |= peers
@@ -115,8 +127,11 @@ class DeleteGraph:
     def find_references(self, node_ids: Iterable[str]) -> list[Link]:
         """Return the references that other objects would lose if these were deleted."""
         members = set(node_ids)
-        inbound = (link for node_id in members for link in self.links[node_id] if link.holder.id not in members)
-        return sorted(link for link in inbound if is_reference(self.schema, link))
+        references: list[Link] = []
+        for node_id in members:
+            inbound = [link for link in self.links[node_id] if link.holder.id not in members]
+            references += [link for link in inbound if is_reference(self.schema, link)]
+        return sorted(references)
 
     def get_label(self, node_id: str) -> str:
         """Return an object's name in messages."""
@@ -127,58 +142,25 @@ class DeleteGraph:
         return f"{self.get_label(link.holder.id)} refers to {self.get_label(link.peer.id)} in {link.field}"
 
 
-async def _read_objects(
-    reader: NodeReader, schema: DestinationSchema, pointers: Iterable[PeerPointer]
-) -> dict[str, RemovedObject]:
-    """Return all values and links of some objects, by node id. Those that do not exist are omitted."""
-    lookup = NodeLookup(reader, schema)
-    kinds = {pointer.id: kind for pointer in sorted(pointers) if (kind := schema.node(pointer.kind))}
-    nodes = await lookup.read((kind.kind, node_id, _list_fields(kind)) for node_id, kind in kinds.items())
-    identities = await lookup.identify([PeerPointer(node.kind, node.id) for node in nodes.values()])
-    secrets: dict[str, list[str]] = defaultdict(list)
-    for kind_name, ids in _group_by_kind(nodes.values()).items():
-        for name, attribute in sorted(schema.kinds[kind_name].attributes.items()):
-            for batch in iter_batches(ids if attribute.is_secret else (), READ_BATCH_SIZE):
-                for node in await reader.find(kind_name, FieldSelection(), {"id": batch, name: []}):
-                    secrets[node.id].append(name)
-    return {
-        node.id: RemovedObject(
-            id=node.id,
-            kind=node.kind,
-            identity=identities.get(node.id) or {NODE_ID: node.id},
-            values={
-                name: normal_form(kinds[node.id].attributes[name], value, kind=node.kind)
-                for name, value in node.attributes.items()
-                if not is_unset(node, name)
-            },
-            links={
-                name: {peer.id: peer.kind for peer in peers}
-                for name in (*node.one, *node.many)
-                if (peers := get_pointers(node, name))
-            },
-            secrets=secrets[node.id],
-        )
-        for node in nodes.values()
-    }
-
-
 async def read_graph(reader: NodeReader, schema: DestinationSchema, roots: Iterable[PeerPointer]) -> DeleteGraph:
     """Read some objects, everything that their deletes cascade to, and the references to any of them."""
-    graph, pending = DeleteGraph(schema), set(roots)
-    while objects := await _read_objects(reader, schema, pending):
-        graph.objects |= objects
-        for item in objects.values():
+    graph = DeleteGraph(schema)
+    objects = await _read_objects(reader, schema, roots)
+    while objects:
+        for item in objects:
+            graph.objects[item.id] = item
             graph.labels[item.id] = format_object(item.kind, item.identity)
             for link in iter_links(item):
                 graph.add_link(link)
-        await _read_one_way_links(reader, graph, _group_by_kind(objects.values()))
-        pending = {
-            peer for item in objects for peer in graph.iter_cascading_peers(item) if peer.id not in graph.objects
-        }
+        await _read_one_way_links(reader, graph, _group_by_kind(objects))
+        cascading = {peer for item in objects for peer in graph.iter_cascading_peers(item.id)}
+        objects = await _read_objects(reader, schema, [peer for peer in cascading if peer.id not in graph.objects])
+
     holders = {link.holder for link in graph.find_references(graph.objects)}
     identities = await NodeLookup(reader, schema).identify(holders)
     for holder in holders:
         graph.labels[holder.id] = format_object(holder.kind, identities.get(holder.id) or {NODE_ID: holder.id})
+
     agnostic = [item.id for item in graph.objects.values() if schema.kinds[item.kind].is_branch_agnostic]
     if agnostic and not await reader.is_default_branch():
         graph.refused = dict.fromkeys(agnostic, "is branch-agnostic, and would disappear from every branch")
@@ -194,32 +176,99 @@ async def read_graph_for_review(
     known = await NodeLookup(reader, schema).identify([peer for peer in peers if peer.id not in graph.objects])
     known |= {item.id: item.identity for item in graph.objects.values()}
     for item in graph.objects.values():
-        item.peer_identities.update((peer.id, known[peer.id]) for _, _, peer in iter_links(item) if peer.id in known)
+        for link in iter_links(item):
+            if link.peer.id in known:
+                item.peer_identities[link.peer.id] = known[link.peer.id]
     return graph
 
 
-async def _read_one_way_links(reader: NodeReader, graph: DeleteGraph, ids: dict[str, list[str]]) -> None:
-    """Search for the references that cannot be seen from their peers, whose ids are given by kind."""
-    schema = graph.schema
+async def _read_objects(
+    reader: NodeReader, schema: DestinationSchema, pointers: Iterable[PeerPointer]
+) -> list[RemovedObject]:
+    """Return all values and links of some objects. Those that do not exist are omitted."""
+    lookup = NodeLookup(reader, schema)
+    known = [pointer for pointer in sorted(pointers) if schema.node(pointer.kind)]
+    nodes = await lookup.read((pointer.kind, pointer.id, _list_fields(schema.kinds[pointer.kind])) for pointer in known)
+    identities = await lookup.identify([PeerPointer(node.kind, node.id) for node in nodes.values()])
+    secrets = await _find_set_passwords(reader, schema, nodes.values())
+    return [
+        RemovedObject(
+            id=node.id,
+            kind=node.kind,
+            identity=identities.get(node.id) or {NODE_ID: node.id},
+            values=_collect_own_values(node, schema.kinds[node.kind]),
+            links=_collect_links(node),
+            secrets=secrets[node.id],
+        )
+        for node in nodes.values()
+    ]
+
+
+def _collect_own_values(node: ObservedObject, kind: Kind) -> dict[str, Any]:
+    return {
+        name: normal_form(kind.attributes[name], value, kind=node.kind)
+        for name, value in node.attributes.items()
+        if not is_unset(node, name)
+    }
+
+
+def _collect_links(node: ObservedObject) -> dict[str, dict[str, str]]:
+    """Return the kind of each peer by its id, for each relationship that has peers."""
+    links = {}
+    for name in (*node.one, *node.many):
+        peers = get_pointers(node, name)
+        if peers:
+            links[name] = {peer.id: peer.kind for peer in peers}
+    return links
+
+
+async def _find_set_passwords(
+    reader: NodeReader, schema: DestinationSchema, nodes: Collection[ObservedObject]
+) -> dict[str, list[str]]:
+    """Return the names of the passwords that are set, by node id. A filter finds them without reading them (G12)."""
+    names: dict[str, list[str]] = defaultdict(list)
+    for kind, ids in _group_by_kind(nodes).items():
+        passwords = sorted(name for name, attribute in schema.kinds[kind].attributes.items() if attribute.is_secret)
+        for name in passwords:
+            for batch in iter_batches(ids, READ_BATCH_SIZE):
+                for node in await reader.find(kind, FieldSelection(), {"id": batch, name: []}):
+                    names[node.id].append(name)
+    return names
+
+
+async def _read_one_way_links(reader: NodeReader, graph: DeleteGraph, ids_by_kind: dict[str, list[str]]) -> None:
+    """Add the references to some objects that cannot be seen from those objects."""
+    searches = _list_one_way_ends(graph.schema, ids_by_kind)
+    counts = await reader.counts(sorted({kind for kind, _ in searches}))  # Most of these kinds are empty.
+    for (kind, end), targets in searches.items():
+        if not counts[kind]:
+            continue
+        selection = FieldSelection(one=[end.name]) if end.cardinality == "one" else FieldSelection(many=[end.name])
+        for batch in iter_batches(targets, READ_BATCH_SIZE):
+            for node in await reader.find(kind, selection, {end.name: batch}):
+                for peer in get_pointers(node, end.name):
+                    graph.add_link(Link(PeerPointer(kind, node.id), end.name, peer))
+
+
+def _list_one_way_ends(
+    schema: DestinationSchema, ids_by_kind: dict[str, list[str]]
+) -> dict[tuple[str, Relationship], list[str]]:
+    """Return each kind and relationship that can refer to some of the objects unseen, with the ids of those."""
     get_kinds = cache(schema.concrete_kinds)
     searches: dict[tuple[str, Relationship], list[str]] = defaultdict(list)
-    for kind in filter(None, map(schema.node, schema.kinds)):
+    node_kinds = [kind for kind in schema.kinds.values() if kind.is_node]
+    for kind in node_kinds:
         for end in kind.relationships.values():
-            for target in sorted(ids.keys() & get_kinds(end.peer)):
+            for target in sorted(ids_by_kind.keys() & get_kinds(end.peer)):
                 reverse = schema.find_reverse(end, target)
                 is_seen = reverse is not None and not reverse.read_only and kind.kind in get_kinds(reverse.peer)
                 if not is_seen and end.name not in kind.closed_ends and is_dependent(end, reverse):
-                    searches[kind.kind, end] += ids[target]
-    counts = await reader.counts(sorted({name for name, _ in searches}))  # Most of these kinds are empty.
-    for (name, end), targets in searches.items():
-        selection = FieldSelection(one=[end.name]) if end.cardinality == "one" else FieldSelection(many=[end.name])
-        for batch in iter_batches(targets if counts[name] else (), READ_BATCH_SIZE):
-            for node in await reader.find(name, selection, {end.name: batch}):
-                for peer in get_pointers(node, end.name):
-                    graph.add_link(Link(PeerPointer(name, node.id), end.name, peer))
+                    searches[kind.kind, end] += ids_by_kind[target]
+    return searches
 
 
 def _list_fields(kind: Kind) -> list[str]:
+    """Return the fields that a revert could restore, and those that the cascade follows."""
     ends = [name for name, end in kind.relationships.items() if not end.read_only or end.on_delete == "cascade"]
     attributes = [name for name, attribute in kind.attributes.items() if not attribute.read_only]
     return [*attributes, *(name for name in ends if name not in kind.closed_ends)]

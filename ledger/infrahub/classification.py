@@ -1,212 +1,251 @@
-"""The table that decides what a response proves about a write (G5, G6).
+"""What a response proves about a write (G5, G6).
 
-The first matching row wins, and a test checks that every possible observation has one. Only two rows prove that nothing
-was written. Both require a not-found error for the id of an update, a path on which Infrahub creates nothing (P133). No
-other error is proof: Infrahub can commit a write and then return a "defunct connection" error with HTTP 200, a
-plain-text 500 or a list of GraphQL errors.
+Only ``CONFIRMED`` proves that an operation was applied. Only ``STALE_ID`` and ``ID_OF_OTHER_KIND`` prove that nothing
+was written. Both require a not-found error for the id of an update, a path on which Infrahub creates nothing. No other
+error is proof: Infrahub can commit a write and then return a "defunct connection" error with HTTP 200, a plain-text 500
+or a list of GraphQL errors. The other causes therefore differ only in their advice.
 
 For a delete, neither ``ok`` nor an unknown id is proof. The write surface reads the objects back.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import dataclasses
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from enum import StrEnum
-from functools import lru_cache
+from enum import Enum
+from typing import Any, Literal
 
-from ledger.infrahub import errors
-from ledger.infrahub.destination import OutcomeUnknownError
-from ledger.infrahub.exchange import Event
-from ledger.infrahub.observation import Diagnosis, Observation, Result, Status
-from ledger.infrahub.responses import Shape
-
-
-class Verdict(StrEnum):
-    """The outcome that a response proves for an operation."""
-
-    APPLIED = "applied"
-    UNWRITTEN = "proven unwritten"
-    UNKNOWN = "may have written"
-    READ_BACK = "read back by client id"
+from ledger.core.errors import Remedy
+from ledger.infrahub.responses import NEVER_SENT, Ending, Exchange, ResponseBody, ServerError, Shape, is_node_id
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
-    """A row of the table. A condition of None matches anything. ``error`` is set only for unknown outcomes."""
+class Expectation:
+    """The mutation that a response is checked against.
 
-    name: str
-    verdict: Verdict
-    error: type[OutcomeUnknownError] | None
-    next_action: str
-    events: frozenset[Event] = frozenset({Event.RESPONDED})
-    statuses: frozenset[Status] | None = None
-    shapes: frozenset[Shape] | None = None
-    diagnoses: frozenset[Diagnosis] | None = None
-    codes: frozenset[str] | None = None
-    results: frozenset[Result] | None = None
+    Attributes:
+        field: The mutation's field name in the response.
+        action: The planned action.
+        node_id: The id that was sent, or None if the server assigns one.
+        data: The mutation's input, including peer ids.
+    """
 
-    def matches(self, observation: Observation) -> bool:
-        """Return whether the observation meets all conditions of this row."""
-        return (
-            observation.event in self.events
-            and (self.statuses is None or observation.status in self.statuses)
-            and (self.shapes is None or observation.shape in self.shapes)
-            and (self.diagnoses is None or observation.diagnosis in self.diagnoses)
-            and (self.codes is None or observation.code in self.codes)
-            and (self.results is None or observation.result in self.results)
-        )
+    field: str
+    action: Literal["create", "update", "delete"]
+    node_id: str | None = None
+    data: Mapping[str, Any] = dataclasses.field(default_factory=dict)
+
+
+class Cause(Enum):
+    """The meaning of a response.
+
+    Attributes:
+        description: The responses that have this cause.
+        advice: What the operator should do first.
+        remedy: ``REPLAN`` if sending the operation again cannot succeed.
+    """
+
+    CONFIRMED = ("`ok: true` and the expected node id", "")
+    STALE_ID = ("the recorded id is unknown", "check why the object was deleted", Remedy.REPLAN)
+    ID_OF_OTHER_KIND = ("the recorded id belongs to another kind", "check why the object was replaced", Remedy.REPLAN)
+    CLIENT_ID_IN_USE = (
+        "the client id of a create is already in use",
+        "check whether the object was deleted or is on another branch",
+        Remedy.REPLAN,
+    )
+    DUPLICATE_ID = (
+        "several objects have the client id, because attempts overlapped",
+        "delete the object at the destination once for each duplicate",
+        Remedy.REPLAN,
+    )
+    UNREACHABLE = ("no connection", "check that the server is up and reachable")
+    RESPONSE_LOST = ("a timeout or a closed connection", "check the object at the destination")
+    UNCONFIRMED = ("a result that is missing, malformed or mixed with errors", "check the object and the server's log")
+    NOT_INFRAHUB = (
+        "a redirect, or a body that is not GraphQL",
+        "check that the address is an Infrahub server and not a proxy or login page",
+    )
+    TOO_LARGE = ("a response above the size limit", "check the address, and that no object has oversized values")
+    BUSY = ("HTTP 429, or a merge that locks the branch", "wait until the destination is less busy")
+    SERVER_FAULT = ("HTTP 5xx, or an internal error", "check the server's log")
+    DATABASE_UNAVAILABLE = ("the server's database is down", "check that the destination's database is up")
+    TOKEN_REJECTED = ("HTTP 401, or a missing or expired token", "set a valid token for the destination")
+    PERMISSION_DENIED = ("HTTP 403, or a missing permission", "grant the missing permission to the token's account")
+    BRANCH_UNAVAILABLE = (
+        "HTTP 404, or a branch that is missing, merged or behind main",
+        "check the address and that the branch exists and is not merged, and rebase it if it is behind main",
+    )
+    INVALID_REQUEST = (
+        "an unknown field or an invalid variable",
+        "check whether the destination's schema or version has changed",
+        Remedy.REPLAN,
+    )
+    KEY_ELSEWHERE = (
+        "the key belongs to an object that is not visible here",
+        "rebase the branch if the key is in use on main, or change the key if a sibling kind uses it",
+        Remedy.REPLAN,
+    )
+    NOT_UNIQUE = (
+        "a uniqueness constraint is violated",
+        "find the conflicting object, which may be on main only or of a sibling kind; rebase the branch or correct the "
+        "source or mapping",
+        Remedy.REPLAN,
+    )
+    REJECTED = ("any other error", "correct the problem in the source, the mapping or the destination", Remedy.REPLAN)
+
+    def __init__(self, description: str, advice: str, remedy: Remedy = Remedy.RETRY) -> None:
+        self.description = description
+        self.advice = advice
+        self.remedy = remedy
 
     @property
-    def is_final(self) -> bool:
-        """Whether a retry cannot succeed, so that a new plan is needed."""
-        return self.next_action in _FINAL_ACTIONS
+    def next_action(self) -> str:
+        """The next step after an operation failed with this cause."""
+        step = "make a fresh plan" if self.remedy is Remedy.REPLAN else "resume the run"
+        return f"{self.advice}, then {step}"
 
 
-_CHECK_OBJECT = "check the object at the destination, then resume the run; sending the operation again is safe"
-_CHECK_SERVER = "check that the server is up and reachable, then resume the run"
-_TOKEN = "set a valid token for the destination, then resume the run"  # noqa: S105 - not a secret
-_ROLE = "grant the missing permission to the token's account, then resume the run"
-_BRANCH = (
-    "check the address and branch, rebase the branch if it is behind main, then resume the run; if it has been merged, "
-    "make a fresh plan for another branch"
-)
-_WAIT = "wait until the destination is less busy, then resume the run"
-_SERVER_LOG = "check the server's log and the object at the destination, then resume the run"
-_DATABASE = "check that the destination's database is up, check the object, then resume the run"
-_SCHEMA = "check the object and whether the destination's schema has changed, then make a fresh plan"
-_PLAN = "check the object at the destination, correct the source or mapping, then make a fresh plan"
-_UNIQUE = (
-    "find the conflicting object, which may be on main only or of a sibling kind; rebase the branch or correct the "
-    "source or mapping, then make a fresh plan"
-)
-_KEY = (
-    "rebase the branch if the key is in use on main, or change the key if a sibling kind uses it, then make a fresh "
-    "plan"
-)
-_CLIENT_ID = (
-    "make a fresh plan, because the id belongs to an object that is deleted, on another branch or of another kind"
-)
-_DELETED = "make a fresh plan, because the object was deleted or never existed on this branch"
-_REPLACED = "make a fresh plan, because the recorded id now belongs to an object of another kind"
-_ENDPOINT = "check that the address is an Infrahub server and not a proxy or login page, then resume the run"
-_SIZE = "check that the address is an Infrahub server and that no object has oversized values, then resume the run"
-_ECHO = "find out why the destination returns the token, rotate the token, then resume the run"
-
-_FINAL_ACTIONS = frozenset({_SCHEMA, _PLAN, _UNIQUE, _KEY, _CLIENT_ID, _DELETED, _REPLACED})
-
-_PLANNING_ACTIONS: Mapping[str, str] = {
-    _CHECK_OBJECT: "check the server's log, then plan again",
-    _BRANCH: "check the address and branch, then plan again",
-    _SERVER_LOG: "check the server's log, then plan again",
-    _DATABASE: "check that the destination's database is up, then plan again",
-    _SCHEMA: "check that the server's version is supported, then plan again",
-    _PLAN: "correct the reported problem in the mapping or at the destination, then plan again",
+_BY_ENDING = {
+    **dict.fromkeys(NEVER_SENT, Cause.UNREACHABLE),
+    Ending.TIMED_OUT: Cause.RESPONSE_LOST,
+    Ending.CONNECTION_LOST: Cause.RESPONSE_LOST,
+    Ending.UNDECODABLE: Cause.NOT_INFRAHUB,
+    Ending.TOO_LARGE: Cause.TOO_LARGE,
 }
-"""Replacements for the next actions that assume a write."""
+_BY_STATUS = {
+    401: Cause.TOKEN_REJECTED,
+    403: Cause.PERMISSION_DENIED,
+    404: Cause.BRANCH_UNAVAILABLE,
+    429: Cause.BUSY,
+}
+_BY_ERROR_CODE: Mapping[str | None, Cause] = {
+    "AUTHENTICATION_REQUIRED": Cause.TOKEN_REJECTED,
+    "TOKEN_EXPIRED": Cause.TOKEN_REJECTED,
+    "PERMISSION_DENIED": Cause.PERMISSION_DENIED,
+    "BRANCH_NOT_FOUND": Cause.BRANCH_UNAVAILABLE,
+    "BRANCH_NEEDS_REBASE": Cause.BRANCH_UNAVAILABLE,
+    "BRANCH_ALREADY_MERGED": Cause.BRANCH_UNAVAILABLE,
+    "MERGE_IN_PROGRESS": Cause.BUSY,
+    "MERGE_RECOVERY_REQUIRED": Cause.BUSY,
+}
 
 
-def _on_event(name: str, event: Event, error: type[OutcomeUnknownError], next_action: str) -> Row:
-    return Row(name, Verdict.UNKNOWN, error, next_action, events=frozenset({event}))
+def classify(exchange: Exchange, expected: Expectation | None = None) -> Cause:
+    """Return the meaning of a response. ``expected`` is the mutation that was sent, or None for a failed read."""
+    if exchange.ending is not Ending.RESPONDED:
+        return _BY_ENDING[exchange.ending]
+    if exchange.status != 200:
+        return _classify_status(exchange.status or 0)
+
+    body = exchange.body
+    if body.shape in (Shape.NOT_JSON, Shape.NOT_GRAPHQL):
+        return Cause.NOT_INFRAHUB
+    if body.shape is Shape.ERRORS:
+        return _classify_errors(body.errors) if expected is None else _classify_failed_mutation(body, expected)
+    if body.shape is Shape.DATA and expected is not None and _confirms(body.data, expected):
+        return Cause.CONFIRMED
+    return Cause.UNCONFIRMED
 
 
-def _on_status(name: str, status: Status, error: type[OutcomeUnknownError], next_action: str) -> Row:
-    return Row(name, Verdict.UNKNOWN, error, next_action, statuses=frozenset({status}))
+def _confirms(data: Mapping[str, Any], expected: Expectation) -> bool:
+    """Return whether the data is just the mutation's result, with ``ok: true`` and the right node id (G6)."""
+    result = data.get(expected.field)
+    if not isinstance(result, dict) or len(data) > 1:
+        return False
+    if result.get("ok") is not True:
+        return False
+    if expected.action == "delete":
+        return True
+    node = result.get("object")
+    if not isinstance(node, dict) or not is_node_id(node.get("id")):
+        return False
+    return expected.node_id in (None, node["id"])
 
 
-def _on_shape(name: str, shape: Shape, error: type[OutcomeUnknownError], next_action: str) -> Row:
-    return Row(name, Verdict.UNKNOWN, error, next_action, shapes=frozenset({shape}))
+def _classify_status(status: int) -> Cause:
+    if status in _BY_STATUS:
+        return _BY_STATUS[status]
+    if 400 <= status < 500:
+        return Cause.REJECTED
+    if 500 <= status < 600:
+        return Cause.SERVER_FAULT
+    return Cause.NOT_INFRAHUB
 
 
-def _on_diagnosis(
-    name: str, diagnosis: Diagnosis, verdict: Verdict, error: type[OutcomeUnknownError] | None, next_action: str
-) -> Row:
-    return Row(name, verdict, error, next_action, shapes=frozenset({Shape.ERRORS}), diagnoses=frozenset({diagnosis}))
+def _classify_failed_mutation(body: ResponseBody, expected: Expectation) -> Cause:
+    if _has_result(body.data):
+        return Cause.UNCONFIRMED
+
+    # An error is conclusive only if it is the only one and belongs to the mutation.
+    error = body.errors[0]
+    if len(body.errors) == 1 and error.path[:1] == (expected.field,):
+        not_found = error.code == "NODE_NOT_FOUND" and error.http_status == 404
+        if not_found and _is_about_recorded_id(error, expected):
+            return Cause.ID_OF_OTHER_KIND if "exists, but it is a" in error.message else Cause.STALE_ID
+        if not_found and _is_about_hidden_object(error, expected):
+            return Cause.KEY_ELSEWHERE
+        if _is_client_id_conflict(error, expected):
+            return Cause.CLIENT_ID_IN_USE
+    return _classify_errors(body.errors)
 
 
-def _on_code(name: str, codes: set[str], error: type[OutcomeUnknownError], next_action: str) -> Row:
-    return Row(name, Verdict.UNKNOWN, error, next_action, shapes=frozenset({Shape.ERRORS}), codes=frozenset(codes))
+def _classify_errors(errors: Sequence[ServerError]) -> Cause:
+    if any(error.http_status == 503 for error in errors):
+        return Cause.DATABASE_UNAVAILABLE
+    if any((error.http_status or 0) >= 500 for error in errors):
+        # Unknown fields and invalid variables are also reported as 500, but without a path.
+        return Cause.SERVER_FAULT if any(error.path for error in errors) else Cause.INVALID_REQUEST
+    if any("uniqueness constraint" in error.message for error in errors):
+        return Cause.NOT_UNIQUE
+    return _BY_ERROR_CODE.get(errors[0].code, Cause.REJECTED)
 
 
-def _on_result(name: str, result: Result, error: type[OutcomeUnknownError] | None, next_action: str) -> Row:
-    verdict = Verdict.APPLIED if error is None else Verdict.UNKNOWN
-    return Row(name, verdict, error, next_action, shapes=frozenset({Shape.DATA}), results=frozenset({result}))
+def _has_result(data: object) -> bool:
+    if isinstance(data, dict):
+        return any(value is not None for value in data.values())
+    return data is not None
 
 
-TABLE: tuple[Row, ...] = (
-    _on_event("refused", Event.REFUSED, errors.DestinationUnreachableError, _CHECK_SERVER),
-    _on_event("connect timeout", Event.CONNECT_TIMEOUT, errors.DestinationUnreachableError, _CHECK_SERVER),
-    _on_event("no free connection", Event.NO_FREE_CONNECTION, errors.DestinationUnreachableError, _CHECK_SERVER),
-    _on_event("deadline before sending", Event.DEADLINE_UNSENT, errors.DestinationUnreachableError, _CHECK_SERVER),
-    _on_event("timeout", Event.TIMED_OUT, errors.ResponseLostError, _CHECK_OBJECT),
-    _on_event("connection lost", Event.CONNECTION_LOST, errors.ResponseLostError, _CHECK_OBJECT),
-    _on_event("broken encoding", Event.UNDECODABLE, errors.InvalidResponseError, _ENDPOINT),
-    _on_event("too large", Event.TOO_LARGE, errors.InvalidResponseError, _SIZE),
-    _on_event("echoed credential", Event.CREDENTIAL_ECHOED, errors.InvalidResponseError, _ECHO),
-    _on_event("client error", Event.OTHER_FAULT, errors.ResponseLostError, _CHECK_OBJECT),
-    _on_status("shed", Status.SHED, errors.DestinationBusyError, _WAIT),
-    _on_status("rate limit", Status.LIMITED, errors.DestinationBusyError, _WAIT),
-    _on_status("server fault", Status.SERVER, errors.DestinationFaultError, _SERVER_LOG),
-    _on_status("redirect", Status.REDIRECT, errors.InvalidResponseError, _ENDPOINT),
-    _on_status("unauthorised", Status.UNAUTHORISED, errors.CredentialRejectedError, _TOKEN),
-    _on_status("forbidden", Status.FORBIDDEN, errors.PermissionRefusedError, _ROLE),
-    _on_status("not found", Status.NOT_FOUND, errors.BranchUnavailableError, _BRANCH),
-    _on_status("other 4xx", Status.CLIENT, errors.DestinationRejectedError, _PLAN),
-    _on_status("other status", Status.OTHER, errors.InvalidResponseError, _ENDPOINT),
-    _on_status("no status", Status.NONE, errors.InvalidResponseError, _ENDPOINT),
-    _on_shape("invalid JSON", Shape.NOT_JSON, errors.InvalidResponseError, _ENDPOINT),
-    _on_shape("no object", Shape.NOT_AN_OBJECT, errors.InvalidResponseError, _ENDPOINT),
-    _on_shape("neither data nor errors", Shape.NEITHER, errors.InvalidResponseError, _ENDPOINT),
-    _on_shape("unusable data", Shape.DATA_UNUSABLE, errors.UnconfirmedWriteError, _CHECK_OBJECT),
-    _on_shape("empty errors", Shape.EMPTY_ERRORS, errors.UnconfirmedWriteError, _CHECK_OBJECT),
-    _on_shape("malformed errors", Shape.MALFORMED_ERRORS, errors.DestinationRejectedError, _CHECK_OBJECT),
-    _on_diagnosis("stale id", Diagnosis.STALE_ID, Verdict.UNWRITTEN, None, _DELETED),
-    _on_diagnosis("stale id of another kind", Diagnosis.STALE_ID_OTHER_KIND, Verdict.UNWRITTEN, None, _REPLACED),
-    _on_diagnosis(
-        "client id in use", Diagnosis.CLIENT_ID_IN_USE, Verdict.READ_BACK, errors.ClientIdConflictError, _CLIENT_ID
-    ),
-    _on_diagnosis("key elsewhere", Diagnosis.KEY_ELSEWHERE, Verdict.UNKNOWN, errors.UniquenessConflictError, _KEY),
-    _on_diagnosis(
-        "result with errors",
-        Diagnosis.RESULT_WITH_ERRORS,
-        Verdict.UNKNOWN,
-        errors.UnconfirmedWriteError,
-        _CHECK_OBJECT,
-    ),
-    _on_diagnosis(
-        "database unavailable", Diagnosis.DATABASE_UNAVAILABLE, Verdict.UNKNOWN, errors.DestinationFaultError, _DATABASE
-    ),
-    _on_diagnosis("not started", Diagnosis.NOT_STARTED, Verdict.UNKNOWN, errors.DestinationRejectedError, _SCHEMA),
-    _on_diagnosis(
-        "internal error", Diagnosis.INTERNAL_ERROR, Verdict.UNKNOWN, errors.DestinationFaultError, _SERVER_LOG
-    ),
-    _on_diagnosis("uniqueness", Diagnosis.UNIQUENESS, Verdict.UNKNOWN, errors.UniquenessConflictError, _UNIQUE),
-    _on_code("credential", {"AUTHENTICATION_REQUIRED", "TOKEN_EXPIRED"}, errors.CredentialRejectedError, _TOKEN),
-    _on_code("permission", {"PERMISSION_DENIED"}, errors.PermissionRefusedError, _ROLE),
-    _on_code(
-        "branch",
-        {"BRANCH_NOT_FOUND", "BRANCH_NEEDS_REBASE", "BRANCH_ALREADY_MERGED"},
-        errors.BranchUnavailableError,
-        _BRANCH,
-    ),
-    _on_code("merge", {"MERGE_IN_PROGRESS", "MERGE_RECOVERY_REQUIRED"}, errors.DestinationBusyError, _WAIT),
-    _on_shape("any other errors", Shape.ERRORS, errors.DestinationRejectedError, _PLAN),
-    _on_result("no result", Result.MISSING, errors.UnconfirmedWriteError, _CHECK_OBJECT),
-    _on_result("not ok", Result.NOT_OK, errors.UnconfirmedWriteError, _CHECK_OBJECT),
-    _on_result("no object in result", Result.NO_OBJECT, errors.UnconfirmedWriteError, _CHECK_OBJECT),
-    _on_result("no id", Result.NO_ID, errors.UnconfirmedWriteError, _CHECK_OBJECT),
-    _on_result("different id", Result.OTHER_ID, errors.UnconfirmedWriteError, _CHECK_OBJECT),
-    _on_result("not checked", Result.NONE, errors.UnconfirmedWriteError, _CHECK_OBJECT),
-    _on_result("done", Result.DONE, None, "nothing"),
-)
+def _is_about_recorded_id(error: ServerError, expected: Expectation) -> bool:
+    """Return whether the error is about the targeted object. A missing peer has the same code and status."""
+    return (
+        expected.action != "create"
+        and expected.node_id is not None
+        and error.data.get("identifier") == expected.node_id
+    )
 
 
-def get_planning_advice(row: Row) -> str:
-    """Return the next action for a read that failed during planning, when there is no run to resume."""
-    return _PLANNING_ACTIONS.get(row.next_action, row.next_action.replace("resume the run", "plan again"))
+def _is_about_hidden_object(error: ServerError, expected: Expectation) -> bool:
+    """Return whether the error is about an invisible object that holds the key of a create.
+
+    That object was created on the default branch after the fork, or belongs to a sibling kind. A missing peer of the
+    same kind causes the same error, but with an id that was part of the request.
+    """
+    identifier = error.data.get("identifier")
+    return (
+        expected.action == "create"
+        and expected.field == f"{error.data.get('node_kind')}Upsert"
+        and is_node_id(identifier)
+        and identifier not in _list_peer_ids(expected.data)
+    )
 
 
-@lru_cache(maxsize=1024)
-def classify(observation: Observation) -> Row:
-    """Return the first row that matches the observation."""
-    return next(row for row in TABLE if row.matches(observation))
+def _list_peer_ids(data: Mapping[str, Any]) -> list[Any]:
+    ids: list[Any] = []
+    for value in data.values():
+        peers = value if isinstance(value, list) else [value]
+        ids += [peer.get("id") for peer in peers if isinstance(peer, dict)]
+    return ids
+
+
+def _is_client_id_conflict(error: ServerError, expected: Expectation) -> bool:
+    constraint = error.data.get("constraint")
+    return (
+        expected.action == "create"
+        and expected.node_id is not None
+        and error.code == "ATTRIBUTE_CONSTRAINT_VIOLATION"
+        and error.data.get("field_name") == "id"
+        and isinstance(constraint, str)
+        and constraint.startswith(f"{expected.node_id} is already in use")
+    )

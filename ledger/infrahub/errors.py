@@ -1,30 +1,25 @@
-"""Errors of the Infrahub destination.
+"""Errors of reads from and writes to Infrahub.
 
-A ``ProvenUnwrittenError`` proves that nothing was written (P132, P133). Every other failed write is an
-``OutcomeUnknownError``, whatever the server claims (G5). The ledger stores their codes, so that operators can tell the
-causes apart. :mod:`ledger.infrahub.classification` maps responses to these classes.
+A failed write raises a ``ProvenUnwrittenError`` if it provably wrote nothing. Every other failed write raises an
+``OutcomeUnknownError``, whatever the server claims (G5).
 """
 
 from __future__ import annotations
 
-from typing import Self
-
-from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ApplyLedgerError, format_sentence
-from ledger.infrahub.destination import DestinationUnavailableError, OutcomeUnknownError, ProvenUnwrittenError
-
-_MAX_REASON_LENGTH = 400
+from ledger.core.errors import ApplyLedgerError, Remedy, UnavailableError
+from ledger.core.exit_codes import ExitCode
 
 
-def format_failure(summary: str, reason: str) -> str:
-    """Join a summary and the start of a redacted reason into one sentence."""
-    if len(reason) > _MAX_REASON_LENGTH:
-        reason = reason[:_MAX_REASON_LENGTH] + "..."
-    return format_sentence(f"{summary}: {reason}")
+class ProvenUnwrittenError(ApplyLedgerError):
+    """An operation failed without writing anything."""
+
+    exit_code = ExitCode.STOPPED_UNWRITTEN
 
 
 class StaleDestinationIdError(ProvenUnwrittenError):
     """The object to update no longer exists at the destination."""
+
+    remedy = Remedy.REPLAN
 
 
 class PeerNotFoundError(ProvenUnwrittenError):
@@ -35,75 +30,44 @@ class PeerAmbiguousError(ProvenUnwrittenError):
     """A reference matches more than one object at the destination."""
 
 
-class DestinationUnreachableError(OutcomeUnknownError):
-    """No connection to the destination could be established."""
+class OutcomeUnknownError(ApplyLedgerError):
+    """An operation failed and may have been written.
 
+    The writer may retry the operation unless ``remedy`` is ``REPLAN``.
 
-class ResponseLostError(OutcomeUnknownError):
-    """The request was sent, but no complete response arrived."""
-
-
-class InvalidResponseError(OutcomeUnknownError):
-    """The response is not GraphQL, is too large or contains the API token."""
-
-
-class CredentialRejectedError(OutcomeUnknownError):
-    """The destination rejected the token."""
-
-
-class PermissionRefusedError(OutcomeUnknownError):
-    """The token's account lacks a required permission."""
-
-
-class BranchUnavailableError(OutcomeUnknownError):
-    """The branch does not exist, has been merged or needs a rebase."""
-
-
-class DestinationBusyError(OutcomeUnknownError):
-    """The server is limiting requests, or a merge has locked the branch."""
-
-
-class DestinationFaultError(OutcomeUnknownError):
-    """The server reported an internal error, possibly after committing the write."""
-
-
-class DestinationRejectedError(OutcomeUnknownError):
-    """The destination rejected the operation."""
-
-
-class UniquenessConflictError(DestinationRejectedError):
-    """Another object already has a key or value that must be unique."""
-
-
-class UnconfirmedWriteError(OutcomeUnknownError):
-    """The response does not clearly confirm the write with the expected node id."""
-
-
-class ClientIdConflictError(OutcomeUnknownError):
-    """The id of a new object is already in use, but not by exactly one object on this branch.
-
-    The id is derived from the run, so retrying in the same run cannot succeed.
+    Attributes:
+        sent: False if the request provably never left. The outcome is still unknown, but needs no settle period (G5).
+        http_status: The status of the response, if there was one.
+        server_code: The error code in the response, if there was one.
     """
 
+    exit_code = ExitCode.STOPPED_MAYBE_WRITTEN
 
-class PeerLookupFailedError(OutcomeUnknownError):
-    """A referenced object could not be looked up, so the write was not sent."""
+    def __init__(
+        self,
+        message: str,
+        *,
+        next_action: str,
+        sent: bool,
+        remedy: Remedy = Remedy.RETRY,
+        http_status: int | None = None,
+        server_code: str | None = None,
+    ) -> None:
+        super().__init__(message, next_action=next_action, remedy=remedy)
+        self.sent = sent
+        self.http_status = http_status
+        self.server_code = server_code
 
 
 class DestinationReadError(ApplyLedgerError):
     """The schema or objects of the destination could not be read."""
 
-    @classmethod
-    def from_reason(cls, binding: DestinationBinding, subject: str, reason: str, next_action: str) -> Self:
-        """Build the error for a failed read of ``subject``. ``reason`` must already be redacted."""
-        return cls(
-            format_failure(f"Could not read {subject} of {binding}", reason),
-            checked=f"{subject} of {binding}",
-            expected="a valid response",
-            found=reason,
-            next_action=next_action,
-        )
+
+class DestinationUnavailableError(DestinationReadError, UnavailableError):
+    """The destination is unreachable, failing or overloaded. A run waits and tries again."""
 
 
-class TransientReadError(DestinationReadError, DestinationUnavailableError):
-    """The destination could not be read because it is unreachable, failing or overloaded."""
+class IncompleteExtractionError(ApplyLedgerError):
+    """The source or the destination could not be read completely. A plan is never made from partial data."""
+
+    exit_code = ExitCode.REFUSED

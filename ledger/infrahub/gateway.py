@@ -1,200 +1,191 @@
-"""GraphQL requests to one Infrahub branch, with retries and redaction.
+"""Requests to one Infrahub branch, with retries and redaction.
 
-infrahub-sdk provides configuration, authentication, URL quoting and the schema, on top of :class:`PooledTransport`.
-Each request holds one operation, with a constant document and all values in variables.
+infrahub-sdk provides configuration, authentication, URL quoting and the schema, on top of :class:`Transport`. Each
+request holds one operation, with a constant document and all values in variables.
 """
 
 from __future__ import annotations
 
-import asyncio
+import json
 import math
-import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import replace
 from typing import Any, TypeVar
 
 import httpx
 import tenacity
-from infrahub_sdk import InfrahubClient
-from infrahub_sdk.types import HTTPMethod
 
-from ledger.infrahub.classification import classify, get_planning_advice
-from ledger.infrahub.errors import DestinationReadError, TransientReadError
-from ledger.infrahub.exchange import CLEAN, Exchange, FailedExchange
-from ledger.infrahub.observation import observe
-from ledger.infrahub.redaction import Redactor
-from ledger.infrahub.responses import ResponseBody, Shape, WriteResult, parse_body
+from ledger.core.errors import format_sentence
+from ledger.core.text import shorten_text
+from ledger.infrahub.classification import classify
+from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
+from ledger.infrahub.responses import Ending, Exchange, FailedExchange, ResponseBody, Shape
 from ledger.infrahub.settings import InfrahubSettings
-from ledger.infrahub.transport import PooledTransport, is_query
+from ledger.infrahub.transport import DispatchGuard, Transport, TransportFactory, is_query
 
-_MAX_ERRORS_SHOWN = 20
-_MAX_EXCERPT = 300
+MASK = "[redacted]"
+
+_MAX_EXCERPT = 400
 """Length of an excerpt of server text, in characters. Enough to recognize a proxy's error page."""
 
 T = TypeVar("T")
 
 
 class InfrahubGateway:
-    """Sends GraphQL requests to one branch.
+    """Sends requests to one branch. Create it with :func:`open_gateway`.
 
-    A write is retried only if it provably never ran. A read is also retried after a transient failure. The dispatch
-    guard is checked before every attempt (G2).
-
-    Args:
-        client: The SDK client.
-        settings: The destination's settings.
-        requester: The transport of ``client``. Required for :meth:`get` and :meth:`reset_connections`.
-        planning: True if there is no run yet, so that errors do not suggest resuming one.
-        retry_timeout: Seconds after which a read is no longer retried, so that a hung server cannot stall a run.
+    A write is retried only if it provably never ran. A read is also retried after a transient failure, for at most
+    ``retry_timeout`` seconds.
     """
 
-    def __init__(
-        self,
-        client: InfrahubClient,
-        settings: InfrahubSettings,
-        *,
-        requester: PooledTransport | None = None,
-        planning: bool = False,
-        retry_timeout: float = math.inf,
-    ) -> None:
-        self.client = client
-        self._retry_timeout = retry_timeout
+    def __init__(self, settings: InfrahubSettings, transport: Transport, *, retry_timeout: float) -> None:
+        from ledger.infrahub.sdk import SdkClient  # Importing the SDK is slow, and many commands never connect.
+
         self.settings = settings
-        self._requester = requester
-        self._planning = planning
-        self._redactor = Redactor(settings.secrets)
+        self.transport = transport
+        self._sdk = SdkClient(settings, transport)
+        self._retry_timeout = retry_timeout
 
-    async def write(self, mutation: str, variables: Mapping[str, Any]) -> WriteResult:
-        """Send a mutation and return the result of the last attempt, whether or not it succeeded."""
+    async def write(self, mutation: str, variables: Mapping[str, Any]) -> Exchange:
+        """Send a mutation and return the outcome of the last attempt, whether or not it succeeded."""
         try:
-            data = await self._retry(lambda exchange: exchange.never_ran, math.inf, self._execute, mutation, variables)
-        except FailedExchange as exc:
-            return WriteResult(exc.exchange, parse_body(exc.exchange))
-        return WriteResult(CLEAN, ResponseBody(Shape.DATA, data=data))
-
-    async def reset_connections(self) -> None:
-        """Make the next request use a new connection, because the server may be about to close this one."""
-        if self._requester is not None:
-            await self._requester.reset_connections()
+            data = await self._retry(
+                lambda: self._sdk.execute(mutation, variables), when=lambda exchange: exchange.never_ran
+            )
+        except FailedExchange as failure:
+            return failure.exchange
+        return Exchange(Ending.RESPONDED, status=200, body=ResponseBody(Shape.DATA, data))
 
     async def read(self, query: str, variables: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Send a query and return its ``data``.
-
-        Raises:
-            FailedExchange: The last attempt failed.
-        """
+        """Send a query and return its ``data``, or raise ``FailedExchange``."""
         if not is_query(query):
             raise ValueError("read() cannot send a document that may write")
-        return await self.retry_read(self._execute, query, variables)
+        return await self._retry_read(lambda: self._sdk.execute(query, variables))
 
     async def fetch(self, query: str, variables: Mapping[str, Any], subject: str) -> Mapping[str, Any]:
         """Send a query and return its ``data``, or raise a ``DestinationReadError`` about ``subject``."""
         try:
             return await self.read(query, variables)
-        except FailedExchange as exc:
-            raise self.build_read_error(exc.exchange, subject) from None
+        except FailedExchange as failure:
+            raise self.build_read_error(failure.exchange, subject) from None
 
     async def get(self, path: str) -> httpx.Response:
-        """Send an authenticated GET request.
-
-        Raises:
-            FailedExchange: The last attempt did not return HTTP 200 with a JSON object.
-        """
-        if self._requester is None:
-            raise RuntimeError("get() needs a gateway that was created with a requester")
+        """Get a JSON object from the REST API, or raise ``FailedExchange``."""
         token = self.settings.token
         headers = {} if token is None else {"X-INFRAHUB-KEY": token.get_secret_value()}
-        url = f"{self.settings.url}{path}"
-        timeout = math.ceil(self.settings.request_timeout)
-        return await self.retry_read(self._requester, url, HTTPMethod.GET, headers, timeout)
+        return await self._retry_read(lambda: self.transport(f"{self.settings.url}{path}", "GET", headers))
 
-    async def retry_read(self, call: Callable[..., Awaitable[T]], *arguments: Any) -> T:
-        """Call a read-only client function, retrying transient failures.
+    async def fetch_schema_document(self) -> Mapping[str, Any]:
+        """Fetch the schema in the format of ``GET /api/schema``, or raise ``DestinationReadError``."""
+        try:
+            with self.parsing("the schema"):
+                return await self._retry_read(self._sdk.fetch_schema_document)
+        except FailedExchange as failure:
+            raise self.build_read_error(failure.exchange, "the schema") from None
 
-        Raises:
-            FailedExchange: The last attempt failed.
-        """
-        return await self._retry(lambda exchange: exchange.is_transient, self._retry_timeout, call, *arguments)
+    async def _retry_read(self, send: Callable[[], Awaitable[T]]) -> T:
+        return await self._retry(send, when=lambda exchange: exchange.is_transient, timeout=self._retry_timeout)
 
     async def _retry(
-        self,
-        should_retry: Callable[[Exchange], bool],
-        retry_timeout: float,
-        call: Callable[..., Awaitable[T]],
-        *arguments: Any,
+        self, send: Callable[[], Awaitable[T]], *, when: Callable[[Exchange], bool], timeout: float = math.inf
     ) -> T:
-        """Repeat ``call`` until it succeeds, fails permanently or runs out of attempts or time."""
-        started, attempt, sent = time.monotonic(), 0, False
-        while True:
-            attempt += 1
+        """Repeat ``send`` until it succeeds, fails permanently or runs out of attempts or time."""
+        sent = False
+
+        async def attempt() -> T:
+            nonlocal sent
             try:
-                return await call(*arguments)
-            except FailedExchange as exc:
-                exchange = replace(exc.exchange, earlier_sent=sent)
-                timed_out = time.monotonic() - started >= retry_timeout
-                if timed_out or attempt >= self.settings.attempts or not should_retry(exchange):
-                    raise FailedExchange(exchange) from exc
-            sent = exchange.sent
-            await asyncio.sleep(self._compute_delay(attempt, exchange))
+                return await send()
+            except FailedExchange as failure:
+                failure.exchange = replace(failure.exchange, earlier_sent=sent)
+                sent = failure.exchange.sent
+                raise
 
-    async def _execute(self, query: str, variables: Mapping[str, Any]) -> Mapping[str, Any]:
-        data: Mapping[str, Any] = await self.client.execute_graphql(
-            query, variables=dict(variables), branch_name=self.settings.branch
+        retrying = tenacity.AsyncRetrying(
+            retry=tenacity.retry_if_exception(lambda error: isinstance(error, FailedExchange) and when(error.exchange)),
+            stop=tenacity.stop_after_attempt(self.settings.attempts) | tenacity.stop_after_delay(timeout),
+            wait=self._compute_delay,
+            reraise=True,
         )
-        return data
+        return await retrying(attempt)
 
-    def _compute_delay(self, attempt: int, exchange: Exchange) -> float:
+    def _compute_delay(self, state: tenacity.RetryCallState) -> float:
         """Return the seconds before the next attempt: Retry-After or jittered backoff, up to the maximum."""
-        state = tenacity.RetryCallState(tenacity.AsyncRetrying(), None, (), {})
-        state.attempt_number = attempt
         max_delay = self.settings.retry_wait_max
-        backoff = tenacity.wait_random_exponential(multiplier=self.settings.retry_wait, max=max_delay)
-        return min(max(_parse_retry_after(exchange), backoff(state)), max_delay)
+        delay = tenacity.wait_random_exponential(multiplier=self.settings.retry_wait, max=max_delay)(state)
+        failure = state.outcome.exception() if state.outcome else None
+        if isinstance(failure, FailedExchange):
+            retry_after = failure.exchange.headers.get("retry-after", "").strip()
+            if retry_after.isdecimal():
+                delay = max(delay, float(retry_after))
+        return min(delay, max_delay)
 
     def redact(self, text: str) -> str:
-        """Return a short excerpt of server text that is safe to store."""
-        return self._redactor.text(text, limit=_MAX_EXCERPT)
+        """Return a short excerpt of server text that is safe to store (G12).
 
-    def get_server_code(self, body: ResponseBody) -> str | None:
-        """Return the code of the first error, unless it contains a secret (G12)."""
-        code = body.errors[0].code if body.errors else None
-        return None if code is None or self._redactor.contains_secret(code) else code
+        The token is masked first, because truncation could leave a part of it that no longer matches.
+        """
+        for secret in self.settings.secrets:
+            text = text.replace(secret, MASK)
+        return shorten_text(text, _MAX_EXCERPT)
+
+    def describe(self, exchange: Exchange) -> str:
+        """Return the reason for a failed request, redacted and safe to store (G12)."""
+        body = exchange.body
+        if exchange.status is None:
+            reason = f"{exchange.ending} ({exchange.detail})" if exchange.detail else str(exchange.ending)
+        elif body.errors:
+            reason = "; ".join(str(error) for error in body.errors)
+        elif body.shape is Shape.DATA:
+            reason = f"unexpected response: {json.dumps(body.data)}"
+        else:
+            reason = f"{body.shape}: {body.content.decode(errors='backslashreplace')}"
+        if exchange.status not in (None, 200):
+            reason = f"HTTP {exchange.status}: {reason}"
+        return self.redact(reason)
 
     def build_read_error(self, exchange: Exchange, subject: str) -> DestinationReadError:
         """Build the error for a failed read of ``subject``, for example "the schema"."""
-        body = parse_body(exchange)
-        reason = self.describe(exchange, body)
+        message = format_sentence(f"Could not read {subject} of {self.settings.binding}: {self.describe(exchange)}")
         if exchange.is_transient:
-            advice = "check that the server is up and reachable, then try again"
-            if not self._planning:
-                advice += "; the command stays open until then"
-            return TransientReadError.from_reason(self.settings.binding, subject, reason, advice)
-        row = classify(observe(exchange, body, None))
-        advice = get_planning_advice(row) if self._planning else row.next_action
-        return DestinationReadError.from_reason(self.settings.binding, subject, reason, advice)
+            next_action = "check that the server is up and reachable, then try again"
+            return DestinationUnavailableError(message, next_action=next_action)
+        return DestinationReadError(message, next_action=f"{classify(exchange).advice}, then try again")
 
-    def describe(self, exchange: Exchange, body: ResponseBody | None = None) -> str:
-        """Return the reason for a failed request, redacted and safe to store (G12)."""
-        body = body or parse_body(exchange)
-        status = "" if exchange.status in (None, 200) else f"HTTP {exchange.status}"
-        if exchange.status is None:
-            reason = f"{exchange.event} ({exchange.detail})" if exchange.detail else str(exchange.event)
-        elif body.errors:
-            reason = _format_errors(body)
-        elif body.shape in (Shape.NOT_JSON, Shape.NOT_AN_OBJECT, Shape.NEITHER):
-            reason = f"{body.shape}: {self.redact(exchange.body.decode('utf-8', 'backslashreplace'))}"
-        else:
-            reason = str(body.shape)
-        return self._redactor.text(": ".join(part for part in (status, reason) if part))
+    @contextmanager
+    def parsing(self, subject: str) -> Iterator[None]:
+        """Convert the errors that a malformed response causes in the block to a ``DestinationReadError``."""
+        try:
+            yield
+        except (LookupError, TypeError, ValueError, AttributeError):
+            raise DestinationReadError(
+                f"Could not read {subject} of {self.settings.binding}: a requested field is missing or malformed.",
+                next_action="check that the address is an Infrahub server of a supported version",
+            ) from None
 
 
-def _format_errors(body: ResponseBody) -> str:
-    messages = "; ".join(str(error) for error in body.errors[:_MAX_ERRORS_SHOWN])
-    omitted = len(body.errors) - _MAX_ERRORS_SHOWN
-    return f"{messages}; and {omitted} more" if omitted > 0 else messages
+@asynccontextmanager
+async def open_gateway(
+    settings: InfrahubSettings,
+    *,
+    timeout: float | None = None,
+    guard: DispatchGuard | None = None,
+    factory: TransportFactory | None = None,
+) -> AsyncIterator[InfrahubGateway]:
+    """Open a gateway, and close its connection on exit.
 
-
-def _parse_retry_after(exchange: Exchange) -> float:
-    """Return the Retry-After header in seconds, or 0 if it is missing or not a number."""
-    text = exchange.headers.get("retry-after", "").strip()
-    return float(text) if text.isdecimal() and len(text) <= 6 else 0.0
+    Args:
+        settings: The destination's settings.
+        timeout: The time limit of a request in seconds. Defaults to ``settings.request_timeout``.
+        guard: The writer's lease check, which every attempt must pass (G2).
+        factory: Creates the httpx transport, for tests.
+    """
+    timeout = timeout or settings.request_timeout
+    transport = Transport(settings, timeout=timeout, guard=guard, factory=factory)
+    # A hung server must not stall a run, so the writer does not retry a read that used up its time limit.
+    retry_timeout = math.inf if guard is None else timeout
+    try:
+        yield InfrahubGateway(settings, transport, retry_timeout=retry_timeout)
+    finally:
+        await transport.aclose()

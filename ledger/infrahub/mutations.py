@@ -1,26 +1,28 @@
 """GraphQL mutations for planned operations.
 
 Each kind has a constant document, and all values travel in variables. The server can therefore cache the parsed
-document, and a value cannot inject syntax (FF14).
+document, and a value cannot inject syntax.
 """
 
 from __future__ import annotations
 
 import uuid
 from collections.abc import Mapping
-from dataclasses import dataclass
-from functools import lru_cache
+from dataclasses import dataclass, replace
 from typing import Any, Literal
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import Kind
 from ledger.events.commit import NAMESPACE
-from ledger.infrahub.observation import Expectation
+from ledger.infrahub.classification import Expectation
+from ledger.infrahub.queries import parse_count
 from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.format.model import Lineage, PartialUpdate, PlannedOperation
 from ledger.plan.validation.attribute_values import UNINDEXED_KINDS
 
 Form = Literal["Upsert", "Create", "Update"]
 Peers = str | list[str] | None
+"""The node ids in a relationship: one id, a list for cardinality many, or None to clear the peer."""
 
 _NAMESPACED_GENERICS = frozenset({"BuiltinIPPrefix", "BuiltinIPAddress"})
 """Generics for which an upsert without a namespace moves the object to the default namespace."""
@@ -41,7 +43,6 @@ def may_replace_large_value(kind: Kind, payload: Mapping[str, Any]) -> bool:
     return any(name in attributes and attributes[name].kind in UNINDEXED_KINDS for name in payload)
 
 
-@lru_cache(maxsize=1024)
 def build_mutation_document(kind: str, form: Form) -> str:
     """Return the mutation document for a kind. It selects only the id, because the other fields are unreliable."""
     return f"mutation {form}($data: {kind}{form}Input!) {{ {kind}{form}(data: $data) {{ ok object {{ id }} }} }}"
@@ -55,17 +56,20 @@ def build_upsert(
     destination_id: str | None,
     reset_nulls: bool = False,
 ) -> Mutation:
-    """Build the convergent write (P32): an update if ``destination_id`` is given, otherwise a create.
+    """Build the convergent write: an update if ``destination_id`` is given, otherwise a create.
 
-    A create omits the id, because even a null id makes the server look the object up by id (P25, P34). Prefixes and
+    A create omits the id, because even a null id makes the server look the object up by id. Prefixes and
     addresses are updated with ``Update``, because an upsert would move them to the default namespace.
 
     With ``reset_nulls``, a null attribute loses its own value, so that its profile or its default applies again.
     """
-    form: Form = "Update" if destination_id is not None and _NAMESPACED_GENERICS & {*kind.inherit_from} else "Upsert"
+    has_namespace = not _NAMESPACED_GENERICS.isdisjoint(kind.inherit_from)
+    form: Form = "Update" if has_namespace and destination_id is not None else "Upsert"
     data = build_input(kind, payload, peers)
     if reset_nulls:
-        data |= {name: {"is_default": True} for name in payload if payload[name] is None and name in kind.attributes}
+        for name, value in payload.items():
+            if value is None and name in kind.attributes:
+                data[name] = {"is_default": True}
     if destination_id is not None:
         data["id"] = destination_id
     expected = Expectation(
@@ -92,10 +96,10 @@ def build_delete(kind: Kind, node_id: str) -> Mutation:
 
 
 def build_input(kind: Kind, payload: Mapping[str, Any], peers: Mapping[str, Peers]) -> dict[str, Any]:
-    """Build the input: ``{value}`` for an attribute, ``{id}`` for a peer, ``[{id}]`` for all peers (P94, P98).
+    """Build the input: ``{value}`` for an attribute, ``{id}`` for a peer, ``[{id}]`` for all peers.
 
     A null attribute becomes ``{value: null}``, because the server ignores a bare null. A null relationship is
-    omitted if it is in ``payload`` (P88), and cleared if it is in ``peers``. Duplicate peer ids are removed.
+    omitted if it is in ``payload``, and cleared if it is in ``peers``. Duplicate peer ids are removed.
     """
     data: dict[str, Any] = {name: {"value": value} for name, value in payload.items() if name in kind.attributes}
     for name, ids in peers.items():
@@ -104,6 +108,39 @@ def build_input(kind: Kind, payload: Mapping[str, Any], peers: Mapping[str, Peer
         else:
             data[name] = None if ids is None else {"id": ids}
     return data
+
+
+def add_lineage(
+    mutation: Mutation, lineage: Lineage, operation: PlannedOperation, resolved: Mapping[str, Peers]
+) -> Mutation:
+    """Return the mutation with a source and an owner on each value and each new link (ADR 0024).
+
+    Only the values of a new object are protected. A null gets no metadata, because it is not a value of its own.
+    """
+    metadata: dict[str, Any] = {role: account.id for role, account in lineage if account is not None}
+    if operation.action == "create" or operation.created_by is not None:
+        metadata["is_protected"] = True
+    link_metadata = {f"_relation__{name}": value for name, value in metadata.items()}
+    data = dict(mutation.variables["data"])
+    for name, value in (operation.payload or {}).items():
+        if value is not None:
+            data[name] = data[name] | metadata
+    for name, ids in resolved.items():
+        if isinstance(ids, list):
+            kept = _find_kept_peers(operation, name, ids)
+            data[name] = [peer if peer["id"] in kept else peer | link_metadata for peer in data[name]]
+        elif ids is not None:
+            data[name] = data[name] | link_metadata
+    return replace(mutation, variables={"data": data})
+
+
+def _find_kept_peers(operation: PlannedOperation, field: str, ids: list[str]) -> set[str]:
+    """Return the peers that were already linked at planning time. ``ids`` is in the order of the operation's peers."""
+    if not isinstance(operation, PartialUpdate):
+        return set()
+    observed = set(map(canonical_json_bytes, operation.observed.get(field) or ()))
+    peers = zip(ids, operation.field_values[field], strict=True)
+    return {node_id for node_id, peer in peers if canonical_json_bytes(peer) in observed}
 
 
 def derive_client_id(binding: DestinationBinding, *, run_id: str, operation_id: str) -> str:
@@ -121,15 +158,14 @@ def build_client_id_query(kind: str) -> str:
     return f"query OwnId($ids: [ID!]!) {{ {kind}(ids: $ids) {{ count edges {{ node {{ id }} }} }} }}"
 
 
-def count_objects_with_id(node_id: str, data: Mapping[str, Any], kind: str) -> int | None:
-    """Return the number of objects with ``node_id``, or None if the response is malformed or inconsistent."""
-    result = data.get(kind)
-    if not isinstance(result, dict):
-        return None
-    count, edges = result.get("count"), result.get("edges")
-    if not isinstance(count, int) or isinstance(count, bool) or not isinstance(edges, list):
-        return None
-    consistent = (
-        len(edges) <= count and bool(edges) == bool(count) and all(edge == {"node": {"id": node_id}} for edge in edges)
-    )
-    return count if consistent else None
+def count_objects_with_id(node_id: str, data: Mapping[str, Any], kind: str) -> int:
+    """Return the number of objects with ``node_id`` from the response to :func:`build_client_id_query`.
+
+    Raises:
+        KeyError, TypeError, ValueError: The response is malformed or inconsistent.
+    """
+    count = parse_count(data, kind)
+    edges = data[kind]["edges"]
+    if len(edges) > count or any(edge != {"node": {"id": node_id}} for edge in edges):
+        raise ValueError("the response lists another object")
+    return count

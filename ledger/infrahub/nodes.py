@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Any, TypeVar
 
 from ledger.core.schema import DestinationSchema, Kind
-from ledger.infrahub.destination import FieldSelection, NodeReader, ObservedObject, PeerPointer
+from ledger.infrahub.objects import FieldSelection, NodeReader, ObservedObject, PeerPointer
 from ledger.plan.format.canonical import Identity, canonical_json_text
 from ledger.plan.format.describe import is_reference
 from ledger.plan.format.errors import UnserializablePayloadValueError
@@ -41,7 +41,9 @@ def iter_batches(items: Iterable[_Item], size: int) -> Iterator[list[_Item]]:
 
 def list_peers(value: Any) -> list[Any]:
     """Return the value of a relationship of either cardinality as a list."""
-    return value if isinstance(value, list) else [] if value is None else [value]
+    if value is None:
+        return []
+    return value if isinstance(value, list) else [value]
 
 
 def get_pointers(node: ObservedObject, name: str) -> Sequence[PeerPointer]:
@@ -51,7 +53,9 @@ def get_pointers(node: ObservedObject, name: str) -> Sequence[PeerPointer]:
 
 def is_readable(kind: Kind, name: str) -> bool:
     """Return whether a kind has the field, and it is not a password (G12)."""
-    return name in kind.relationships or (name in kind.attributes and not kind.attributes[name].is_secret)
+    if name in kind.attributes:
+        return not kind.attributes[name].is_secret
+    return name in kind.relationships
 
 
 def is_unset(node: ObservedObject, name: str) -> bool:
@@ -94,10 +98,11 @@ class NodeLookup:
         for kind, node_id, names in wanted:
             if self._schema.node(kind) is not None:
                 fields[kind, node_id].update(names)
-        # A peer list can be long, so it is read only for the nodes that need it.
+        # A peer list can be long, so nodes share a request only if they need the same lists.
         groups: dict[tuple[str, Sequence[str]], list[str]] = defaultdict(list)
         for (kind, node_id), names in fields.items():
-            groups[kind, self._select(kind, names).many].append(node_id)
+            peer_lists = self._select(kind, names).many
+            groups[kind, peer_lists].append(node_id)
         nodes: dict[str, ObservedObject] = {}
         for (kind, _), ids in groups.items():
             for batch in iter_batches(ids, READ_BATCH_SIZE):
@@ -107,14 +112,15 @@ class NodeLookup:
 
     async def find(self, keys: Sequence[NodeKey]) -> list[list[str]]:
         """Return the ids of the nodes that have each key. A key whose peer does not exist needs no request."""
+        # Keys with the same node kind and fields share a search.
         groups: dict[tuple[str, tuple[str, ...]], list[int]] = defaultdict(list)
-        for index, (name, values) in enumerate(keys):
-            for kind in map(self._schema.kinds.__getitem__, self._schema.concrete_kinds(name)):
-                if values and all(is_readable(kind, field) for field in values):
-                    groups[kind.kind, tuple(sorted(values))].append(index)
+        for index, (key_kind, values) in enumerate(keys):
+            for kind in self._schema.concrete_kinds(key_kind):
+                if values and all(is_readable(self._schema.kinds[kind], name) for name in values):
+                    groups[kind, tuple(sorted(values))].append(index)
         found: list[list[str]] = [[] for _ in keys]
-        for (name, _), indexes in groups.items():
-            matches = await self._search(self._schema.kinds[name], [keys[index][1] for index in indexes])
+        for (kind, _), indexes in groups.items():
+            matches = await self._search(self._schema.kinds[kind], [keys[index][1] for index in indexes])
             for index, ids in zip(indexes, matches, strict=True):
                 found[index] += ids
         return found
@@ -122,14 +128,19 @@ class NodeLookup:
     async def resolve(self, values: Iterable[Any]) -> None:
         """Find the peers in some relationship values, for :meth:`get_peer_ids` and :meth:`matches`."""
         missing: dict[str, NodeKey] = {}
-        for peer in (peer for value in values for peer in list_peers(value) if is_reference(peer)):
-            text = canonical_json_text(peer)
-            if text not in self._peer_ids and text not in missing:
-                if node_id := get_node_id(peer["identity"]) or self._get_known_id(peer["peer_kind"], peer["identity"]):
+        for value in values:
+            for peer in filter(is_reference, list_peers(value)):
+                text = canonical_json_text(peer)
+                if text in self._peer_ids:
+                    continue
+                kind, identity = peer["peer_kind"], peer["identity"]
+                node_id = get_node_id(identity) or self._get_known_id(kind, identity)
+                if node_id:
                     self._peer_ids[text] = node_id
                 else:
-                    missing[text] = peer["peer_kind"], peer["identity"]
-        for text, ids in zip(missing, await self.find(list(missing.values())), strict=True):
+                    missing[text] = (kind, identity)
+        matches = await self.find(list(missing.values()))
+        for text, ids in zip(missing, matches, strict=True):
             self._peer_ids[text] = ids[0] if len(ids) == 1 else None
 
     def get_peer_ids(self, value: Any) -> set[str | None]:
@@ -145,64 +156,71 @@ class NodeLookup:
         return self._encode_current(node, name) == self._encode(self._schema.kinds[node.kind], name, value)
 
     async def describe(self, fields: Sequence[tuple[ObservedObject, str]], depth: int = _MAX_NAME_DEPTH) -> list[Any]:
-        """Return the current value of each ``(node, field)`` for display, with peers named by their keys."""
-        peers = {peer for node, name in fields if name not in node.attributes for peer in get_pointers(node, name)}
+        """Return the current value of each ``(node, field)`` for display, with peers named by their keys.
+
+        A key can contain further peers. Below ``depth`` levels, they are named by their ids.
+        """
+        peers: set[PeerPointer] = set()
+        for node, name in fields:
+            if name not in node.attributes:
+                peers.update(get_pointers(node, name))
         identities = await self.identify(peers, depth) if peers and depth else {}
-
-        def name_peer(peer: PeerPointer) -> dict[str, Any]:
-            return {"identity": identities.get(peer.id) or {"id": peer.id}, "peer_kind": peer.kind}
-
-        def get_value(node: ObservedObject, name: str) -> Any:
-            if name in node.attributes:
-                return node.attributes[name]
-            named = sorted(map(name_peer, get_pointers(node, name)), key=repr)
-            return named if name in node.many else next(iter(named), None)
-
-        return [get_value(node, name) for node, name in fields]
+        return [_describe_field(node, name, identities) for node, name in fields]
 
     async def identify(self, peers: Collection[PeerPointer], depth: int = _MAX_NAME_DEPTH) -> dict[str, dict[str, Any]]:
         """Return the key of each node that has one, by node id."""
-        kinds = filter(None, map(self._schema.node, {peer.kind for peer in peers}))
-        keys = {kind.kind: [path.field for key in get_candidate_keys(kind)[:1] for path in key] for kind in kinds}
-        nodes = await self.read((peer.kind, peer.id, keys[peer.kind]) for peer in peers if keys.get(peer.kind))
-        parts = [(node, name) for node in nodes.values() for name in (*node.attributes, *node.one)]
+        key_fields = {kind: self._list_key_fields(kind) for kind in {peer.kind for peer in peers}}
+        nodes = await self.read((peer.kind, peer.id, key_fields[peer.kind]) for peer in peers if key_fields[peer.kind])
+        fields = [(node, name) for node in nodes.values() for name in (*node.attributes, *node.one)]
+        values = await self.describe(fields, depth - 1)
         identities: dict[str, dict[str, Any]] = defaultdict(dict)
-        for (node, name), value in zip(parts, await self.describe(parts, depth - 1), strict=True):
+        for (node, name), value in zip(fields, values, strict=True):
             identities[node.id][name] = value
         return identities
+
+    def _list_key_fields(self, name: str) -> list[str]:
+        kind = self._schema.node(name)
+        keys = get_candidate_keys(kind) if kind else ()
+        return [path.field for path in keys[0]] if keys else []
 
     async def _search(self, kind: Kind, keys: Sequence[Mapping[str, Any]]) -> list[list[str]]:
         """Return the ids for each of some keys that have the same fields."""
         links = sorted(keys[0].keys() & kind.relationships.keys())
         names = [*links, *sorted(keys[0].keys() - links)]
         await self.resolve(key[name] for key in keys for name in links)
-        encoded = [tuple(self._encode(kind, name, key[name]) for name in names) for key in keys]
-        possible = {
-            texts: key
-            for texts, key in zip(encoded, keys, strict=True)
-            if not any(None in self.get_peer_ids(key[name]) for name in links)
-        }
+
+        encoded_keys = [tuple(self._encode(kind, name, key[name]) for name in names) for key in keys]
+        searchable: dict[tuple[str, ...], Mapping[str, Any]] = {}
+        for encoded, key in zip(encoded_keys, keys, strict=True):
+            has_missing_peer = any(None in self.get_peer_ids(key[name]) for name in links)
+            if not has_missing_peer:
+                searchable[encoded] = key
+
         found: dict[tuple[str, ...], set[str]] = defaultdict(set)
         # Filters match every combination of their values. Sorting by parent keeps the surplus small.
-        for batch in iter_batches(sorted(possible), READ_BATCH_SIZE):
-            filters = {
-                name: values
-                for name in names
-                if (values := self._build_filter(kind, name, [possible[texts][name] for texts in batch]))
-            }
+        for batch in iter_batches(sorted(searchable), READ_BATCH_SIZE):
+            filters = self._build_filters(kind, names, [searchable[encoded] for encoded in batch])
             for node in await self._reader.find(kind.kind, self._select(kind.kind, names), filters):
-                if node.id not in self._removed and set(names).isdisjoint(self._changing.get(node.id, ())):
-                    found[tuple(self._encode_current(node, name) for name in names)].add(node.id)
-        return [sorted(found[texts]) for texts in encoded]
+                keeps_key = node.id not in self._removed and set(names).isdisjoint(self._changing.get(node.id, ()))
+                if keeps_key:
+                    encoded = tuple(self._encode_current(node, name) for name in names)
+                    found[encoded].add(node.id)
+        return [sorted(found[encoded]) for encoded in encoded_keys]
 
-    def _build_filter(self, kind: Kind, name: str, values: Sequence[Any]) -> list[Any]:
-        """Return the distinct values to filter by, or none if the destination cannot filter by all of them."""
-        if name in kind.relationships:
-            return sorted({str(peer) for value in values for peer in self.get_peer_ids(value)}) if all(values) else []
-        attribute = kind.attributes[name]
-        if attribute.kind in _UNFILTERABLE_KINDS or not all(isinstance(value, str | int) for value in values):
-            return []
-        return list(dict.fromkeys(normal_form(attribute, value, kind=kind.kind) for value in values))
+    def _build_filters(
+        self, kind: Kind, names: Sequence[str], keys: Sequence[Mapping[str, Any]]
+    ) -> dict[str, list[Any]]:
+        """Return the distinct values of each field, if the destination can filter by all of them."""
+        filters: dict[str, list[Any]] = {}
+        for name in names:
+            values = [key[name] for key in keys]
+            attribute = kind.attributes.get(name)
+            if attribute is None:
+                if all(values):
+                    filters[name] = sorted({str(peer) for value in values for peer in self.get_peer_ids(value)})
+            elif attribute.kind not in _UNFILTERABLE_KINDS and all(isinstance(value, str | int) for value in values):
+                filters[name] = list(dict.fromkeys(normal_form(attribute, value, kind=kind.kind) for value in values))
+        return filters
 
     def _encode(self, kind: Kind, name: str, value: Any) -> str:
         """Return a text that is equal for equal values of a field."""
@@ -228,3 +246,15 @@ class NodeLookup:
             many=tuple(link.name for link in links if link.cardinality == "many"),
             origins=tuple(field for field in attributes if kind.attributes[field].optional),
         )
+
+
+def _describe_field(node: ObservedObject, name: str, identities: Mapping[str, Mapping[str, Any]]) -> Any:
+    if name in node.attributes:
+        return node.attributes[name]
+    peers = [
+        {"identity": identities.get(peer.id) or {"id": peer.id}, "peer_kind": peer.kind}
+        for peer in get_pointers(node, name)
+    ]
+    if name in node.many:
+        return sorted(peers, key=repr)
+    return peers[0] if peers else None

@@ -1,4 +1,4 @@
-"""Queries for accounts and for the protection of values (ADR 0024).
+"""Queries for the protection of values (ADR 0024).
 
 The flag ``is_protected`` is cheap to read, but an owner costs the server two database queries per value. Owners are
 therefore read last, and only for the values that cheaper queries have not ruled out.
@@ -7,23 +7,15 @@ therefore read last, and only for the values that cheaper queries have not ruled
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, TypeVar
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 from ledger.core.schema import Kind
-from ledger.infrahub.destination import IncompleteExtractionError, Protection
-from ledger.infrahub.errors import DestinationReadError, TransientReadError
+from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError, IncompleteExtractionError
 from ledger.infrahub.gateway import InfrahubGateway
+from ledger.infrahub.objects import Protection
+from ledger.infrahub.queries import get_edges
 from ledger.plan.format.model import Account
-
-T = TypeVar("T")
-
-
-async def find_account(gateway: InfrahubGateway, kind: str, name: str) -> Account | None:
-    """Return the account or account group with a name. Only its id is selected, which needs no view permission."""
-    query = f"query Account($name: String!) {{ {kind}(name__value: $name) {{ edges {{ node {{ id }} }} }} }}"
-    ids = await _read(gateway, kind, query, {"name": name}, lambda data: _list_ids(data[kind]))
-    return Account(id=ids[0], name=name) if ids else None
 
 
 class ProtectionQuery:
@@ -33,6 +25,7 @@ class ProtectionQuery:
         self._gateway = gateway
         self._kind = kind.kind
         self._relationships = kind.relationships
+        self._subject = f"the {kind.kind} objects"
 
     async def read(self, fields: Mapping[str, Sequence[str]], exclude_owner: str | None) -> list[Protection]:
         """Return the protected values among ``fields`` (names by node id) whose owner is not ``exclude_owner``."""
@@ -43,7 +36,7 @@ class ProtectionQuery:
         remaining = [(item.node_id, item.field) for item in protected]
         try:
             protected = await self._fetch(remaining, "is_protected owner { id display_label }")
-        except TransientReadError:
+        except DestinationUnavailableError:
             raise
         except DestinationReadError:  # The token may not view accounts. The values are still known to be protected.
             return protected
@@ -58,30 +51,34 @@ class ProtectionQuery:
             f"{field}: {self._kind}(ids: $ids, {field}__owner__id: $owner) {{ edges {{ node {{ id }} }} }}"
             for field in attributes
         )
-        owned = await _read(
-            self._gateway,
-            self._kind,
-            f"query Owned($ids: [ID!]!, $owner: ID!) {{ {pages} }}",
-            {"ids": sorted({item.node_id for item in protected}), "owner": owner},
-            lambda data: {(node_id, field) for field in attributes for node_id in _list_ids(data[field])},
-        )
+        query = f"query Owned($ids: [ID!]!, $owner: ID!) {{ {pages} }}"
+        variables = {"ids": sorted({item.node_id for item in protected}), "owner": owner}
+        data = await self._gateway.fetch(query, variables, self._subject)
+        with self._gateway.parsing(self._subject):
+            owned = {(edge["node"]["id"], field) for field in attributes for edge in get_edges(data[field])}
         return [item for item in protected if (item.node_id, item.field) not in owned]
 
     async def _fetch(self, values: Sequence[tuple[str, str]], properties: str) -> list[Protection]:
         """Return the protected ones of some (node id, field) pairs. Fields of the same objects share a page."""
         if not values:
             return []
-        fields_by_ids: dict[tuple[str, ...], list[str]] = defaultdict(list)
-        for field, node_ids in _group_by_field(values).items():
-            fields_by_ids[tuple(sorted(node_ids))].append(field)
         # A page's name is both its alias and the variable that holds its ids.
-        ids = {f"page{number}": group for number, group in enumerate(fields_by_ids)}
-        fields = {page: fields_by_ids[group] for page, group in ids.items()}
-        parameters = ", ".join(f"${page}: [ID!]!" for page in ids)
-        pages = " ".join(self._select_page(page, fields[page], properties) for page in ids)
-        query = f"query Protection({parameters}) {{ {pages} }}"
-        variables = {page: list(group) for page, group in ids.items()}
-        return await _read(self._gateway, self._kind, query, variables, lambda data: list(self._parse(data, fields)))
+        ids_by_page: dict[str, list[str]] = {}
+        fields_by_page: dict[str, list[str]] = {}
+        for number, (node_ids, fields) in enumerate(_group_fields_by_objects(values).items()):
+            ids_by_page[f"page{number}"] = list(node_ids)
+            fields_by_page[f"page{number}"] = fields
+        parameters = ", ".join(f"${page}: [ID!]!" for page in ids_by_page)
+        pages = " ".join(self._select_page(page, fields, properties) for page, fields in fields_by_page.items())
+        data = await self._gateway.fetch(f"query Protection({parameters}) {{ {pages} }}", ids_by_page, self._subject)
+
+        protections: list[Protection] = []
+        with self._gateway.parsing(self._subject):
+            for page, fields in fields_by_page.items():
+                for edge in get_edges(data[page]):
+                    for field in fields:
+                        protections += self._parse_field(edge["node"], field)
+        return protections
 
     def _select_page(self, page: str, fields: Sequence[str], properties: str) -> str:
         selection = " ".join(self._select_field(field, properties) for field in fields)
@@ -94,12 +91,6 @@ class ProtectionQuery:
             return f"{field} {{ properties {{ {properties} }} }}"
         return f"{field} {{ count edges {{ node {{ id __typename }} properties {{ {properties} }} }} }}"
 
-    def _parse(self, data: Mapping[str, Any], fields: Mapping[str, Sequence[str]]) -> Iterator[Protection]:
-        for page, names in fields.items():
-            for edge in data[page]["edges"]:
-                for field in names:
-                    yield from self._parse_field(edge["node"], field)
-
     def _parse_field(self, node: Mapping[str, Any], field: str) -> list[Protection]:
         value = node[field]
         by_peer: dict[str | None, Any]
@@ -108,7 +99,7 @@ class ProtectionQuery:
         elif self._relationships[field].cardinality == "one":
             by_peer = {None: value["properties"]}
         else:
-            by_peer = {edge["node"]["id"]: edge["properties"] for edge in value["edges"]}
+            by_peer = {edge["node"]["id"]: edge["properties"] for edge in get_edges(value)}
             self._check_peer_count(node["id"], field, int(value["count"]), len(by_peer))
         return [
             Protection(node["id"], field, peer_id, _parse_owner(properties.get("owner")))
@@ -117,41 +108,25 @@ class ProtectionQuery:
         ]
 
     def _check_peer_count(self, node_id: str, field: str, counted: int, listed: int) -> None:
-        """Refuse to replace a list that hides links. Overlapping writes can link one peer twice (FF01)."""
+        """Refuse to replace a list that hides links. Overlapping writes can link one peer twice."""
         if counted != listed:
             name = f"{self._kind} {self._gateway.redact(node_id)}"
             raise IncompleteExtractionError(
                 f"Infrahub counts {counted} links in {field} of {name}, but lists {listed} peers.",
-                checked=f"the destination side, {name}",
-                expected=f"{counted} distinct peers in {field}",
-                found=str(listed),
                 next_action="remove any duplicate link from the object, then plan again",
             )
 
 
-def _group_by_field(values: Iterable[tuple[str, str]]) -> dict[str, set[str]]:
-    ids: dict[str, set[str]] = defaultdict(set)
+def _group_fields_by_objects(values: Sequence[tuple[str, str]]) -> dict[tuple[str, ...], list[str]]:
+    """Return the fields of some (node id, field) pairs, by the sorted ids of all nodes that need them."""
+    ids_by_field: dict[str, set[str]] = defaultdict(set)
     for node_id, field in values:
-        ids[field].add(node_id)
-    return ids
-
-
-def _list_ids(page: Mapping[str, Any]) -> list[str]:
-    return [str(edge["node"]["id"]) for edge in page["edges"]]
+        ids_by_field[field].add(node_id)
+    fields_by_ids: dict[tuple[str, ...], list[str]] = defaultdict(list)
+    for field, node_ids in ids_by_field.items():
+        fields_by_ids[tuple(sorted(node_ids))].append(field)
+    return fields_by_ids
 
 
 def _parse_owner(owner: Mapping[str, Any] | None) -> Account | None:
     return None if owner is None else Account(id=owner["id"], name=owner["display_label"] or owner["id"])
-
-
-async def _read(
-    gateway: InfrahubGateway, kind: str, query: str, variables: Mapping[str, Any], parse: Callable[[Any], T]
-) -> T:
-    subject = f"the {kind} objects"
-    data = await gateway.fetch(query, variables, subject)
-    try:
-        return parse(data)
-    except (KeyError, TypeError, ValueError):
-        reason = "a requested field is missing or malformed"
-        next_action = "check that the address is an Infrahub server of a supported version"
-        raise DestinationReadError.from_reason(gateway.settings.binding, subject, reason, next_action) from None

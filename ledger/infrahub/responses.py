@@ -1,47 +1,50 @@
-"""Strict parsing of untrusted response bodies.
-
-A lenient parser could read an ambiguous body as a success. The JSON must therefore be UTF-8 without a byte order mark,
-with unique keys and finite numbers. Nesting is limited so that later processing cannot overflow the stack.
-"""
+"""The outcome of one HTTP request, and the parsing of its response body."""
 
 from __future__ import annotations
 
 import json
-import math
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import Any, NoReturn
+from typing import Any, TypeGuard
 
-from ledger.infrahub.exchange import Exchange
-
-_CODE = re.compile(r"[A-Z][A-Z0-9_]{0,63}")
-"""Error codes are stored verbatim, so anything else is discarded."""
+_ERROR_CODE = re.compile(r"[A-Z][A-Z0-9_]{0,63}")
+"""Error codes are stored in events, so anything else is discarded."""
 
 _NODE_ID = re.compile(r"[!-~]{1,128}")
 """Printable ASCII without spaces. Other ids could not be stored and sent back reliably."""
 
-MAX_NESTING = 100
-"""Maximum depth of a response. A page needs ten levels, and an attribute value up to 64 more."""
+
+class Ending(StrEnum):
+    """How a request ended, as seen by the client."""
+
+    REFUSED = "connection refused or host not found"
+    CONNECT_TIMEOUT = "timed out before the request was sent"
+    TIMED_OUT = "timed out waiting for the response"
+    CONNECTION_LOST = "the connection closed before the response was complete"
+    UNDECODABLE = "the response has an invalid content encoding"
+    TOO_LARGE = "the response is too large"
+    RESPONDED = "response received"
+
+
+NEVER_SENT = frozenset({Ending.REFUSED, Ending.CONNECT_TIMEOUT})
+"""Endings that prove that no part of the request was sent."""
 
 
 class Shape(StrEnum):
     """The overall structure of a response body."""
 
-    NOT_JSON = "invalid JSON"
-    NOT_AN_OBJECT = "not a JSON object"
-    NEITHER = "neither data nor errors"
-    DATA = "data and no errors"
-    DATA_UNUSABLE = "data that is not an object"
-    EMPTY_ERRORS = "an empty list of errors"
-    MALFORMED_ERRORS = "malformed errors"
+    NOT_JSON = "not a JSON object"
+    NOT_GRAPHQL = "neither data nor errors"
+    MALFORMED = "malformed data or errors"
     ERRORS = "errors"
+    DATA = "data and no errors"
 
 
 @dataclass(frozen=True, slots=True)
 class ServerError:
-    """An item of ``errors``. Missing or malformed parts are left empty."""
+    """An item of a response's ``errors``. Missing or malformed parts are left empty."""
 
     message: str
     code: str | None = None
@@ -56,117 +59,116 @@ class ServerError:
 
 @dataclass(frozen=True, slots=True)
 class ResponseBody:
-    """A parsed response body.
-
-    ``malformed_data`` is True if ``data`` is neither an object nor null. ``document`` is the complete JSON object, and
-    is set only if there are no errors.
-    """
+    """A parsed response body. ``data`` is always an object if the shape is ``DATA``, and otherwise any JSON value."""
 
     shape: Shape
-    data: Mapping[str, Any] = field(default_factory=dict)
+    data: Any = None
     errors: tuple[ServerError, ...] = ()
-    malformed_data: bool = False
-    document: Mapping[str, Any] = field(default_factory=dict)
+    content: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)
-class WriteResult:
-    """The exchange of a mutation and its parsed response body."""
+class Exchange:
+    """The outcome of one request. None of its text is redacted yet.
 
-    exchange: Exchange
-    body: ResponseBody
+    Attributes:
+        ending: How the request ended.
+        status: The HTTP status, or None without a response.
+        headers: The response headers, with lower-case names.
+        body: The response body.
+        detail: The HTTP client's error message if there is no response.
+        earlier_sent: Whether an earlier attempt of the same call reached the server.
+    """
+
+    ending: Ending
+    status: int | None = None
+    headers: Mapping[str, str] = field(default_factory=dict)
+    body: ResponseBody = ResponseBody(Shape.NOT_JSON)
+    detail: str = ""
+    earlier_sent: bool = False
+
+    @property
+    def sent(self) -> bool:
+        """Whether any attempt may have been sent."""
+        return self.earlier_sent or self.ending not in NEVER_SENT
+
+    @property
+    def shed(self) -> bool:
+        """Whether the server's admission control rejected the request without running it."""
+        return self.status == 429 and self.headers.get("x-infrahub-admission", "").strip().lower() == "shed"
+
+    @property
+    def never_ran(self) -> bool:
+        """Whether the server provably did not run the request, which makes it safe to retry a write."""
+        return self.ending is Ending.REFUSED or self.shed
+
+    @property
+    def is_transient(self) -> bool:
+        """Whether a read is worth retrying: no response, a server error or a rate limit."""
+        if self.status is None:
+            return self.ending is not Ending.TOO_LARGE
+        return self.status >= 500 or self.status == 429
+
+    @property
+    def server_code(self) -> str | None:
+        """The code of the first error in the response, such as ``NODE_NOT_FOUND``."""
+        return self.body.errors[0].code if self.body.errors else None
 
 
-def parse_body(exchange: Exchange) -> ResponseBody:
-    """Parse the body of an exchange. Invalid input is reported through the shape, never by raising."""
-    try:
-        document = _parse_json(exchange.body)
-    except (ValueError, RecursionError):
-        return ResponseBody(Shape.NOT_JSON)
-    if not isinstance(document, dict):
-        return ResponseBody(Shape.NOT_AN_OBJECT)
-    data = document.get("data")
-    fields = data if isinstance(data, dict) else {}
-    malformed = data is not None and not isinstance(data, dict)
-    if "errors" in document:
-        shape, errors = _read_errors(document["errors"])
-        return ResponseBody(shape, data=fields, errors=errors, malformed_data=malformed)
-    if "data" not in document:
-        return ResponseBody(Shape.NEITHER, document=document)
-    shape = Shape.DATA if isinstance(data, dict) else Shape.DATA_UNUSABLE
-    return ResponseBody(shape, data=fields, malformed_data=malformed, document=document)
+class FailedExchange(Exception):
+    """A request did not get a successful response.
+
+    Callers of the gateway convert this to an ``ApplyLedgerError``. They raise it ``from None``, because the chained
+    exceptions contain unredacted text (G12).
+    """
+
+    def __init__(self, exchange: Exchange) -> None:
+        super().__init__(str(exchange.ending))
+        self.exchange = exchange
 
 
-def is_node_id(value: object) -> bool:
+def is_node_id(value: object) -> TypeGuard[str]:
     """Return whether ``value`` is a valid node id."""
     return isinstance(value, str) and _NODE_ID.fullmatch(value) is not None
 
 
-def _parse_json(body: bytes) -> Any:
-    document = json.loads(
-        body.decode("utf-8"),
-        object_pairs_hook=_reject_duplicate_keys,
-        parse_float=_parse_finite,
-        parse_constant=_reject_constant,
-    )
-    if body.count(b"[") + body.count(b"{") > MAX_NESTING and _is_too_deep(document):
-        raise ValueError("nested too deeply")
-    return document
+def parse_body(content: bytes) -> ResponseBody:
+    """Parse a response body. Invalid input is reported through the shape, never by raising."""
+    try:
+        document = json.loads(content)
+    except (ValueError, RecursionError):
+        document = None
+    if not isinstance(document, dict):
+        return ResponseBody(Shape.NOT_JSON, content=content)
+
+    data = document.get("data")
+    if "errors" in document:
+        errors = _parse_errors(document["errors"])
+        return ResponseBody(Shape.ERRORS if errors else Shape.MALFORMED, data, errors, content)
+    if "data" not in document:
+        return ResponseBody(Shape.NOT_GRAPHQL, content=content)
+    return ResponseBody(Shape.DATA if isinstance(data, dict) else Shape.MALFORMED, data, content=content)
 
 
-def _reject_duplicate_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    mapping = dict(pairs)
-    if len(mapping) != len(pairs):
-        raise ValueError("duplicate key")
-    return mapping
-
-
-def _parse_finite(text: str) -> float:
-    number = float(text)
-    if not math.isfinite(number):
-        raise ValueError("number out of range")
-    return number
-
-
-def _reject_constant(text: str) -> NoReturn:
-    raise ValueError(f"{text} is not valid JSON")
-
-
-def _is_too_deep(document: Any) -> bool:
-    level = [document]
-    for _ in range(MAX_NESTING):
-        items = (
-            item for container in level for item in (container.values() if isinstance(container, dict) else container)
-        )
-        level = [item for item in items if isinstance(item, (dict, list))]
-        if not level:
-            return False
-    return True
-
-
-def _read_errors(errors: object) -> tuple[Shape, tuple[ServerError, ...]]:
-    if errors is None or errors == []:
-        return Shape.EMPTY_ERRORS, ()
+def _parse_errors(errors: object) -> tuple[ServerError, ...]:
+    """Return the errors of a response, or none unless they are a list of objects."""
     if isinstance(errors, list) and all(isinstance(item, dict) for item in errors):
-        return Shape.ERRORS, tuple(_read_error(item) for item in errors)
-    items = errors if isinstance(errors, list) else [errors]
-    return Shape.MALFORMED_ERRORS, tuple(ServerError(message=_extract_message(item)) for item in items)
+        return tuple(_parse_error(item) for item in errors)
+    return ()
 
 
-def _read_error(item: dict[str, Any]) -> ServerError:
+def _parse_error(item: dict[str, Any]) -> ServerError:
     extensions = item.get("extensions")
-    details = extensions if isinstance(extensions, dict) else {}
-    code, status, path, data = details.get("code"), details.get("http_status"), item.get("path"), details.get("data")
+    if not isinstance(extensions, dict):
+        extensions = {}
+    code = extensions.get("code")
+    status = extensions.get("http_status")
+    data = extensions.get("data")
+    path = item.get("path")
     return ServerError(
-        message=_extract_message(item.get("message")),
-        code=code if isinstance(code, str) and _CODE.fullmatch(code) else None,
-        http_status=status if isinstance(status, int) and not isinstance(status, bool) else None,
+        message=str(item.get("message", "")),
+        code=code if isinstance(code, str) and _ERROR_CODE.fullmatch(code) else None,
+        http_status=status if type(status) is int else None,
         path=tuple(path) if isinstance(path, list) else (),
         data=data if isinstance(data, dict) else {},
     )
-
-
-def _extract_message(value: object) -> str:
-    if isinstance(value, dict) and isinstance(value.get("message"), str):
-        return str(value["message"])
-    return value if isinstance(value, str) else json.dumps(value, default=str)

@@ -37,24 +37,12 @@ class InfrahubSettings(BaseModel):
     @field_validator("url")
     @classmethod
     def _validate_url(cls, url: str) -> str:
-        """Reject an address that could carry a credential into logs and proxies (G12, C24)."""
+        """Reject an address that could carry a credential into logs and proxies (G12)."""
         normalise_url(url)
         parts = urlsplit(url.strip())
-        forbidden = [
-            name
-            for name, present in (
-                ("user info", parts.username is not None or parts.password is not None),
-                ("a query", bool(parts.query)),
-                ("a fragment", bool(parts.fragment)),
-            )
-            if present
-        ]
-        if forbidden:
+        if "@" in parts.netloc or parts.query or parts.fragment:
             raise ConfigurationError(
-                f"The Infrahub address must not contain {' or '.join(forbidden)}.",
-                checked="the address of the Infrahub destination",
-                expected="scheme, host, port and path only",
-                found=f"an address with {' and '.join(forbidden)}",
+                "The Infrahub address must not contain user info, a query or a fragment.",
                 next_action="remove it from the address, and put the token in INFRAHUB_API_TOKEN or a token file",
             )
         return url.strip().rstrip("/")
@@ -68,9 +56,6 @@ class InfrahubSettings(BaseModel):
         if not all("\x21" <= character <= "\x7e" for character in token.get_secret_value()):
             raise ConfigurationError(
                 "The Infrahub token contains whitespace or a character that is not printable ASCII.",
-                checked="the token of the Infrahub destination",
-                expected="printable ASCII without spaces",
-                found="an invalid character",
                 next_action="check the token file or variable, for example for a trailing line break",
             )
         return token

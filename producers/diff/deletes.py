@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 
 from ledger.infrahub.cascades import DeleteGraph, Link
-from ledger.infrahub.destination import PeerPointer
+from ledger.infrahub.objects import PeerPointer
 from ledger.plan.format.canonical import canonical_operation_id, identity_bytes
 from ledger.plan.format.coverage import DELETE_BLOCKED, CoverageLine, Providers
 from ledger.plan.format.model import NODE_ID, PlannedOperation, RemovedObject

@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
-from ledger.infrahub.destination import PeerPointer
+from ledger.infrahub.objects import PeerPointer
 from ledger.plan.format.canonical import canonical_json_text
 from ledger.plan.validation.keying import get_candidate_keys
 from producers.diff.peer_index import PeerIndex

@@ -15,7 +15,7 @@ from diffsync.enum import DiffSyncFlags
 
 from ledger.core.errors import Finding
 from ledger.infrahub.cascades import DeleteGraph
-from ledger.infrahub.destination import PeerPointer
+from ledger.infrahub.objects import PeerPointer
 from ledger.ownership.model import Ownership
 from ledger.plan.artifact.claims import encode_claims
 from ledger.plan.format.claims import ClaimChange

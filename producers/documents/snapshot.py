@@ -14,13 +14,9 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema, Kind, Relationship
-from ledger.infrahub.destination import (
-    DestinationReader,
-    FieldSelection,
-    IncompleteExtractionError,
-    ObservedObject,
-    PeerPointer,
-)
+from ledger.infrahub.errors import IncompleteExtractionError
+from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer
+from ledger.infrahub.reader import InfrahubReader
 from producers.documents.model import find_default_key
 
 _SERVER_KIND = re.compile(r"(?!CoreStandardGroup$)(Core|Internal)[A-Z]")
@@ -43,7 +39,7 @@ class _Name(NamedTuple):
     slug: str
 
 
-async def take_snapshot(reader: DestinationReader, kinds: Collection[str] = ()) -> Snapshot:
+async def take_snapshot(reader: InfrahubReader, kinds: Collection[str] = ()) -> Snapshot:
     """Read some kinds or generics, by default all but those that belong to Infrahub itself.
 
     Raises:
@@ -103,7 +99,7 @@ class _Builder:
         self._names: dict[str, _Name] = {}
         self._entries: list[ObservedObject] = []
 
-    async def read(self, reader: DestinationReader) -> None:
+    async def read(self, reader: InfrahubReader) -> None:
         pending = set(self._chosen)
         while pending:
             kind = self._schema.kinds[pending.pop()]

@@ -22,13 +22,9 @@ from pydantic import AwareDatetime, BaseModel
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import DestinationSchema, Kind
-from ledger.infrahub.destination import (
-    DestinationReader,
-    DestinationUnavailableError,
-    FieldSelection,
-    ObservedObject,
-    PeerPointer,
-)
+from ledger.infrahub.errors import DestinationUnavailableError
+from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer
+from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.storage.files import read_regular, write_durably
 from producers.extract.mapping import CompiledMapping, compute_schema_hash
 
@@ -70,7 +66,7 @@ class CachingReader:
     ``mode`` is ``incremental`` if a usable cache was found. ``cursors`` has the latest update time per kind (C6).
     """
 
-    def __init__(self, reader: DestinationReader, policy: CachePolicy | None = None) -> None:
+    def __init__(self, reader: InfrahubReader, policy: CachePolicy | None = None) -> None:
         self.mode: Literal["full", "incremental"] = "full"
         self.cursors: dict[str, str | None] = {}
         self._reader = reader
@@ -122,7 +118,7 @@ class CachingReader:
         return {kind: self._counts[kind] for kind in kinds}
 
     async def read(self, kind: str, fields: FieldSelection) -> AsyncIterator[ObservedObject]:
-        """Yield all objects of a kind, as :meth:`DestinationReader.read` does."""
+        """Yield all objects of a kind, as :meth:`InfrahubReader.read` does."""
         old, new, schema = self._old, self._new, await self._reader.schema()
         objects, encoded = self._reader.read(kind, fields), None
         ends = _find_reverse_ends(schema, kind, fields) if self._is_default_branch else {}

@@ -11,7 +11,8 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 
 from ledger.core.schema import PROFILES_FIELD
-from ledger.infrahub.destination import FieldSelection, IncompleteExtractionError, ObservedObject, PeerPointer
+from ledger.infrahub.errors import IncompleteExtractionError
+from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer
 from ledger.plan.format.canonical import canonical_json_text
 from ledger.plan.format.errors import UnserializablePayloadValueError
 from ledger.plan.validation.normal_form import normal_form

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.infrahub.destination import IncompleteExtractionError
+from ledger.infrahub.errors import IncompleteExtractionError
 from producers.errors import PlanRefusedError
 from producers.extract.cache import CachingReader, FullReadRequiredError
 from producers.extract.destination import DestinationSide, load_destination

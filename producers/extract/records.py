@@ -9,7 +9,7 @@ from typing import Any
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import escape_text
-from ledger.infrahub.destination import PeerPointer
+from ledger.infrahub.objects import PeerPointer
 from ledger.plan.format.canonical import Identity, canonical_json_text
 from ledger.plan.format.coverage import FieldConflict
 from ledger.plan.format.describe import format_object, format_value

@@ -10,7 +10,7 @@ from typing import Any
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import escape_text
-from ledger.infrahub.destination import IncompleteExtractionError
+from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.plan.format.canonical import canonical_value, same_bytes
 from ledger.plan.format.errors import UnserializablePayloadValueError
 from ledger.plan.validation.attribute_values import matches_only_at_start

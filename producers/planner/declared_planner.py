@@ -10,7 +10,7 @@ from diffsync.enum import DiffSyncFlags
 
 from ledger.core.errors import Finding
 from ledger.infrahub.cascades import DeleteGraph, read_graph_for_review
-from ledger.infrahub.destination import PeerPointer
+from ledger.infrahub.objects import PeerPointer
 from ledger.plan.artifact.stored_operations import collect_removed
 from ledger.plan.format.canonical import canonical_operation_id
 from ledger.plan.format.coverage import Providers

@@ -6,7 +6,8 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 
 from ledger.core.errors import ConfigurationError
-from ledger.infrahub.destination import DestinationReader, Protection
+from ledger.infrahub.objects import Protection
+from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.format.coverage import CoverageLine
 from ledger.plan.format.model import Account, Lineage
 from producers.config.model import SyncConfiguration
@@ -15,7 +16,7 @@ from producers.extract.destination import DestinationSide
 
 
 async def resolve_lineage(
-    config: SyncConfiguration, reader: DestinationReader, environ: Mapping[str, str], warn: Callable[[str], None]
+    config: SyncConfiguration, reader: InfrahubReader, environ: Mapping[str, str], warn: Callable[[str], None]
 ) -> Lineage | None:
     """Return the source and owner of the values that a sync writes, or None if it has neither.
 
@@ -36,7 +37,7 @@ async def resolve_lineage(
     return Lineage(**accounts) if any(accounts.values()) else None
 
 
-async def _find_group_or_account(reader: DestinationReader, name: str) -> Account | None:
+async def _find_group_or_account(reader: InfrahubReader, name: str) -> Account | None:
     """Look up a name. A group comes first, because infrahub-sync looks only for groups."""
     return await reader.find_account(name, group=True) or await reader.find_account(name, group=False)
 
@@ -55,7 +56,7 @@ def _get_setting(config: SyncConfiguration, role: str, environ: Mapping[str, str
 
 
 async def mark_protected(
-    coverage: Sequence[CoverageLine], reader: DestinationReader, observed: DestinationSide, lineage: Lineage | None
+    coverage: Sequence[CoverageLine], reader: InfrahubReader, observed: DestinationSide, lineage: Lineage | None
 ) -> list[CoverageLine]:
     """Return the coverage lines, with ``protected`` set where an update overwrites another owner's protected value."""
     updates: dict[str, dict[str, CoverageLine]] = defaultdict(dict)

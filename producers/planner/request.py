@@ -7,7 +7,8 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 
-from ledger.infrahub.destination import DestinationReader, IncompleteExtractionError
+from ledger.infrahub.errors import IncompleteExtractionError
+from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership.model import Ownership
 from ledger.plan.format.coverage import OnConflict
 from ledger.plan.format.model import PlanManifest, PruneMode
@@ -93,7 +94,7 @@ class PlanRequest:
         explain: Adds context to an incomplete read of the destination, such as the run that was writing to it.
     """
 
-    reader: DestinationReader
+    reader: InfrahubReader
     root: Path
     options: PlanOptions = field(default_factory=PlanOptions)
     ledger: LedgerState = field(default_factory=LedgerState)

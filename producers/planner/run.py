@@ -17,7 +17,7 @@ import structlog
 
 from ledger.approvals.model import REJECTED_BY
 from ledger.core.errors import ApplyLedgerError, Finding
-from ledger.infrahub.destination import DestinationReader
+from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.artifact.stored_operations import collect_removed
 from ledger.plan.artifact.writer import write_plan_artifact
 from ledger.plan.format.coverage import count_by_action, encode_coverage
@@ -99,7 +99,7 @@ class Run:
     """One planning run of the source ``name``. ``details`` are further fields of its ``run.json``."""
 
     name: str
-    reader: DestinationReader
+    reader: InfrahubReader
     cache: CachingReader
     directory: Path
     options: PlanOptions

@@ -9,8 +9,8 @@ from typing import Any
 
 from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
 from ledger.infrahub.cascades import Link, iter_links
-from ledger.infrahub.destination import NodeReader, PeerPointer
 from ledger.infrahub.nodes import NodeLookup, is_readable, list_peers
+from ledger.infrahub.objects import NodeReader, PeerPointer
 from ledger.plan.format.canonical import Identity, object_key
 from ledger.plan.format.coverage import CoverageLine
 from ledger.plan.format.model import PlanManifest, PlannedOperation, RemovedObject, is_placeholder

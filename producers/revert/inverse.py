@@ -9,8 +9,8 @@ from typing import Any
 
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema
 from ledger.infrahub.cascades import Link, is_reference, iter_links
-from ledger.infrahub.destination import PeerPointer
 from ledger.infrahub.nodes import is_readable
+from ledger.infrahub.objects import PeerPointer
 from ledger.plan.format.canonical import same_bytes
 from ledger.plan.format.coverage import FieldConflict
 from ledger.plan.format.model import NODE_ID, RemovedObject

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from itertools import pairwise
 from typing import Any
 
-from ledger.infrahub.destination import PeerPointer
+from ledger.infrahub.objects import PeerPointer
 from ledger.ownership.model import ObjectOwnership, Ownership
 from ledger.plan.format.canonical import same_bytes
 from ledger.plan.format.claims import Claim, ClaimChange, Restoration

@@ -7,7 +7,7 @@ from functools import cached_property
 
 from ledger.core.schema import TEMPLATE_FIELD
 from ledger.infrahub.cascades import DeleteGraph, read_graph
-from ledger.infrahub.destination import PeerPointer
+from ledger.infrahub.objects import PeerPointer
 from ledger.ownership.model import Ownership
 from ledger.plan.format.canonical import canonical_json_text
 from ledger.plan.format.claims import Claim, ClaimChange

@@ -11,7 +11,7 @@ import httpx
 from pydantic import BaseModel, ConfigDict, Field, SecretStr, ValidationError, field_validator
 
 from ledger.core.errors import ConfigurationError
-from ledger.infrahub.destination import DestinationReader
+from ledger.infrahub.reader import InfrahubReader
 from producers.config.model import EntryTable
 from producers.config.transforms import find_transform_paths
 
@@ -76,7 +76,7 @@ class InfrahubConnector:
     """
 
     default_url: str
-    connect: Callable[[InfrahubSourceSettings], Awaitable[DestinationReader]]
+    connect: Callable[[InfrahubSourceSettings], Awaitable[InfrahubReader]]
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,8 @@ from typing import Any, ClassVar, TypeVar
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import Kind
 from ledger.core.text import with_close_match
-from ledger.infrahub.destination import DestinationReader, FieldSelection, PeerPointer
+from ledger.infrahub.objects import FieldSelection, PeerPointer
+from ledger.infrahub.reader import InfrahubReader
 from producers.errors import SourceUnreadableError
 from producers.sources.context import InfrahubSourceSettings, SourceContext
 
@@ -50,7 +51,7 @@ class InfrahubSource:
         return self._read(kind, frozenset(paths))
 
     @cached_property
-    def _reader(self) -> DestinationReader:
+    def _reader(self) -> InfrahubReader:
         return self._wait(self._connect(self._settings))
 
     def _read(self, kind: Kind, paths: _Paths) -> Iterator[dict[str, Any]]:

@@ -12,7 +12,7 @@ from itertools import pairwise
 from typing import Any
 from urllib.parse import parse_qs, urljoin, urlsplit
 
-from ledger.infrahub.destination import IncompleteExtractionError
+from ledger.infrahub.errors import IncompleteExtractionError
 from producers.sources.http import RestClient
 
 Row = dict[str, Any]

@@ -25,7 +25,7 @@ from ledger.app.tokens import Role, Tokens, generate_token, hash_token
 from ledger.core.errors import UsageError
 from ledger.events.catalog import PlanDecided
 from ledger.events.commit import PlanCommit, Policy
-from ledger.infrahub.connection import InfrahubOpener
+from ledger.infrahub.destination import InfrahubOpener
 from ledger.kafka.commit_message import encode_commit
 from ledger.plan import read_saved_plan
 from ledger.review.changes import get_field_changes

@@ -27,7 +27,8 @@ from ledger.core.errors import Finding
 from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import DEFAULT_MAX_DELETES, ApprovalRequested
 from ledger.events.commit import PlanCommit, Policy
-from ledger.infrahub.destination import OpenDestination, PlannedWriteDestination
+from ledger.infrahub.destination import OpenDestination
+from ledger.infrahub.write_surface import PlannedWriteDestination
 from ledger.plan.artifact.reader import (
     ObservedValues,
     PlanArtifact,

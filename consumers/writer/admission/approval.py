@@ -21,7 +21,7 @@ from ledger.core.text import shorten_text
 from ledger.events.approval_policy import ApprovalPolicy
 from ledger.events.catalog import ApprovalRequested, PlanSuperseded
 from ledger.events.commit import PlanCommit, Policy
-from ledger.infrahub.destination import NodeReader
+from ledger.infrahub.objects import NodeReader
 from ledger.plan.artifact.reader import PlanArtifact
 from ledger.plan.format.describe import SecretFields, format_object
 

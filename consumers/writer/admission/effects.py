@@ -14,8 +14,8 @@ from typing import Any
 
 from consumers.writer.history import RunHistory
 from ledger.core.schema import DestinationSchema
-from ledger.infrahub.destination import NodeReader, PeerPointer
 from ledger.infrahub.nodes import READ_BATCH_SIZE, NodeKey, NodeLookup, get_pointers, iter_batches, list_peers
+from ledger.infrahub.objects import NodeReader, PeerPointer
 from ledger.plan.artifact.reader import ObservedValues
 from ledger.plan.artifact.stored_operations import collect_removed
 from ledger.plan.format.canonical import Identity, object_key

@@ -13,7 +13,7 @@ from consumers.writer.errors import DuplicateCreateError, OwnershipChangedError,
 from consumers.writer.history import RunHistory
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.schema import DestinationSchema, Relationship
-from ledger.infrahub.destination import NodeReader, PeerPointer
+from ledger.infrahub.objects import NodeReader, PeerPointer
 from ledger.ownership.model import ObjectOwnership, Ownership
 from ledger.plan.artifact.reader import PlanArtifact
 from ledger.plan.format.canonical import same_bytes

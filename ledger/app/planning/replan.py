@@ -24,8 +24,8 @@ from ledger.app.policy import read_rejection_notes
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import PlanCommit
-from ledger.infrahub.connection import open_reader
-from ledger.infrahub.destination import DestinationUnavailableError
+from ledger.infrahub.errors import DestinationUnavailableError
+from ledger.infrahub.reader import open_reader
 from ledger.plan.artifact.reader import PlanArtifact, parse_artifact, read_raw_artifact
 from ledger.plan.format.model import PlannedOperation
 from ledger.plan.storage.files import resolve_inside

@@ -10,11 +10,11 @@ from contextlib import asynccontextmanager
 from functools import partial
 
 from ledger.core.diagnostics import Check
-from ledger.infrahub.connection import open_gateway
 from ledger.infrahub.doctor.account import AccountChecks
 from ledger.infrahub.doctor.kinds import Identities, KindChecks, Validator
 from ledger.infrahub.doctor.reachability import ReachabilityChecks
 from ledger.infrahub.doctor.server import ServerChecks
+from ledger.infrahub.gateway import open_gateway
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.infrahub.transport import KEEPALIVE_SECONDS
 

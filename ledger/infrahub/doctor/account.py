@@ -7,9 +7,8 @@ from typing import Any
 
 from ledger.core.diagnostics import Diagnosis, failure, good, skipped, warning
 from ledger.infrahub.doctor.server import ServerChecks
-from ledger.infrahub.exchange import FailedExchange
 from ledger.infrahub.gateway import InfrahubGateway
-from ledger.infrahub.responses import parse_body
+from ledger.infrahub.responses import FailedExchange
 
 _ACCOUNT_QUERY = "query Account { AccountProfile { display_label status { value } } }"
 _PERMISSIONS_QUERY = (
@@ -102,5 +101,5 @@ def _parse_global_permissions(data: Mapping[str, Any]) -> set[str] | None:
 
 
 def _is_unknown_field_error(exc: FailedExchange) -> bool:
-    errors = parse_body(exc.exchange).errors
+    errors = exc.exchange.body.errors
     return bool(errors) and all(error.message.startswith(_UNKNOWN_FIELD) for error in errors)

@@ -9,8 +9,8 @@ from email.utils import parsedate_to_datetime
 from typing import Any
 
 from ledger.core.diagnostics import Diagnosis, check_clock, failure, good, skipped, warning
-from ledger.infrahub.exchange import FailedExchange
 from ledger.infrahub.gateway import InfrahubGateway
+from ledger.infrahub.responses import FailedExchange
 
 TESTED_VERSION = "1.11.9"
 """The Infrahub version that the contract tests were recorded against."""

@@ -6,7 +6,8 @@ import uuid
 from collections.abc import Iterable
 from typing import Any
 
-from ledger.infrahub.pages import build_count_query, build_page_query
+from ledger.infrahub.objects import FieldSelection
+from ledger.infrahub.queries import build_count_query, build_page_query
 from tests.contract.harness.case import case
 from tests.contract.harness.objects import create_site, create_tag
 from tests.contract.harness.session import Reply, Session, peer, peers, values
@@ -41,7 +42,7 @@ def objects_by_id(t: Session) -> None:
     """Pages are in id order and have the total count. A page past the end is empty."""
     branch = t.new_branch("pages")  # Isolated from other cases.
     _leaves(t, branch)
-    text = build_page_query("ProbeLeaf", ("name",), (), ("tags",)).replace("tags {", "tags { count")
+    text = build_page_query("ProbeLeaf", FieldSelection(("name",), many=("tags",))).replace("tags {", "tags { count")
     for offset, limit in ((0, 2), (1, 2), (2, 2), (3, 5), (0, 5), (4, 2), (5, 2), (9, 2)):
         reply = t.post(text, {"offset": offset, "limit": limit}, branch=branch, call="a page")
         _note_order(t, f"{limit} behind {offset}", "ProbeLeaf", reply)
@@ -62,7 +63,7 @@ def objects_as_the_kind_orders_them(t: Session) -> None:
 def objects_that_change_between_pages(t: Session) -> None:
     """An update does not reorder pages, but a delete shifts all later objects."""
     ids = _leaves(t)
-    text = build_page_query("ProbeLeaf", ("name",), (), ())
+    text = build_page_query("ProbeLeaf", FieldSelection(("name",)))
 
     def pages(call: str) -> None:
         t.write("ProbeLeafUpsert", {"id": ids[0], **values(name=t.name(call))})

@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 from pydantic import SecretStr
 
-from ledger.infrahub.connection import InfrahubOpener, InfrahubSettings
+from ledger.infrahub.destination import InfrahubOpener
 from ledger.infrahub.errors import StaleDestinationIdError
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.infrahub.write_surface import InfrahubWriteSurface
 from ledger.plan.format.model import PlannedOperation
 from tests.contract.harness.session import Session, peer, values

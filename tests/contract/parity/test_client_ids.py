@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from ledger.infrahub.errors import ClientIdConflictError, UniquenessConflictError
+from ledger.infrahub.errors import OutcomeUnknownError
 from tests.contract.harness.session import Session, values
 from tests.contract.harness.write_surface import Surface, create_site_and_device, find_ids, port, stall
 
@@ -35,7 +35,7 @@ async def test_g06_object_from_other_run_violates_constraint(session: Session, p
     create_site_and_device(session)
     operation = planned(session)
     first = await Surface(session, "run-1").apply(operation)
-    with pytest.raises(UniquenessConflictError):
+    with pytest.raises(OutcomeUnknownError):
         await Surface(session, "run-2").apply(operation)
     assert find_ids(session, operation.kind) == [first]
 
@@ -45,7 +45,7 @@ async def test_g06_client_id_of_deleted_object_is_a_conflict(session: Session) -
     create_site_and_device(session)
     operation, surface = port(session), Surface(session)
     session.write("ProbePortDelete", {"id": await surface.apply(operation)})
-    with pytest.raises(ClientIdConflictError):
+    with pytest.raises(OutcomeUnknownError):
         await surface.apply(operation)
     assert find_ids(session, "ProbePort") == []
 
@@ -58,6 +58,6 @@ async def test_g06_client_id_used_elsewhere_is_a_conflict(session: Session, else
     branch = session.new_branch("other") if elsewhere == "another branch" else None
     data = {"id": surface.get_client_id(operation), **values(entry="x")}
     assert session.write("ProbeLogCreate", data, branch=branch).ok
-    with pytest.raises(ClientIdConflictError):
+    with pytest.raises(OutcomeUnknownError):
         await surface.apply(operation)
     assert find_ids(session, "ProbePort") == []

@@ -9,8 +9,9 @@ from typing import Any
 import httpx
 import pytest
 
-from ledger.infrahub.connection import InfrahubSettings, open_gateway
+from ledger.infrahub.gateway import open_gateway
 from ledger.infrahub.mutations import build_client_id_query, count_objects_with_id
+from ledger.infrahub.settings import InfrahubSettings
 from tests.contract.harness.default_branch import require_main_opt_in
 from tests.contract.harness.recording import open_target
 from tests.contract.harness.schema import ensure_probe_kinds

@@ -7,9 +7,10 @@ from collections.abc import Iterator
 import pytest
 from pydantic import SecretStr
 
-from ledger.infrahub.connection import InfrahubSettings, open_reader
-from ledger.infrahub.destination import FieldSelection
 from ledger.infrahub.errors import DestinationReadError
+from ledger.infrahub.objects import FieldSelection
+from ledger.infrahub.reader import open_reader
+from ledger.infrahub.settings import InfrahubSettings
 from tests.contract.harness.recording import open_target
 from tests.contract.harness.session import Session, values
 

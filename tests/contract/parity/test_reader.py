@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 
-from ledger.infrahub.connection import InfrahubReader, InfrahubSettings, open_reader
-from ledger.infrahub.destination import FieldSelection, ObservedObject
+from ledger.infrahub.objects import FieldSelection, ObservedObject
+from ledger.infrahub.reader import InfrahubReader, open_reader
+from ledger.infrahub.settings import InfrahubSettings
 from tests.contract.harness.session import Session, peer, peers, values
 
 pytestmark = pytest.mark.contract

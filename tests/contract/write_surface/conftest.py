@@ -9,8 +9,9 @@ from typing import Any
 
 import pytest
 
-from ledger.infrahub.connection import InfrahubOpener, InfrahubReader, InfrahubSettings, open_reader
-from ledger.infrahub.destination import OpenDestination
+from ledger.infrahub.destination import InfrahubOpener, OpenDestination
+from ledger.infrahub.reader import InfrahubReader, open_reader
+from ledger.infrahub.settings import InfrahubSettings
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard
 from tests.support.plans.sandbox_schema import sandbox_schema
 from tests.support.servers.sandbox import RunningSandbox, build_settings_lookup

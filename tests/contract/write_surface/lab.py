@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
-from ledger.infrahub.destination import FieldSelection, ObservedObject
+from ledger.infrahub.objects import FieldSelection, ObservedObject
 from ledger.infrahub.write_surface import InfrahubWriteSurface
 from ledger.plan.format.model import PlannedOperation
 from tests.contract.write_surface.conftest import Lab

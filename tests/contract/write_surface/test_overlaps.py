@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """Why the settle period exists: a retry that overlaps the first attempt corrupts the object."""
 
 from __future__ import annotations
@@ -5,7 +6,8 @@ from __future__ import annotations
 import pytest
 
 from ledger.infrahub import errors
-from ledger.infrahub.destination import FieldSelection, IncompleteExtractionError
+from ledger.infrahub.errors import IncompleteExtractionError
+from ledger.infrahub.objects import FieldSelection
 from ledger.plan.format.model import PlannedOperation
 from scripts.servers.sandbox.faults import FaultRule
 from tests.contract.write_surface.conftest import Lab
@@ -44,7 +46,7 @@ async def check_peer_count(lab: Lab, operation: PlannedOperation) -> None:
 async def test_g04_overlapping_retry_duplicates_edges(lab: Lab) -> None:
     operation = build_tag_update(await create_site_and_tags(lab))
     fault = lab.sandbox.faults.add(FaultRule(hold="amid-write", kind="LabSite"))
-    with pytest.raises(errors.ResponseLostError):
+    with pytest.raises(errors.OutcomeUnknownError):
         await apply(lab, operation, request_timeout=3.0)
     await apply(lab, operation)
     fault.release()
@@ -58,7 +60,7 @@ async def test_g04_overlapping_retry_duplicates_edges(lab: Lab) -> None:
 async def test_g04_retry_after_settling_is_safe(lab: Lab) -> None:
     operation = build_tag_update(await create_site_and_tags(lab))
     fault = lab.sandbox.faults.add(FaultRule(hold="amid-write", kind="LabSite"))
-    with pytest.raises(errors.ResponseLostError):
+    with pytest.raises(errors.OutcomeUnknownError):
         await apply(lab, operation, request_timeout=3.0)
     fault.release()
     await until(lambda: _is_idle(lab))

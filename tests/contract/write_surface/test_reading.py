@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """Reading from the sandbox, and validity of every GraphQL document that the client builds."""
 
 from __future__ import annotations
@@ -6,12 +7,12 @@ import json
 
 import pytest
 from graphql import GraphQLSchema, parse, validate
+from ledger.infrahub.peer_query import Component, build_lookup_query
 
 from ledger.core.schema import DestinationSchema, parse_schema
-from ledger.infrahub.destination import FieldSelection
 from ledger.infrahub.mutations import build_mutation_document
-from ledger.infrahub.pages import build_count_query, build_page_query
-from ledger.infrahub.peer_query import Component, build_lookup_query
+from ledger.infrahub.objects import FieldSelection
+from ledger.infrahub.queries import build_count_query, build_page_query
 from scripts.paths import ROOT
 from scripts.servers.sandbox.graphql.schema import build_schema
 from scripts.servers.sandbox.model.model import read_model

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from ledger.infrahub.destination import FieldSelection, OutcomeUnknownError, PeerPointer
-from ledger.infrahub.errors import PeerAmbiguousError, PeerNotFoundError, StaleDestinationIdError
+from ledger.infrahub.errors import OutcomeUnknownError, PeerAmbiguousError, PeerNotFoundError, StaleDestinationIdError
+from ledger.infrahub.objects import FieldSelection, PeerPointer
 from ledger.plan.format.errors import UnkeyedCreateRefusedError
 from ledger.plan.format.model import PlannedOperation
 from tests.contract.write_surface.conftest import Lab

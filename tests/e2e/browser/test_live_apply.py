@@ -56,7 +56,7 @@ async def test_g05_commit_fail_and_resume_by_keyboard(live: LiveSite, browser: B
         held.release()
         # The page updates without a reload.
         failure = page.locator("#progress > .refusal").first
-        await expect(failure).to_contain_text("DestinationFaultError")
+        await expect(failure).to_contain_text("OutcomeUnknownError")
         await expect(failure).to_contain_text("Stopped at operation 3")
         assert await page.evaluate(
             "document.querySelector('#progress .refusal').getBoundingClientRect().top"

@@ -11,8 +11,9 @@ from typing import Any
 from pydantic import SecretStr
 
 from ledger.core.schema import DestinationSchema
-from ledger.infrahub.connection import InfrahubOpener, InfrahubSettings
+from ledger.infrahub.destination import InfrahubOpener
 from ledger.infrahub.peers import InfrahubPeerResolver
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.infrahub.write_surface import InfrahubWriteSurface
 from ledger.plan.format.model import PlannedOperation
 from tests.e2e.live.infrahub import LiveBranch

@@ -136,7 +136,7 @@ async def test_kind_with_branch_agnostic_attribute_is_always_fetched(lab: Docume
 
 async def test_kind_is_fetched_if_its_times_are_refused(lab: DocumentLab, monkeypatch: pytest.MonkeyPatch) -> None:
     await lab.plan("s", HOSTS)
-    error = DestinationReadError.from_reason(lab.pipeline.binding, "the objects", "permission denied", "ask")
+    error = DestinationReadError("Could not read the objects: permission denied.", next_action="ask")
     monkeypatch.setattr(InfrahubReader, "read_timestamps", AsyncMock(side_effect=error))
 
     assert describe(await lab.plan("s", HOSTS)) == "incremental (3 of 3 objects fetched)"

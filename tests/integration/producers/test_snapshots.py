@@ -12,7 +12,7 @@ import pytest
 
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.infrahub.connection import open_reader
+from ledger.infrahub.reader import open_reader
 from producers.documents.parser import parse_document
 from producers.documents.reader import DocumentFile
 from producers.documents.snapshot import Snapshot, take_snapshot

@@ -9,7 +9,7 @@ from typing import Any, cast
 from ledger.app.revert import plan_revert
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.infrahub.connection import open_reader
+from ledger.infrahub.reader import open_reader
 from ledger.plan import read_saved_plan
 from ledger.store.ledger import Ledger
 from producers.planner.run import PlannedRun

@@ -12,7 +12,7 @@ from consumers.freshness.monitor import MAX_AGE
 from consumers.writer.runs import RunOutcome
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.infrahub.destination import DestinationUnavailableError
+from ledger.infrahub.errors import DestinationUnavailableError
 from ledger.plan.format.model import PlannedOperation
 from producers.planner.run import PlannedRun
 from scripts.servers.sandbox import FaultAnswer, FaultRule

@@ -15,12 +15,12 @@ from structlog.testing import capture_logs
 from consumers.writer.runs import RunOutcome
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
-from ledger.infrahub.connection import InfrahubOpener
-from ledger.infrahub.connection import _NullGuard as NullGuard
-from ledger.infrahub.destination import DestinationOpener, DestinationUnavailableError, DispatchGuard, OpenDestination
-from ledger.infrahub.errors import TransientReadError
+from ledger.infrahub.destination import DestinationOpener, InfrahubOpener, OpenDestination
+from ledger.infrahub.errors import DestinationUnavailableError
+from ledger.infrahub.transport import DispatchGuard
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.resilience.resources.program import call, plan
+from tests.support.fakes.scripted_infrahub import Guard as NullGuard
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.real_writer import SHORT_LEASE, TOKEN, RealWriter, settings_for
 from tests.support.plans.inventory_operations import manufacturer
@@ -159,7 +159,7 @@ async def test_g05_outage_during_run_leaves_one_unknown(real: RealWriter) -> Non
     assert first.exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
     async with _closed_port() as url:
         await real.resume("run-1")
-        with pytest.raises(TransientReadError):
+        with pytest.raises(DestinationUnavailableError):
             await real.writer(RedirectedOpener(real, url)).drain("run-1", by="ada")
     assert (await real.writer().drain("run-1", by="ada")).ending == "run.applied"
     outcomes = [outcome for _, outcome, _ in await real.outcomes("run-1")]

@@ -18,8 +18,7 @@ from typing import Any
 import pytest
 import yaml
 
-from ledger.infrahub.connection import open_reader
-from ledger.infrahub.destination import DestinationReader
+from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.plan import read_saved_plan
 from producers.documents.model import DocumentRefusedError
 from producers.documents.parser import OPERATION_KEYS, parse_document
@@ -85,7 +84,7 @@ def build_file(random: Random) -> DocumentFile:
     return DocumentFile("doc", content)
 
 
-async def plan(file: DocumentFile, destination: DestinationReader, root: Path) -> str:
+async def plan(file: DocumentFile, destination: InfrahubReader, root: Path) -> str:
     """Return the stage that a document reaches."""
     stage = "parser"
     try:
@@ -104,7 +103,7 @@ async def plan(file: DocumentFile, destination: DestinationReader, root: Path) -
 
 
 @pytest.fixture
-async def destination(tmp_path: Path) -> AsyncIterator[DestinationReader]:
+async def destination(tmp_path: Path) -> AsyncIterator[InfrahubReader]:
     with RunningSandbox(SCHEMA_DOCUMENT, token="documents-token", seed="documents") as sandbox:
         lab = Pipeline(tmp_path, sandbox, "main")
         site, tag = lab.add("LabSite", name="ams"), lab.add("LabTag", name="red")
@@ -115,7 +114,7 @@ async def destination(tmp_path: Path) -> AsyncIterator[DestinationReader]:
 
 
 @pytest.mark.timeout(COUNT)
-async def test_damaged_documents_give_a_plan_or_errors(destination: DestinationReader, tmp_path: Path) -> None:
+async def test_damaged_documents_give_a_plan_or_errors(destination: InfrahubReader, tmp_path: Path) -> None:
     stages: Counter[str] = Counter()
     for seed in range(COUNT):
         file = build_file(Random(seed))

@@ -14,7 +14,7 @@ import pytest
 
 from ledger.audit.verification.verify import verify_binding
 from ledger.core.exit_codes import ExitCode
-from ledger.infrahub.connection import InfrahubOpener
+from ledger.infrahub.destination import InfrahubOpener
 from ledger.store.ledger import Ledger
 from tests.security.fuzz.responses.documents import nested
 from tests.security.fuzz.responses.generate import build_intact

@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 
 from ledger.core.binding import DestinationBinding
-from ledger.infrahub.connection import InfrahubOpener
-from ledger.infrahub.destination import OutcomeUnknownError, ProvenUnwrittenError
+from ledger.infrahub.destination import InfrahubOpener
+from ledger.infrahub.errors import OutcomeUnknownError, ProvenUnwrittenError
 from tests.security.fuzz.responses.results import check_error_text
 from tests.security.fuzz.responses.writes import FORMS, TOKEN
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, lab_settings

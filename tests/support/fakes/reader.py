@@ -12,7 +12,8 @@ from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema, Kind, parse_schema
-from ledger.infrahub.destination import FieldSelection, ObservedObject, PeerPointer, Protection
+from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer, Protection
+from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.model import Account, PlannedOperation
 from scripts.paths import ROOT
@@ -39,8 +40,8 @@ class StoredObject:
     profile: dict[str, Any] = field(default_factory=dict)
 
 
-class FakeDestination:
-    """Implements ``DestinationReader`` over objects in memory; unset attributes read as their default, or null."""
+class FakeDestination(InfrahubReader):
+    """A reader of objects in memory; unset attributes read as their default, or null."""
 
     def __init__(
         self,
@@ -49,7 +50,7 @@ class FakeDestination:
         binding: DestinationBinding | None = None,
         namespaces: Iterable[str] = ("default",),
     ) -> None:
-        self._schema = schema or real_schema()
+        self._schema: DestinationSchema = schema or real_schema()
         self._binding = binding or DestinationBinding(url="http://infrahub.example:8000", branch="main")
         self.objects: dict[str, dict[str, StoredObject]] = {}
         self.accounts: set[str] = set()

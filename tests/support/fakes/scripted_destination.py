@@ -10,14 +10,10 @@ from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import Attribute, DestinationSchema, Kind, parse_key_path
-from ledger.infrahub.destination import (
-    DispatchGuard,
-    OpenDestination,
-    OutcomeUnknownError,
-    PeerResolver,
-    PlannedWriteDestination,
-    ProvenUnwrittenError,
-)
+from ledger.infrahub.destination import OpenDestination
+from ledger.infrahub.errors import OutcomeUnknownError, ProvenUnwrittenError
+from ledger.infrahub.transport import DispatchGuard
+from ledger.infrahub.write_surface import PeerResolver, PlannedWriteDestination
 from ledger.plan.format.canonical import identity_bytes
 from ledger.plan.format.model import PlannedOperation
 
@@ -45,10 +41,7 @@ SCHEMA = DestinationSchema(kinds={kind.kind: kind for kind in (TAG, PORT)})
 def unknown(*, sent: bool = True, found: str = "HTTP 500", **overrides: Any) -> OutcomeUnknownError:
     """Build an error with an unknown outcome."""
     return OutcomeUnknownError(
-        "Simulated failure.",
-        checked="the write",
-        expected="ok: true",
-        found=found,
+        f"Simulated failure. Details: {found}.",
         next_action="look",
         sent=sent,
         **overrides,

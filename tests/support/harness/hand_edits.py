@@ -9,8 +9,9 @@ from typing import Any
 
 from pydantic import SecretStr
 
-from ledger.infrahub.connection import InfrahubSettings, open_reader
+from ledger.infrahub.reader import open_reader
 from ledger.infrahub.schema import SchemaCache
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.artifact.reader import read_raw_artifact
 from producers.planner.run import PlannedRun
 from producers.planner.sync import make_plan

@@ -21,8 +21,10 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.approval_policy import ApprovalPolicy
 from ledger.events.commit import PlanCommit, Policy, commit_id
 from ledger.events.precedence import Precedence
-from ledger.infrahub.connection import InfrahubOpener, InfrahubSettings, open_reader
+from ledger.infrahub.destination import InfrahubOpener
 from ledger.infrahub.peers import InfrahubPeerResolver
+from ledger.infrahub.reader import open_reader
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.infrahub.write_surface import InfrahubWriteSurface
 from ledger.plan.artifact.checksum import artifact_digest
 from ledger.plan.artifact.reader import load_plan_artifact

@@ -17,8 +17,8 @@ from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import OUTCOME_KINDS, StoredEvent
 from ledger.events.commit import PlanCommit, Policy
-from ledger.infrahub.connection import InfrahubOpener, InfrahubSettings
-from ledger.infrahub.destination import DestinationOpener
+from ledger.infrahub.destination import DestinationOpener, InfrahubOpener
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT

@@ -8,7 +8,7 @@ from typing import Any
 
 from consumers.writer.runs import RunOutcome
 from ledger.events.commit import PlanCommit, Policy
-from ledger.infrahub.connection import open_reader
+from ledger.infrahub.reader import open_reader
 from ledger.infrahub.settings import InfrahubSettings
 from producers.planner.run import PlannedRun
 from producers.planner.sync import make_plan

@@ -18,8 +18,8 @@ from opentelemetry.trace import NoOpTracer, SpanContext
 from consumers.intake.handler import MessageHandler, ReceivedMessage
 from ledger.core import spans
 from ledger.core.tracing import export_spans, is_tracing_configured
-from ledger.infrahub.exchange import FailedExchange
-from ledger.infrahub.transport import PooledTransport
+from ledger.infrahub.responses import FailedExchange
+from ledger.infrahub.transport import Transport
 from ledger.kafka.commit_message import encode_commit
 from ledger.store.records import MessageLocation
 from tests.support.fakes.scripted_destination import refused
@@ -154,7 +154,7 @@ async def _capture_traceparent(answer: httpx.Response) -> str | None:
     """Send a request that receives this response, and return its trace header."""
     server = ScriptedInfrahub()
     server.enqueue(answer)
-    transport = PooledTransport(lab_settings(), guard=Guard(), deadline=5, factory=server.new_transport)
+    transport = Transport(lab_settings(), guard=Guard(), timeout=5, factory=server.new_transport)
     try:
         await transport(f"{URL}/graphql/main", HTTPMethod.POST, {}, 5, {"query": "query Q { x }"})
     finally:

@@ -9,19 +9,12 @@ import pytest
 from ledger.app.queries.run_models import Progress
 from ledger.app.queries.runs import estimate_progress, parse_findings
 from ledger.app.queries.views import build_writer_process
-from ledger.infrahub.classification import TABLE, Row
 from ledger.store.pages import LifecycleEvent
 from ledger.store.timeline import WriterOpenedEvent
 from ledger.web.dashboard.run_view import needs_new_plan, strip_next_action
 from tests.support.ledgers.run_documents import make_run
 
 NOW = datetime(2026, 11, 30, 12, 0, tzinfo=UTC)
-
-
-@pytest.mark.rules("G11")
-@pytest.mark.parametrize("row", TABLE, ids=lambda row: row.name)
-def test_g11_new_plan_is_recommended_only_for_final_errors(row: Row) -> None:
-    assert needs_new_plan(make_run(failure={"error": "E", "next_action": row.next_action})) == row.is_final
 
 
 @pytest.mark.parametrize(

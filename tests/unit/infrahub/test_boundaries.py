@@ -11,9 +11,8 @@ from typing import Any
 import pytest
 
 from ledger.infrahub import destination
-from ledger.infrahub.destination import PeerResolver, PlannedWriteDestination
 from ledger.infrahub.peers import InfrahubPeerResolver
-from ledger.infrahub.write_surface import InfrahubWriteSurface
+from ledger.infrahub.write_surface import InfrahubWriteSurface, PeerResolver, PlannedWriteDestination
 from scripts.paths import ROOT
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, applied, found, open_surface
 from tests.support.plans.operations import create, one

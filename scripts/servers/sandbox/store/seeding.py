@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from ledger.infrahub.destination import ObservedObject
+from ledger.infrahub.objects import ObservedObject
 from scripts.servers.sandbox.model.branch import BranchStore
 from scripts.servers.sandbox.model.model import KindModel
 from scripts.servers.sandbox.model.records import Node

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from ledger.infrahub.destination import IncompleteExtractionError
+from ledger.infrahub.errors import IncompleteExtractionError
 from scripts.servers.sandbox.faults import FaultRule
 from tests.support.harness.cli import CONFIGURATION, CommandLine, InProcessCli
 

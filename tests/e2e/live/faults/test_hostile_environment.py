@@ -20,8 +20,8 @@ from pydantic_settings import BaseSettings
 
 from consumers.writer.writer import BindingWriter
 from ledger.events.catalog import OUTCOME_KINDS
-from ledger.infrahub.connection import InfrahubOpener
-from ledger.infrahub.destination import DestinationUnavailableError
+from ledger.infrahub.destination import InfrahubOpener
+from ledger.infrahub.errors import DestinationUnavailableError
 from tests.e2e.live.program import LiveProgram
 from tests.e2e.live.writing import LiveWriter, create
 from tests.support.plans.inventory_operations import device_type, interface_template, manufacturer

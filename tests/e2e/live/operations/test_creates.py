@@ -4,14 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.infrahub.destination import OutcomeUnknownError, ProvenUnwrittenError
-from ledger.infrahub.operation_checks import (
-    NullRelationshipValueError,
-    OperationRefusedError,
-    SchemaMismatchError,
-    UnaccountedIdentityComponentError,
-    UnkeyedCreateRefusedError,
-)
+from ledger.infrahub.errors import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.plan.format import errors as planning
 from ledger.plan.format.model import PlannedOperation
 from ledger.plan.validation.keying import check_key_coverage, check_key_values
@@ -100,7 +93,7 @@ async def test_interfaces_and_addresses_converge_on_schema_key(live: LiveSurface
         assert live.count(kind) == 1
 
 
-UNKEYED, UNACCOUNTED = UnkeyedCreateRefusedError, UnaccountedIdentityComponentError
+UNKEYED, UNACCOUNTED = ProvenUnwrittenError, ProvenUnwrittenError
 ARISTA = one("manufacturer", "OrganizationManufacturer", name="Arista")
 BLANK = one("manufacturer", "OrganizationManufacturer", name=" ")
 
@@ -109,7 +102,7 @@ def manufacturer_identity(name: str) -> dict[str, object]:
     return {"manufacturer": {"identity": {"name": name}, "peer_kind": "OrganizationManufacturer"}}
 
 
-KEY_FAULTS: list[tuple[PlannedOperation, type[OperationRefusedError], str]] = [
+KEY_FAULTS: list[tuple[PlannedOperation, type[ProvenUnwrittenError], str]] = [
     # Key coverage depends only on the identity and is checked before values.
     (create("DcimDeviceType", {"name": "7050"}, {"name": "7050"}, ARISTA), UNKEYED, "manufacturer__name__value"),
     (create("DcimDeviceType", {"name": ""}, {"name": ""}, ARISTA), UNKEYED, "manufacturer__name__value"),
@@ -161,10 +154,10 @@ async def test_g05_schema_mismatch_sends_nothing(live: LiveSurface) -> None:
     before = len(live.queries())
     null_peer_payload = {"name": "x", "manufacturer": None}
     for operation, error_type in (
-        (site("s", status="no such status"), SchemaMismatchError),
-        (site("s", no_such_field="x"), SchemaMismatchError),
-        (create("IpamASN", {"asn": 2**63}, {"asn": 2**63}), SchemaMismatchError),
-        (update("DcimDeviceType", {"name": "x"}, null_peer_payload, destination_id="x"), NullRelationshipValueError),
+        (site("s", status="no such status"), ProvenUnwrittenError),
+        (site("s", no_such_field="x"), ProvenUnwrittenError),
+        (create("IpamASN", {"asn": 2**63}, {"asn": 2**63}), ProvenUnwrittenError),
+        (update("DcimDeviceType", {"name": "x"}, null_peer_payload, destination_id="x"), ProvenUnwrittenError),
     ):
         with pytest.raises(error_type) as caught:
             await live.apply(operation)

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.infrahub.destination import OutcomeUnknownError
-from ledger.infrahub.errors import StaleDestinationIdError
+from ledger.infrahub.errors import OutcomeUnknownError, StaleDestinationIdError
 from tests.e2e.live.objects import delete_node, put_cable_ends, put_tags, site, site_update, tags
 from tests.e2e.live.surface import LiveSurface
 from tests.e2e.live.writing import create as put

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 from pydantic import SecretStr
 
-from ledger.infrahub.connection import InfrahubSettings, open_reader
+from ledger.infrahub.reader import open_reader
+from ledger.infrahub.settings import InfrahubSettings
 from producers.errors import PlanRefusedError
 from producers.planner.run import PlannedRun
 from producers.planner.sync import make_plan

@@ -19,8 +19,8 @@ from ledger.core.schema import parse_schema
 from ledger.events.catalog import NewEvent
 from ledger.events.commit import Policy
 from ledger.infrahub.cascades import read_graph_for_review
-from ledger.infrahub.connection import open_reader
-from ledger.infrahub.destination import PeerPointer
+from ledger.infrahub.objects import PeerPointer
+from ledger.infrahub.reader import open_reader
 from ledger.plan import read_saved_plan
 from ledger.plan.format.asserted import encode_old_and_new
 from ledger.plan.format.model import PlannedOperation

@@ -13,7 +13,8 @@ from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import Policy
-from ledger.infrahub.connection import InfrahubOpener, InfrahubSettings
+from ledger.infrahub.destination import InfrahubOpener
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.store.errors import CommandRefusedError, LeaseHeldError
 from ledger.store.ledger import Ledger
 from tests.resilience.faults.campaign.operator_process import submit

@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Any
 
 from ledger.core.binding import DestinationBinding
-from ledger.infrahub.connection import open_reader
-from ledger.infrahub.destination import PlannedWriteDestination
+from ledger.infrahub.reader import open_reader
 from ledger.infrahub.settings import InfrahubSettings
+from ledger.infrahub.write_surface import PlannedWriteDestination
 from ledger.plan.artifact.reader import load_plan_artifact
 from ledger.plan.format.canonical import object_key
 from ledger.plan.format.model import PlannedOperation

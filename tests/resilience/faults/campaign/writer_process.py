@@ -29,7 +29,8 @@ from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent
-from ledger.infrahub.connection import InfrahubOpener, InfrahubSettings
+from ledger.infrahub.destination import InfrahubOpener
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.infrahub.transport import KEEPALIVE_SECONDS
 from ledger.store.records import AppendResult, CommandState, InFlight, Lease
 from scripts.servers.sandbox.journal import SENDER_HEADER

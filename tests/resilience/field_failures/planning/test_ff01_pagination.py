@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.infrahub.destination import IncompleteExtractionError
+from ledger.infrahub.errors import IncompleteExtractionError
 from producers.runs.run_directory import read_run_record
 from producers.sources.jsonl import JsonLinesSource
 from scripts.servers.sandbox.faults import FaultRule

@@ -7,8 +7,7 @@ from typing import Any
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.infrahub.destination import ProvenUnwrittenError
-from ledger.infrahub.operation_checks import UnaccountedIdentityComponentError, UnkeyedCreateRefusedError
+from ledger.infrahub.errors import ProvenUnwrittenError
 from ledger.plan.format.model import PlannedOperation
 from producers.errors import PlanRefusedError
 from tests.support.harness.pipeline import Pipeline, names, operations
@@ -35,15 +34,15 @@ def room(name: Any, /, **peer: Any) -> PlannedOperation:
 
 
 KEYLESS: dict[str, tuple[PlannedOperation, type[ProvenUnwrittenError], str]] = {
-    "absent": (create("LabRoom", {"name": "r"}, {"name": "r"}), UnkeyedCreateRefusedError, "site__name__value"),
-    "empty": (room("", name="dc1"), UnaccountedIdentityComponentError, "name__value is empty"),
-    "blank": (room(" \t ", name="dc1"), UnaccountedIdentityComponentError, "name__value is blank"),
-    "null": (room(None, name="dc1"), UnaccountedIdentityComponentError, "name__value is null"),
-    "empty peer": (room("r1", name=""), UnaccountedIdentityComponentError, "site__name__value is empty"),
-    "blank peer": (room("r2", name="\u2003"), UnaccountedIdentityComponentError, "site__name__value is blank"),
-    "null peer": (room("r3", name=None), UnaccountedIdentityComponentError, "site__name__value is null"),
-    "peer without the part": (room("r4", description="1"), UnaccountedIdentityComponentError, "has no name"),
-    "no key at all": (create("LabLog", {"name": "x"}, {"name": "x"}), UnkeyedCreateRefusedError, "neither"),
+    "absent": (create("LabRoom", {"name": "r"}, {"name": "r"}), ProvenUnwrittenError, "site__name__value"),
+    "empty": (room("", name="dc1"), ProvenUnwrittenError, "name__value is empty"),
+    "blank": (room(" \t ", name="dc1"), ProvenUnwrittenError, "name__value is blank"),
+    "null": (room(None, name="dc1"), ProvenUnwrittenError, "name__value is null"),
+    "empty peer": (room("r1", name=""), ProvenUnwrittenError, "site__name__value is empty"),
+    "blank peer": (room("r2", name="\u2003"), ProvenUnwrittenError, "site__name__value is blank"),
+    "null peer": (room("r3", name=None), ProvenUnwrittenError, "site__name__value is null"),
+    "peer without the part": (room("r4", description="1"), ProvenUnwrittenError, "has no name"),
+    "no key at all": (create("LabLog", {"name": "x"}, {"name": "x"}), ProvenUnwrittenError, "neither"),
 }
 
 
@@ -61,7 +60,7 @@ async def test_ff06_planning_reports_each_missing_key_field(lab: Pipeline) -> No
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan(rooms(*(row for row, _ in cases)), [SITES, ROOMS])
     assert caught.value.exit_code is ExitCode.REFUSED
-    assert names(caught.value) == ["UnkeyedCreateRefusedError"] * len(cases)
+    assert names(caught.value) == ["ProvenUnwrittenError"] * len(cases)
     assert [finding.found for finding in caught.value.findings] == [part for _, part in cases]
     assert all(f"id {number}" in f.checked for number, f in enumerate(caught.value.findings))
     assert lab.saved_plans() == []
@@ -82,7 +81,7 @@ async def test_ff06_planning_refuses_identifiers_that_cover_no_key(
 ) -> None:
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan(rows, [mapping])
-    assert "UnkeyedCreateRefusedError" in names(caught.value)
+    assert "ProvenUnwrittenError" in names(caught.value)
     assert found in str(caught.value)
     assert lab.saved_plans() == []
 
@@ -146,7 +145,7 @@ async def test_ff06_constraint_keyed_kind_is_not_duplicated(lab: Pipeline) -> No
     assert (await lab.apply(first)).repeated
     outcome = await lab.apply(lab.hand_made(port))
     assert outcome.exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
-    assert lab.events("operation.unknown")[0]["error"] == "UniquenessConflictError"
+    assert lab.events("operation.unknown")[0]["error"] == "OutcomeUnknownError"
     assert lab.count("LabPort") == 1
 
 

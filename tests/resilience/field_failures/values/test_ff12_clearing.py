@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.infrahub import operation_checks
+from ledger.infrahub.errors import ProvenUnwrittenError
 from ledger.plan.format.model import PlannedOperation
 from producers.errors import PlanRefusedError
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
@@ -139,7 +139,7 @@ async def test_ff12_admission_and_write_surface_reject_null_mandatory_field(
     assert outcome.exit_code is ExitCode.REFUSED
     (finding,) = outcome.findings
     assert (finding.code, f'field "{field}"' in finding.checked) == (error_name, True)
-    with pytest.raises(getattr(operation_checks, error_name)) as caught:
+    with pytest.raises(ProvenUnwrittenError) as caught:
         await lab.write_alone(operation)
     assert caught.value.exit_code is ExitCode.STOPPED_UNWRITTEN
     assert (lab.mutations(), lab.values("LabServer")["name"]) == ([], "s")

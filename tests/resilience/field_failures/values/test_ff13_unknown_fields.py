@@ -9,7 +9,7 @@ import pytest
 
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.infrahub.operation_checks import SchemaMismatchError
+from ledger.infrahub.errors import ProvenUnwrittenError
 from ledger.plan.format.model import PlannedOperation
 from producers.errors import PlanRefusedError
 from tests.support.harness.pipeline import Pipeline
@@ -101,7 +101,7 @@ async def test_ff13_admission_reports_every_invalid_field(lab: Pipeline) -> None
     assert (outcome.ending, outcome.exit_code) == ("plan.refused", ExitCode.REFUSED)
     for operation, field in INVALID_FIELDS.values():
         findings = [finding for finding in outcome.findings if operation.operation_id in finding.checked]
-        assert [finding.code for finding in findings] == ["SchemaMismatchError"], operation
+        assert [finding.code for finding in findings] == ["ProvenUnwrittenError"], operation
         assert f'field "{field}"' in findings[0].checked
     for operation in (unknown_kind, generic):
         (finding,) = (item for item in outcome.findings if operation.operation_id in item.checked)
@@ -113,7 +113,7 @@ async def test_ff13_admission_reports_every_invalid_field(lab: Pipeline) -> None
 @pytest.mark.parametrize("case", INVALID_FIELDS)
 async def test_ff13_write_surface_rejects_invalid_field(lab: Pipeline, case: str) -> None:
     operation, field = INVALID_FIELDS[case]
-    with pytest.raises(SchemaMismatchError, match=f'field "{field}"') as caught:
+    with pytest.raises(ProvenUnwrittenError, match=f'field "{field}"') as caught:
         await lab.write_alone(operation)
     assert caught.value.exit_code is ExitCode.STOPPED_UNWRITTEN
     assert lab.mutations() == []
@@ -153,7 +153,7 @@ async def test_ff13_schema_change_after_planning_refuses_plan(
         assert outcome.exit_code is ExitCode.REFUSED
         (finding,) = outcome.findings
         assert finding.code == (
-            "SecretValueRefusedError" if changes.get("kind") == "Password" else "SchemaMismatchError"
+            "SecretValueRefusedError" if changes.get("kind") == "Password" else "ProvenUnwrittenError"
         )
         assert "description" in f"{finding.checked} {finding.found}"
         assert (pipeline.operation_events(), pipeline.mutations(), pipeline.count("LabSite")) == ([], [], 0)
@@ -165,7 +165,7 @@ async def test_ff13_update_of_removed_field_is_rejected(lab: Pipeline) -> None:
     change = update("LabSite", {"name": "dc1"}, {"name": "dc1", "summary": "new"}, destination_id=node_id)
     outcome = await lab.apply(lab.hand_made(change))
     assert outcome.exit_code is ExitCode.REFUSED
-    assert finding_names(outcome) == ["SchemaMismatchError"]
+    assert finding_names(outcome) == ["ProvenUnwrittenError"]
     assert lab.values("LabSite")["description"] == "old"
 
 

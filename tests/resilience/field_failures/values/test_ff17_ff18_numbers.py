@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.infrahub.destination import FieldSelection
 from ledger.infrahub.errors import DestinationReadError
+from ledger.infrahub.objects import FieldSelection
 from ledger.plan.format.canonical import canonical_json_bytes, operation_id
 from ledger.plan.format.errors import UnserializablePayloadValueError
 from producers.errors import PlanRefusedError, SourceUnreadableError

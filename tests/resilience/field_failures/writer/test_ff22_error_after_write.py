@@ -10,7 +10,7 @@ import httpx
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.infrahub.connection import InfrahubOpener
+from ledger.infrahub.destination import InfrahubOpener
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.real_writer import RealWriter

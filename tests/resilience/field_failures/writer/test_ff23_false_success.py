@@ -12,8 +12,9 @@ import pytest
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
 from ledger.core.schema import parse_schema
-from ledger.infrahub.connection import InfrahubOpener
-from ledger.infrahub.destination import DispatchGuard, OpenDestination, PeerResolver, PlannedWriteDestination
+from ledger.infrahub.destination import InfrahubOpener, OpenDestination
+from ledger.infrahub.transport import DispatchGuard
+from ledger.infrahub.write_surface import PeerResolver, PlannedWriteDestination
 from ledger.plan.format.model import PlannedOperation
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.fakes.scripted_destination import RememberingResolver
@@ -97,7 +98,7 @@ async def test_ff23_update_returning_other_id_is_unknown(real: RealWriter, retur
     )
     await assert_nothing_applied(real, first, await real.writer(opener).drain("run-1", by="ada"))
     body = await real.body("run-1", "operation.unknown")
-    assert body["error"] == "UnconfirmedWriteError"
+    assert body["error"] == "OutcomeUnknownError"
     assert ("(different id)" if returned_id == returned_id.strip() else "(no id)") in body["message"]
 
 

@@ -10,7 +10,7 @@ import pytest
 from consumers.writer.failpoints import Failpoint
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.infrahub.connection import InfrahubOpener
+from ledger.infrahub.destination import InfrahubOpener
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, ScriptedResponse, applied, graphql, text
 from tests.support.harness.cli import CommandLine
@@ -168,7 +168,7 @@ async def test_ff24_unreachable_server_needs_no_settle_period(real: RealWriter) 
     with RunningSandbox(REAL_SCHEMA, token=TOKEN, port=port) as restarted:
         real.sandbox, real.url = restarted, restarted.url
         body = await real.body("run-1", "operation.unknown")
-        assert (body["error"], body["sent"], body["wrote"]) == ("DestinationUnreachableError", False, None)
+        assert (body["error"], body["sent"], body["wrote"]) == ("OutcomeUnknownError", False, None)
         row = await real.ledger.get_binding(real.binding)
         assert row is not None
         assert (row.settle_for, row.in_flight) == (0.0, None)

@@ -16,8 +16,8 @@ from consumers.writer.lease import suspend_clock
 from ledger.audit.verification.verify import verify_binding
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
-from ledger.infrahub.connection import InfrahubOpener
-from ledger.infrahub.destination import DispatchGuard, OpenDestination
+from ledger.infrahub.destination import InfrahubOpener, OpenDestination
+from ledger.infrahub.transport import DispatchGuard
 from ledger.projections.errors import RebuildBusyError
 from ledger.store.errors import FencedError, LeaseHeldError, LedgerSetupError
 from ledger.store.migrate import migrate

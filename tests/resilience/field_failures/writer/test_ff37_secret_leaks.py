@@ -19,7 +19,9 @@ from ledger.audit.model.records import event_to_dict
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
-from ledger.infrahub.connection import InfrahubOpener, InfrahubSettings, open_reader
+from ledger.infrahub.destination import InfrahubOpener
+from ledger.infrahub.reader import open_reader
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.artifact.reader import load_plan_artifact
 from ledger.plan.format.canonical import canonical_json_bytes
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, applied, graphql, text

@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """Fuzz the Infrahub client: ``python -m tests.security.fuzz.responses --count N --seed S``.
 
 Prints the throughput, the outcome counts, and the options that reproduce the slowest and the largest case. Exits with 1
@@ -16,8 +17,7 @@ from random import Random
 from unittest import mock
 
 from ledger.infrahub import write_surface
-from ledger.infrahub.classification import Row, classify
-from ledger.infrahub.observation import Observation
+from ledger.infrahub.classification import Observation, Row, classify
 from tests.security.fuzz.responses.results import CaseResult
 from tests.security.fuzz.responses.trials import Trials
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from random import Random
 from typing import Any
 
-from ledger.infrahub.destination import OutcomeUnknownError, ProvenUnwrittenError
+from ledger.infrahub.errors import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.infrahub.write_surface import InfrahubWriteSurface
 from tests.security.fuzz.responses.documents import corrupt, mutate, serialize
 from tests.security.fuzz.responses.generate import build_intact, draw_response, randomize_transfer

@@ -10,8 +10,8 @@ from typing import Any
 import httpx
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.infrahub.connection import InfrahubReader
-from ledger.infrahub.destination import FieldSelection, ObservedObject
+from ledger.infrahub.objects import FieldSelection, ObservedObject
+from ledger.infrahub.reader import InfrahubReader
 from tests.security.fuzz.responses.documents import corrupt, mutate, serialize
 from tests.security.fuzz.responses.generate import build_intact, draw_response, randomize_transfer
 from tests.security.fuzz.responses.leaks import leaks

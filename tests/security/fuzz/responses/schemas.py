@@ -7,7 +7,7 @@ from random import Random
 from typing import Any
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.infrahub.connection import InfrahubOpener
+from ledger.infrahub.destination import InfrahubOpener
 from tests.security.fuzz.responses.documents import corrupt, mutate, serialize
 from tests.security.fuzz.responses.generate import build_intact, draw_response, randomize_transfer
 from tests.security.fuzz.responses.leaks import leaks

@@ -8,7 +8,8 @@ from contextlib import asynccontextmanager
 from random import Random
 from typing import Any, Self
 
-from ledger.infrahub.connection import InfrahubOpener, open_reader
+from ledger.infrahub.destination import InfrahubOpener
+from ledger.infrahub.reader import open_reader
 from ledger.infrahub.write_surface import InfrahubWriteSurface
 from tests.security.fuzz.responses.lookups import Lookups
 from tests.security.fuzz.responses.pages import Pages

@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 
 from ledger.core.binding import DestinationBinding
-from ledger.infrahub.destination import OutcomeUnknownError, ProvenUnwrittenError
+from ledger.infrahub.errors import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.infrahub.mutations import derive_client_id
 from ledger.infrahub.write_surface import InfrahubWriteSurface
 from ledger.plan.format.model import PlannedOperation

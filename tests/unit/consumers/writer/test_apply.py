@@ -19,7 +19,7 @@ from consumers.writer.outcomes import OPERATIONAL_FAILURES, classify_failure
 from consumers.writer.recorder import RunRecorder
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.infrahub.destination import OutcomeUnknownError, ProvenUnwrittenError
+from ledger.infrahub.errors import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.errors import LedgerUnavailableError
 from ledger.store.records import InFlight

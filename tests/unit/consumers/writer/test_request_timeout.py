@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from consumers.writer.errors import WriterConfigurationError
-from ledger.infrahub.connection import InfrahubOpener
+from ledger.infrahub.destination import InfrahubOpener
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, ScriptedInfrahub, lab_settings
 from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import tag

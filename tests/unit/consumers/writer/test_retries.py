@@ -6,6 +6,7 @@ import itertools
 
 import pytest
 
+from ledger.core.errors import Remedy
 from ledger.events.commit import Policy
 from ledger.plan.format.model import PlannedOperation
 from tests.support.fakes.scripted_destination import unknown
@@ -18,7 +19,7 @@ CONVERGE = Policy(on_unknown="converge")
 @pytest.mark.rules("G5")
 async def test_g05_final_outcome_is_not_retried(harness: WriterHarness) -> None:
     operations = harness.commit([tag("a"), tag("b")], policy=CONVERGE)
-    harness.destination.answers = {operations[0].operation_id: [unknown(final=True)]}
+    harness.destination.answers = {operations[0].operation_id: [unknown(remedy=Remedy.REPLAN)]}
     assert (await harness.drain()).ending == "run.interrupted"
     assert harness.destination.received == [operations[0].operation_id]
     assert harness.ledger.body("operation.unknown")["next_action"] == "look"

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from ledger.infrahub.lineage import add_lineage
-from ledger.infrahub.mutations import Peers, build_upsert
+from ledger.infrahub.mutations import Peers, add_lineage, build_upsert
 from ledger.plan.format.model import Account, Lineage, PartialUpdate, PlannedOperation
 from tests.support.fakes.reader import real_schema
 from tests.support.plans.operations import create, many, update

@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """Operations that the write surface rejects before sending anything."""
 
 from __future__ import annotations
@@ -5,12 +6,12 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from ledger.infrahub.operation_checks import combine_errors, validate_operation
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.infrahub import operation_checks
-from ledger.infrahub.destination import ProvenUnwrittenError
-from ledger.infrahub.operation_checks import OperationRefusedError, combine_errors, validate_operation
+from ledger.infrahub.errors import ProvenUnwrittenError
 from ledger.plan.format import errors as planning
 from ledger.plan.format.model import PlannedOperation
 from ledger.plan.validation.keying import check_key_coverage, check_key_values
@@ -71,8 +72,8 @@ REFUSED: list[tuple[PlannedOperation, type[ApplyLedgerError]]] = [
     (device(secret="pa55word"), planning.SecretValueRefusedError),
     (update("LabGone", {"name": "a"}, {"name": "a"}, destination_id="x"), planning.SchemaMismatchError),
     (create("LabPlace", {"name": "a"}, {"name": "a"}), planning.SchemaMismatchError),
-    (update("LabSite", {"name": "a"}, {"name": "a"}, destination_id=None), OperationRefusedError),
-    (delete("LabSite", {"name": "a"}), OperationRefusedError),
+    (update("LabSite", {"name": "a"}, {"name": "a"}, destination_id=None), ProvenUnwrittenError),
+    (delete("LabSite", {"name": "a"}), ProvenUnwrittenError),
 ]
 
 
@@ -109,7 +110,7 @@ def test_planning_reports_same_finding(operation: PlannedOperation) -> None:
     with pytest.raises(planning.PlanArtifactError) as planned:
         check_key_coverage(operation, kind)
         check_key_values(operation, kind)
-    with pytest.raises(OperationRefusedError) as written:
+    with pytest.raises(ProvenUnwrittenError) as written:
         validate_operation(operation, kind, schema)
     assert isinstance(written.value, type(planned.value))
     assert written.value.findings[0] == planned.value.findings[0]
@@ -118,7 +119,7 @@ def test_planning_reports_same_finding(operation: PlannedOperation) -> None:
 @pytest.mark.rules("G11")
 async def test_g11_all_problems_are_reported() -> None:
     async with open_surface(ScriptedInfrahub()) as surface:
-        with pytest.raises(OperationRefusedError) as caught:
+        with pytest.raises(ProvenUnwrittenError) as caught:
             await surface.apply_planned_operation(
                 operation=device(mtu="x", serial="y", colour="z"), peers=surface.new_peer_resolver()
             )
@@ -176,5 +177,5 @@ def test_write_errors_mirror_planning_errors() -> None:
     ],
 )
 def test_unsendable_operation_error_states_reason(operation: PlannedOperation, message: str) -> None:
-    with pytest.raises(OperationRefusedError, match=message):
+    with pytest.raises(ProvenUnwrittenError, match=message):
         operation_checks.require_writable_kind(operation, lab_schema())

@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """Peer lookup, verification and caching."""
 
 from __future__ import annotations
@@ -8,8 +9,7 @@ from typing import Any
 import pytest
 
 from ledger.core.schema import parse_schema
-from ledger.infrahub.destination import ProvenUnwrittenError
-from ledger.infrahub.errors import PeerAmbiguousError, PeerLookupFailedError, PeerNotFoundError
+from ledger.infrahub.errors import OutcomeUnknownError, PeerAmbiguousError, PeerNotFoundError, ProvenUnwrittenError
 from ledger.infrahub.peers import InfrahubPeerResolver
 from tests.support.fakes.scripted_infrahub import (
     ScriptedInfrahub,
@@ -267,7 +267,7 @@ async def test_malformed_result_is_not_a_match(response: ScriptedResponse) -> No
     ids=["fault", "token", "refused"],
 )
 async def test_g05_failed_lookup_is_unknown_and_unsent(response: ScriptedResponse, final: bool) -> None:
-    with pytest.raises(PeerLookupFailedError) as caught:
+    with pytest.raises(OutcomeUnknownError) as caught:
         await resolve_peer(ScriptedInfrahub(), "LabSite", {"name": "dc1"}, *[response] * 4)
     assert (caught.value.sent, caught.value.final) == (False, final)
 

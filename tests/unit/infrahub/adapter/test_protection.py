@@ -7,8 +7,8 @@ from typing import Any
 import httpx
 import pytest
 
-from ledger.infrahub.destination import Protection
 from ledger.infrahub.errors import DestinationReadError
+from ledger.infrahub.objects import Protection
 from ledger.plan.format.model import Account
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, graphql, lab_reader
 

@@ -8,8 +8,8 @@ import httpx
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.infrahub.destination import FieldSelection, IncompleteExtractionError, ObservedObject, PeerPointer
-from ledger.infrahub.errors import DestinationReadError
+from ledger.infrahub.errors import DestinationReadError, IncompleteExtractionError
+from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer
 from ledger.plan.format.errors import SchemaMismatchError, SecretValueRefusedError
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, ScriptedResponse, graphql, lab_reader, text
 

@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """The schema cache is used only if the schema is unchanged and the file is trustworthy."""
 
 from __future__ import annotations
@@ -14,8 +15,10 @@ import pytest
 
 from ledger.core.schema import DestinationSchema
 from ledger.infrahub import schema as schema_module
-from ledger.infrahub.connection import InfrahubOpener, SchemaCache, open_reader
-from ledger.infrahub.errors import DestinationReadError, TransientReadError
+from ledger.infrahub.destination import InfrahubOpener
+from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
+from ledger.infrahub.reader import open_reader
+from ledger.infrahub.schema import SchemaCache
 from tests.support.fakes.scripted_infrahub import Guard, ScriptedInfrahub, ScriptedResponse, graphql, lab_settings
 from tests.support.plans.lab_schema import lab_document, lab_schema
 from tests.support.servers.sandbox import build_settings_lookup
@@ -115,7 +118,7 @@ async def test_missing_hash_falls_back_to_full_fetch(tmp_path: Path, summary: Sc
 async def test_g11_unavailable_server_fails_after_one_request(tmp_path: Path, failure: ScriptedResponse) -> None:
     server = SummaryServer()
     server.summaries = [failure]
-    with pytest.raises(TransientReadError) as caught:
+    with pytest.raises(DestinationUnavailableError) as caught:
         await fetch(server, SchemaCache(tmp_path), attempts=1)
     assert caught.value.checked == "the schema of http://infrahub.test [lab1]"
     assert server.pop_paths() == [SUMMARY]

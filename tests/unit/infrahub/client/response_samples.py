@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """Sample responses for every row of the classification table."""
 
 from __future__ import annotations
@@ -6,8 +7,8 @@ import json
 from dataclasses import dataclass, replace
 from typing import Any
 
-from ledger.infrahub.exchange import Event, Exchange
-from ledger.infrahub.observation import Expectation
+from ledger.infrahub.classification import Expectation
+from ledger.infrahub.responses import Event, Exchange
 
 UPDATE = Expectation(field="LabSiteUpsert", action="update", node_id="id-1")
 CREATE = Expectation(field="LabSiteUpsert", action="create")

@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """Size limits, decoding and trailing data of response bodies."""
 
 from __future__ import annotations
@@ -11,11 +12,11 @@ from collections.abc import AsyncIterator, Iterator
 
 import httpx
 import pytest
+from ledger.infrahub.bodies import MAX_BYTES, MAX_ITEMS, BodyTooLarge, BodyUndecodable, has_trailing_data, read_body
 
 from ledger.infrahub import bodies
-from ledger.infrahub.bodies import MAX_BYTES, MAX_ITEMS, BodyTooLarge, BodyUndecodable, has_trailing_data, read_body
-from ledger.infrahub.exchange import Event, FailedExchange
-from ledger.infrahub.transport import PooledTransport
+from ledger.infrahub.responses import Event, FailedExchange
+from ledger.infrahub.transport import Transport
 from tests.support.fakes.scripted_infrahub import TOKEN, Guard, ScriptedInfrahub, graphql, lab_settings, text
 from tests.support.servers.raw_http import Behaviour, raw_server, respond
 from tests.unit.infrahub.client.test_transport import CLEAN, open_transport, post, post_expecting_failure
@@ -124,7 +125,7 @@ async def test_g05_status_is_kept_when_body_is_unreadable(status: int) -> None:
         response = httpx.Response(status, headers=headers, stream=_Stream(iter([wire])))
         server = ScriptedInfrahub()
         server.enqueue(response)
-        transport = PooledTransport(lab_settings(), guard=Guard(), deadline=5, factory=server.new_transport)
+        transport = Transport(lab_settings(), guard=Guard(), deadline=5, factory=server.new_transport)
         exchange = await post_expecting_failure(transport, "http://infrahub.test")
         assert (exchange.event, exchange.status, exchange.body) == (Event.RESPONDED, status, b"")
         await transport.aclose()
@@ -175,7 +176,7 @@ async def test_g12_response_containing_token_is_discarded(token: str) -> None:
         server = ScriptedInfrahub()
         server.enqueue(text(f'{{"data": {{"LabSiteUpsert": {{"ok": true, "object": {{"id": "{spelling}"}}}}}}}}'))
         settings = lab_settings(token=token)
-        transport = PooledTransport(settings, guard=Guard(), deadline=5, factory=server.new_transport)
+        transport = Transport(settings, guard=Guard(), deadline=5, factory=server.new_transport)
         if '"' in token and spelling == token:
             continue  # no JSON
         with pytest.raises(FailedExchange) as caught:
@@ -188,6 +189,6 @@ async def test_g12_response_containing_token_is_discarded(token: str) -> None:
 async def test_short_token_is_not_treated_as_echo() -> None:
     server = ScriptedInfrahub()
     server.enqueue(graphql({"data": {"LabSite": {"name": "admin"}}}))
-    transport = PooledTransport(lab_settings(token="admin"), guard=Guard(), deadline=5, factory=server.new_transport)
+    transport = Transport(lab_settings(token="admin"), guard=Guard(), deadline=5, factory=server.new_transport)
     assert (await post(transport, "http://infrahub.test")).status_code == 200
     await transport.aclose()

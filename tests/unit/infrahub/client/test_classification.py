@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """The classification table, checked against every observation and against sample responses."""
 
 from __future__ import annotations
@@ -7,11 +8,21 @@ from collections.abc import Iterator
 
 import pytest
 
-from ledger.infrahub.classification import TABLE, Row, Verdict, classify, get_planning_advice
-from ledger.infrahub.destination import OutcomeUnknownError
-from ledger.infrahub.exchange import NEVER_SENT, Event, Exchange
-from ledger.infrahub.observation import Diagnosis, Expectation, Observation, Result, Status, observe
-from ledger.infrahub.responses import ResponseBody, Shape, parse_body
+from ledger.infrahub.classification import (
+    TABLE,
+    Diagnosis,
+    Expectation,
+    Observation,
+    Result,
+    Row,
+    Status,
+    Verdict,
+    classify,
+    get_planning_advice,
+    observe,
+)
+from ledger.infrahub.errors import OutcomeUnknownError
+from ledger.infrahub.responses import NEVER_SENT, Event, Exchange, ResponseBody, Shape, parse_body
 from tests.unit.infrahub.client.response_samples import SAMPLES, UPDATE, Sample
 
 CODES = [None, "SOMETHING_NEW", *sorted({code for row in TABLE for code in row.codes or ()})]

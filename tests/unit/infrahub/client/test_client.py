@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """The SDK client ignores the environment and never reveals the token."""
 
 from __future__ import annotations
@@ -12,11 +13,11 @@ from pydantic import SecretStr, ValidationError
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
-from ledger.infrahub.client import build_sdk_options, create_client
-from ledger.infrahub.connection import InfrahubOpener
+from ledger.infrahub.destination import InfrahubOpener
 from ledger.infrahub.errors import DestinationReadError
+from ledger.infrahub.sdk import build_sdk_options, create_client
 from ledger.infrahub.settings import InfrahubSettings
-from ledger.infrahub.transport import PooledTransport
+from ledger.infrahub.transport import Transport
 from tests.support.fakes.scripted_infrahub import (
     RUN_ID,
     TOKEN,
@@ -211,9 +212,9 @@ def test_g11_invalid_ca_file_is_reported(content: str | None, tmp_path: Path) ->
     if content is not None:
         file.write_text(content)
     with pytest.raises(ConfigurationError, match=r"ca\.pem"):
-        PooledTransport(lab_settings(url="https://a.test", ca_file=file), guard=Guard(), deadline=1)
+        Transport(lab_settings(url="https://a.test", ca_file=file), guard=Guard(), deadline=1)
 
 
 async def test_tls_verification_can_be_disabled() -> None:
-    unverified = PooledTransport(lab_settings(url="https://a.test", verify_tls=False), guard=Guard(), deadline=1)
+    unverified = Transport(lab_settings(url="https://a.test", verify_tls=False), guard=Guard(), deadline=1)
     await unverified.aclose()

@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """Connections that may be closed or hold stale data are not reused."""
 
 from __future__ import annotations
@@ -11,8 +12,8 @@ import httpx
 import pytest
 from infrahub_sdk.types import HTTPMethod
 
-from ledger.infrahub.exchange import FailedExchange
-from ledger.infrahub.transport import LARGE_REQUEST, PooledTransport
+from ledger.infrahub.responses import FailedExchange
+from ledger.infrahub.transport import LARGE_REQUEST, Transport
 from tests.support.fakes.scripted_infrahub import Guard, lab_settings
 from tests.support.servers.raw_http import Behaviour, RawServer, raw_server, respond
 
@@ -21,16 +22,16 @@ GENUINE = b'{"data": {"LabSiteUpsert": {"ok": true, "object": {"id": "true"}}}}'
 
 
 @asynccontextmanager
-async def connect() -> AsyncIterator[tuple[RawServer, PooledTransport]]:
+async def connect() -> AsyncIterator[tuple[RawServer, Transport]]:
     async with raw_server() as server:
-        transport = PooledTransport(lab_settings(url=server.url), guard=Guard(), deadline=5)
+        transport = Transport(lab_settings(url=server.url), guard=Guard(), deadline=5)
         try:
             yield server, transport
         finally:
             await transport.aclose()
 
 
-async def post(server: RawServer, transport: PooledTransport, text: str = "") -> httpx.Response:
+async def post(server: RawServer, transport: Transport, text: str = "") -> httpx.Response:
     payload = {"query": "mutation Upsert { x }", "variables": {"data": {"notes": {"value": text}}}}
     return await transport(f"{server.url}/graphql/main", HTTPMethod.POST, {}, 10, payload)
 

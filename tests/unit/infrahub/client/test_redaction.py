@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """Masking, escaping and truncation of server text."""
 
 from __future__ import annotations
@@ -15,11 +16,10 @@ import httpx
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from ledger.infrahub.redaction import MASK, MAX_TEXT, Redactor
 
 from consumers.writer.recorder import MAX_MESSAGE_CHARACTERS, sanitize_event_text
-from ledger.infrahub.destination import OutcomeUnknownError
-from ledger.infrahub.errors import DestinationReadError
-from ledger.infrahub.redaction import MASK, MAX_TEXT, Redactor
+from ledger.infrahub.errors import DestinationReadError, OutcomeUnknownError
 from tests.security.fuzz.responses.leaks import leaks
 from tests.support.fakes.scripted_infrahub import (
     TOKEN,

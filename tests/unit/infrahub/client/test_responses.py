@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """Strict parsing of pages, lookups and schemas."""
 
 from __future__ import annotations
@@ -11,10 +12,9 @@ import pytest
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import Attribute, parse_schema
 from ledger.infrahub import bodies
-from ledger.infrahub.destination import FieldSelection
 from ledger.infrahub.errors import DestinationReadError, PeerNotFoundError
-from ledger.infrahub.exchange import Event, Exchange
-from ledger.infrahub.responses import MAX_NESTING, Shape, parse_body
+from ledger.infrahub.objects import FieldSelection
+from ledger.infrahub.responses import MAX_NESTING, Event, Exchange, Shape, parse_body
 from ledger.plan.validation.attribute_values import check_value
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, found, graphql, lab_reader, open_surface
 from tests.support.plans.lab_schema import lab_document

@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """The transport over real sockets: send tracking, the dispatch guard and connection handling."""
 
 from __future__ import annotations
@@ -12,8 +13,8 @@ import httpx
 import pytest
 from infrahub_sdk.types import HTTPMethod
 
-from ledger.infrahub.exchange import Event, Exchange, FailedExchange, classify_http_error
-from ledger.infrahub.transport import KEEPALIVE_SECONDS, PooledTransport
+from ledger.infrahub.responses import Event, Exchange, FailedExchange, classify_http_error
+from ledger.infrahub.transport import KEEPALIVE_SECONDS, Transport
 from tests.support.fakes.scripted_infrahub import (
     Guard,
     LeaseTooShortError,
@@ -37,20 +38,20 @@ CLEAN = b'{"data": {"LabSite": {"count": 0}}}'
 
 
 @asynccontextmanager
-async def open_transport(url: str, guard: Guard | None = None, deadline: float = 5) -> AsyncIterator[PooledTransport]:
+async def open_transport(url: str, guard: Guard | None = None, deadline: float = 5) -> AsyncIterator[Transport]:
     settings = lab_settings(url=url)
-    transport = PooledTransport(settings, guard=guard or Guard(), deadline=deadline)
+    transport = Transport(settings, guard=guard or Guard(), deadline=deadline)
     try:
         yield transport
     finally:
         await transport.aclose()
 
 
-async def post(transport: PooledTransport, url: str) -> httpx.Response:
+async def post(transport: Transport, url: str) -> httpx.Response:
     return await transport(f"{url}/graphql/main", HTTPMethod.POST, {"x-test": "1"}, 10, {"query": "query Q { x }"})
 
 
-async def post_expecting_failure(transport: PooledTransport, url: str) -> Exchange:
+async def post_expecting_failure(transport: Transport, url: str) -> Exchange:
     with pytest.raises(FailedExchange) as caught:
         await post(transport, url)
     return caught.value.exchange
@@ -109,7 +110,7 @@ async def test_g05_timeout_before_sending_is_unsent() -> None:
             await request.extensions["trace"]("connection.connect_tcp.started", {})
             raise TimeoutError
 
-    transport = PooledTransport(lab_settings(), guard=Guard(), deadline=60, factory=StuckConnect)
+    transport = Transport(lab_settings(), guard=Guard(), deadline=60, factory=StuckConnect)
     exchange = await post_expecting_failure(transport, "http://infrahub.test")
     await transport.aclose()
     assert (exchange.event, exchange.sent) == (Event.DEADLINE_UNSENT, False)
@@ -119,7 +120,7 @@ async def test_g05_timeout_before_sending_is_unsent() -> None:
 async def test_g05_timeout_without_trace_counts_as_sent() -> None:
     server = ScriptedInfrahub()
     server.enqueue(TimeoutError())
-    transport = PooledTransport(lab_settings(), guard=Guard(), deadline=60, factory=server.new_transport)
+    transport = Transport(lab_settings(), guard=Guard(), deadline=60, factory=server.new_transport)
     exchange = await post_expecting_failure(transport, "http://infrahub.test")
     await transport.aclose()
     assert (exchange.event, exchange.sent) == (Event.TIMED_OUT, True)
@@ -230,7 +231,7 @@ def test_idle_connections_are_dropped_before_the_server_does() -> None:
 async def test_only_successful_responses_reach_sdk(response: httpx.Response) -> None:
     server = ScriptedInfrahub()
     server.enqueue(response)
-    transport = PooledTransport(lab_settings(), guard=Guard(), deadline=60, factory=server.new_transport)
+    transport = Transport(lab_settings(), guard=Guard(), deadline=60, factory=server.new_transport)
     exchange = await post_expecting_failure(transport, "http://infrahub.test")
     await transport.aclose()
     assert (exchange.event, exchange.status) == (Event.RESPONDED, response.status_code)
@@ -259,7 +260,7 @@ class _BreakingBody(httpx.AsyncByteStream):
 async def test_interrupted_body_is_closed_immediately() -> None:
     body = _BreakingBody()
     layer = httpx.MockTransport(lambda _request: httpx.Response(200, stream=body))
-    transport = PooledTransport(lab_settings(), guard=Guard(), deadline=60, factory=lambda: layer)
+    transport = Transport(lab_settings(), guard=Guard(), deadline=60, factory=lambda: layer)
     assert (await post_expecting_failure(transport, "http://infrahub.test")).event is Event.CONNECTION_LOST
     assert body.closed, "the connection would leak until garbage collection"
     await transport.aclose()
@@ -272,7 +273,7 @@ def test_sniffio_is_installed() -> None:
 async def test_every_connection_is_closed_with_the_transport() -> None:
     server = ScriptedInfrahub()
     server.enqueue(text("broken", 500), graphql({"data": {}}))
-    transport = PooledTransport(lab_settings(), guard=Guard(), deadline=60, factory=server.new_transport)
+    transport = Transport(lab_settings(), guard=Guard(), deadline=60, factory=server.new_transport)
     await post_expecting_failure(transport, "http://infrahub.test")
     await post(transport, "http://infrahub.test")
     await transport.aclose()
@@ -315,7 +316,7 @@ async def test_g05_guard_learns_whether_request_may_write(
 ) -> None:
     server, guard = ScriptedInfrahub(), Guard()
     server.enqueue(graphql({"data": {}}))
-    transport = PooledTransport(lab_settings(), guard=guard, deadline=60, factory=server.new_transport)
+    transport = Transport(lab_settings(), guard=guard, deadline=60, factory=server.new_transport)
     await transport("http://infrahub.test/graphql/main", method, {}, 10, payload)
     assert guard.writes == [may_write]
     await transport.aclose()

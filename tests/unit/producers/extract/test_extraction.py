@@ -9,7 +9,8 @@ import pyarrow.parquet as pq
 import pytest
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.infrahub.destination import FieldSelection, IncompleteExtractionError, ObservedObject, PeerPointer
+from ledger.infrahub.errors import IncompleteExtractionError
+from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer
 from ledger.plan.format.errors import UnserializablePayloadValueError
 from producers.errors import PlanRefusedError, SourceUnreadableError
 from producers.planner.request import PlanOptions, PlanRequest

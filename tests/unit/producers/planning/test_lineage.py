@@ -10,7 +10,7 @@ import pytest
 from rich.console import Console
 
 from ledger.core.errors import ConfigurationError
-from ledger.infrahub.destination import Protection
+from ledger.infrahub.objects import Protection
 from ledger.plan.artifact.saved_plan import read_saved_plan
 from ledger.plan.format.model import Account
 from ledger.review.document import build_review_document

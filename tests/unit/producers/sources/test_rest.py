@@ -11,7 +11,7 @@ import httpx
 import pytest
 
 from ledger.core.errors import ConfigurationError
-from ledger.infrahub.destination import IncompleteExtractionError
+from ledger.infrahub.errors import IncompleteExtractionError
 from producers.config.model import EntryTable
 from producers.config.settings import protect_settings
 from producers.errors import SourceUnreadableError

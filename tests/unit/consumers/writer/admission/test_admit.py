@@ -16,8 +16,8 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
 from ledger.core.schema import Attribute, DestinationSchema
 from ledger.events.commit import Policy
-from ledger.infrahub.destination import DestinationUnavailableError, PlannedWriteDestination
-from ledger.infrahub.errors import DestinationReadError
+from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
+from ledger.infrahub.write_surface import PlannedWriteDestination
 from ledger.plan.artifact.checksum import plan_checksum
 from ledger.plan.format.canonical import canonical_json_bytes
 from tests.support.fakes.scripted_destination import SCHEMA, TAG

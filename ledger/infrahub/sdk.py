@@ -1,4 +1,4 @@
-"""An infrahub-sdk client that ignores the environment (FF24).
+"""An infrahub-sdk client that ignores the environment. No other module imports the SDK.
 
 By default, the SDK reads every unset option from ``INFRAHUB_*`` variables, including retries, the branch, proxies and a
 recorder that writes tokens to files. This module passes every option explicitly. It also disables the environment as a
@@ -9,18 +9,58 @@ from __future__ import annotations
 
 import math
 import ssl
+from collections.abc import Mapping
 from typing import Any
 
 from infrahub_sdk import Config, InfrahubClient
 from infrahub_sdk.config import ProxyMountsConfig
 from infrahub_sdk.constants import InfrahubClientMode
+from infrahub_sdk.exceptions import Error as SdkError
 from infrahub_sdk.recorder import NoRecorder, RecorderType
+from infrahub_sdk.schema import GenericSchemaAPI, NodeSchemaAPI, ProfileSchemaAPI, TemplateSchemaAPI
 from infrahub_sdk.types import AsyncRequester, RequesterTransport
 from pydantic import ValidationError
 from pydantic_settings import BaseSettings, PydanticBaseSettingsSource
 
 from ledger.core.errors import ConfigurationError
 from ledger.infrahub.settings import InfrahubSettings
+
+_SCHEMA_SECTIONS = {
+    "nodes": NodeSchemaAPI,
+    "generics": GenericSchemaAPI,
+    "profiles": ProfileSchemaAPI,
+    "templates": TemplateSchemaAPI,
+}
+
+
+class SdkClient:
+    """The SDK client of one branch. All its requests go through ``requester``, whose errors propagate."""
+
+    def __init__(self, settings: InfrahubSettings, requester: AsyncRequester) -> None:
+        self._branch = settings.branch
+        self._client = InfrahubClient(config=_build_config(settings, requester))
+
+    async def execute(self, document: str, variables: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Send a GraphQL document and return the ``data`` of the response."""
+        data: Mapping[str, Any] = await self._client.execute_graphql(
+            document, variables=dict(variables), branch_name=self._branch
+        )
+        return data
+
+    async def fetch_schema_document(self) -> Mapping[str, Any]:
+        """Fetch the schema in the format of ``GET /api/schema``.
+
+        Raises:
+            ValueError, LookupError, TypeError, AttributeError: The document is malformed.
+        """
+        try:
+            kinds = await self._client.schema.all(self._branch, refresh=True)
+        except SdkError as error:
+            raise ValueError("infrahub-sdk cannot parse the schema") from error
+        document: dict[str, Any] = {"main": self._client.schema.cache[self._branch].hash or None}
+        for section, model in _SCHEMA_SECTIONS.items():
+            document[section] = [kind.model_dump(mode="json") for kind in kinds.values() if isinstance(kind, model)]
+        return document
 
 
 class _ExplicitConfig(Config):
@@ -40,6 +80,22 @@ class _ExplicitConfig(Config):
             settings_cls, init_settings, env_settings, dotenv_settings, file_secret_settings
         )
         return (arguments,)
+
+
+def _build_config(settings: InfrahubSettings, requester: AsyncRequester) -> Config:
+    try:
+        config = _ExplicitConfig(**build_sdk_options(settings, requester))
+    except ValidationError as error:
+        # The SDK's message is dropped, because it contains the token (G12).
+        fields = ", ".join(str(problem["loc"][0]) for problem in error.errors() if problem["loc"])
+        raise ConfigurationError(
+            f"The Infrahub SDK rejected the settings of {settings.binding}: {fields or 'invalid combination'}.",
+            next_action="correct the destination's settings",
+        ) from None
+    # The SDK would load the system's CA certificates for every client, although all requests go through our
+    # transport. An empty context is cheap, and makes a request that bypasses the transport fail.
+    config.set_ssl_context(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+    return config
 
 
 def build_sdk_options(settings: InfrahubSettings, requester: AsyncRequester) -> dict[str, Any]:
@@ -82,26 +138,3 @@ def build_sdk_options(settings: InfrahubSettings, requester: AsyncRequester) -> 
         "sync_requester": None,
         "log": None,
     }
-
-
-def create_client(settings: InfrahubSettings, requester: AsyncRequester) -> InfrahubClient:
-    """Create the SDK client for a destination.
-
-    Raises:
-        ConfigurationError: The SDK rejects a setting. Its message is dropped because it contains the token (G12).
-    """
-    try:
-        config = _ExplicitConfig(**build_sdk_options(settings, requester))
-        # The SDK would load the system's CA certificates for every client, although all requests go through our
-        # transport. An empty context is cheap, and makes a request that bypasses the transport fail.
-        config.set_ssl_context(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
-        return InfrahubClient(config=config)
-    except ValidationError as exc:
-        fields = ", ".join(sorted({str(part) for error in exc.errors(include_input=False) for part in error["loc"]}))
-    raise ConfigurationError(
-        f"The Infrahub SDK rejected the settings of {settings.binding}: {fields or 'invalid combination'}.",
-        checked=f"the settings of the destination {settings.binding}",
-        expected="settings that infrahub-sdk accepts",
-        found=f"not accepted: {fields or 'their combination'}",
-        next_action="correct the destination's settings",
-    )
