@@ -12,7 +12,7 @@ from pydantic import SecretStr
 
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.infrahub.settings import InfrahubSettings
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from scripts.servers.sandbox.faults import FaultRule
 from scripts.servers.sandbox.server import serve
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN

@@ -17,9 +17,9 @@ from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import OperationApplied, RunEnded, RunStarted, StoredEvent, new_event
 from ledger.events.chain import event_hash
 from ledger.events.commit import PlanCommit, Policy, commit_id
-from ledger.plan.artifact.checksum import artifact_digest, encode_checksum_body, plan_checksum
-from ledger.plan.format.canonical import canonical_json_bytes, object_key, operation_id
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.canonical import canonical_json_bytes, object_key, operation_id
+from ledger.plan.manifest import artifact_digest, encode_checksum_body, plan_checksum
+from ledger.plan.model import PlannedOperation
 from ledger.store.embedded.server import Dsns
 from ledger.store.ledger import Ledger
 from ledger.store.records import AppendResult, Lease

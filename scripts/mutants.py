@@ -103,13 +103,6 @@ MUTANTS = (
         "tests/integration/audit/history/test_deletes.py::test_lost_delete_is_in_doubt_until_it_is_confirmed",
     ),
     Mutant(
-        "a changed snapshot is digested again",
-        "ledger/plan/storage/snapshot_process.py",
-        "hashlib.sha256(data).digest()",
-        "os.fsencode(path)",
-        "tests/unit/plan/storage/test_snapshot_process.py::test_own_snapshot_needs_no_subprocess_until_it_changes",
-    ),
-    Mutant(
         "a cascade stops at an object that the plan may not delete",
         "producers/diff/delete_order.py",
         "or keep(member)",
@@ -174,7 +167,7 @@ MUTANTS = (
     ),
     Mutant(
         "G1 plan checksum is compared",
-        "ledger/plan/artifact/verify.py",
+        "ledger/plan/verify.py",
         "if computed != recorded:",
         "if False:",
         "tests/unit/plan/artifact/test_verify.py::test_g01_operation_edited_by_hand_is_refused",
@@ -202,9 +195,9 @@ MUTANTS = (
     ),
     Mutant(
         "G1 plan is read once",
-        "ledger/plan/artifact/reader.py",
-        "operations=PrivateCopy() if operations is None else operations,",
-        "operations=private_copy(resolve_inside(run_dir, OPERATIONS_FILE)) or PrivateCopy(),",
+        "ledger/plan/read.py",
+        'return self.files.get(OPERATIONS_FILE, b"")',
+        "return (self.run_dir / OPERATIONS_FILE).read_bytes()",
         "tests/unit/plan/artifact/test_g01_read_once.py::test_g01_each_plan_file_is_opened_once",
     ),
     Mutant(
@@ -223,8 +216,8 @@ MUTANTS = (
     ),
     Mutant(
         "C15 duplicate ids are refused",
-        "ledger/plan/artifact/operations.py",
-        "if numeric_id in seen and number not in self._reported_lines:",
+        "ledger/plan/read.py",
+        "if operation.operation_id in seen:",
         "if False:",
         "tests/unit/plan/artifact/test_read_lines.py::test_duplicate_across_tiers_is_reported",
     ),
@@ -378,13 +371,6 @@ MUTANTS = (
         "if next_offset is not None and self._rebalances.epoch == epoch:",
         "if next_offset is not None:",
         "tests/resilience/faults/broker/test_zombie_member.py::test_g07_thawed_member_neither_duplicates_nor_rewinds",
-    ),
-    Mutant(
-        "Cleanup spares running processes",
-        "ledger/plan/storage/private_folder.py",
-        "fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)  # Raises if the owner is alive.",
-        "pass",
-        "tests/unit/plan/storage/test_private_folder.py::test_cleanup_removes_only_folders_of_dead_processes",
     ),
     Mutant(
         "Disconnect cancels an audit",

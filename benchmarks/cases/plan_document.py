@@ -14,8 +14,8 @@ from typing import Any
 from benchmarks.cases.plan_rows import FileDestination, run_planner, silence_logs, write_inputs
 from benchmarks.memory import run_in_subprocess
 from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio, run_interleaved
-from ledger.plan.artifact.reader import load_plan_artifact
-from ledger.plan.format.canonical import canonical_operation_id
+from ledger.plan.canonical import canonical_operation_id
+from ledger.plan.read import load_plan_artifact
 from producers.documents.parser import parse_document
 from producers.documents.reader import read_files
 from producers.planner.document import make_document_plan

@@ -17,7 +17,7 @@ from benchmarks.memory import run_in_subprocess
 from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio, run_interleaved
 from ledger.events.precedence import Precedence
 from ledger.ownership.model import ObjectOwnership, Ownership
-from ledger.plan.artifact.reader import load_plan_artifact
+from ledger.plan.read import load_plan_artifact
 from ledger.projections.ownership.documents import OBJECTS, Documents
 
 _DOCUMENTS = "ownership.txt"

@@ -27,8 +27,8 @@ from ledger.core.schema import DestinationSchema
 from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer, Protection
 from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership.model import Ownership
-from ledger.plan.artifact.reader import load_plan_artifact
-from ledger.plan.format.model import Account
+from ledger.plan.manifest import Account
+from ledger.plan.read import load_plan_artifact
 from producers.config.loader import LoadedConfiguration, load_configuration
 from producers.config.transforms import apply_transforms
 from producers.extract.mapping import CompiledMapping, compile_mapping

@@ -16,8 +16,8 @@ from benchmarks.server import ledger_server, open_connection
 from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.events.commit import Policy
-from ledger.plan.artifact.reader import load_plan_artifact
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
+from ledger.plan.read import load_plan_artifact
 from ledger.store.embedded.server import Dsns
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore

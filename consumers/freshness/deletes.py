@@ -10,11 +10,10 @@ from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.schema import DestinationSchema
 from ledger.infrahub.cascades import DeleteGraph, Link, read_graph
 from ledger.infrahub.objects import NodeReader, PeerPointer
-from ledger.plan.artifact.reader import PlanArtifact
-from ledger.plan.artifact.stored_operations import collect_removed, list_deletes
-from ledger.plan.format.canonical import same_bytes
-from ledger.plan.format.describe import format_object, format_value
-from ledger.plan.format.model import PlannedOperation, RemovedObject
+from ledger.plan.canonical import same_bytes
+from ledger.plan.describe import format_object, format_value
+from ledger.plan.model import PlannedOperation, RemovedObject, collect_removed, list_deletes
+from ledger.plan.read import PlanArtifact
 
 
 class DeleteCheck:

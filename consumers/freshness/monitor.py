@@ -16,9 +16,8 @@ from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import Freshness
 from ledger.events.commit import FreshnessMode, PlanCommit
 from ledger.infrahub.objects import NodeReader
-from ledger.plan.artifact.reader import PlanArtifact
-from ledger.plan.artifact.stored_operations import list_deletes
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation, list_deletes
+from ledger.plan.read import PlanArtifact
 
 MAX_AGE = 30.0
 """The number of seconds after which the rest of a batch is checked again."""

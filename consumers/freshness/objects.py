@@ -12,14 +12,10 @@ from ledger.core.errors import Finding
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema, Kind
 from ledger.infrahub.nodes import NodeLookup, get_pointers, is_readable, is_unset
 from ledger.infrahub.objects import NodeReader, ObservedObject
-from ledger.plan.artifact.coverage import iter_update_records
-from ledger.plan.artifact.reader import PlanArtifact
-from ledger.plan.artifact.steps import group_steps, merge_steps
-from ledger.plan.artifact.stored_operations import collect_removed
-from ledger.plan.format.asserted import observed_values
-from ledger.plan.format.canonical import Identity, canonical_operation_id
-from ledger.plan.format.describe import SecretFields, format_field, format_object, is_reference
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.canonical import Identity, canonical_operation_id
+from ledger.plan.describe import SecretFields, format_field, format_object, is_reference
+from ledger.plan.model import PlannedOperation, collect_removed, group_steps, merge_steps
+from ledger.plan.read import PlanArtifact
 from ledger.plan.validation.keying import get_candidate_keys
 
 _CHUNK_SIZE = 2_000
@@ -130,10 +126,14 @@ class ObjectCheck:
         self._updated_ids: dict[str, str] = {}
         self._observed: dict[str, dict[str, Any]] = {}
         self._observed_peer_ids: dict[tuple[str, str], list[str]] = {}
-        for record in iter_update_records(artifact.raw.coverage_lines or ()):
-            node_id = self._updated_ids[record["operation_id"]] = record["destination_id"]
-            self._observed.setdefault(node_id, {}).update(observed_values(record))
-            for name, ids in record.get("peer_ids", {}).items():
+        for line in artifact.coverage or ():
+            if line.action != "update" or line.operation_id is None or line.destination_id is None:
+                continue
+            node_id = self._updated_ids[line.operation_id] = line.destination_id
+            self._observed.setdefault(node_id, {}).update(
+                {name: item.observed for name, item in line.differences.items()}
+            )
+            for name, ids in line.peer_ids.items():
                 self._observed_peer_ids[node_id, name] = [peer for peer in ids if peer not in self._removed]
         fields = {name for values in self._observed.values() for name in values}
         fields.update(name for steps in self._steps.values() for step in steps for name in step.field_values)

@@ -14,11 +14,10 @@ from consumers.freshness.errors import PlanNotEquivalentError
 from consumers.freshness.objects import ObjectCheck
 from ledger.core.errors import Finding
 from ledger.events.commit import PlanCommit
-from ledger.plan.artifact.reader import PlanArtifact
-from ledger.plan.artifact.steps import group_steps, merge_steps
-from ledger.plan.format.canonical import object_key, same_bytes
-from ledger.plan.format.describe import SecretFields, format_field, format_object
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.canonical import object_key, same_bytes
+from ledger.plan.describe import SecretFields, format_field, format_object
+from ledger.plan.model import PlannedOperation, group_steps, merge_steps
+from ledger.plan.read import PlanArtifact
 
 Replanner = Callable[[PlanCommit, PlanArtifact], Awaitable[Sequence[PlannedOperation]]]
 """Plans the source of a reviewed plan again and returns the operations, or raises ``FreshnessUnavailableError``."""

@@ -37,9 +37,8 @@ from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.events.catalog import BY_WRITER, MAX_EVENTS_PER_APPEND, NewEvent, RunStopped
 from ledger.events.commit import Policy
 from ledger.infrahub.write_surface import PlannedWriteDestination
-from ledger.plan.artifact.reader import ObservedValues
-from ledger.plan.artifact.stored_operations import iter_operation_ids
-from ledger.plan.format.model import PartialUpdate, PlannedOperation
+from ledger.plan.model import PartialUpdate, PlannedOperation
+from ledger.plan.read import ObservedValues
 from ledger.store.errors import SettlePeriodError, StoreError
 from ledger.store.records import InFlight
 
@@ -135,7 +134,7 @@ class ApplyLoop:
             await self._control.close()
 
     async def _loop(self) -> Ending:
-        for ordinal, operation_id in enumerate(iter_operation_ids(self._operations)):
+        for ordinal, operation_id in enumerate(item.operation_id for item in self._operations):
             if self._history.has_success(operation_id):
                 continue
             operation = self._operations[ordinal]
@@ -323,7 +322,7 @@ class ApplyLoop:
         recorded = len(self._history.applied) + len(self._history.skipped) + len(pending)
         missing = sum(
             not self._history.has_success(operation_id) and operation_id not in pending
-            for operation_id in iter_operation_ids(self._operations)
+            for operation_id in (item.operation_id for item in self._operations)
         )
         planned = len(self._operations)
         if missing or recorded != planned:

@@ -19,7 +19,7 @@ from consumers.writer.outcomes import (
 )
 from ledger.core import spans
 from ledger.infrahub.write_surface import PlannedWriteDestination
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 
 _MAX_GUARD_TRIES = 3
 """Number of tries for an attempt that the lease guard blocks before it has written anything."""

@@ -21,7 +21,7 @@ from ledger.events.catalog import (
     OperationUnknown,
 )
 from ledger.infrahub.errors import OutcomeUnknownError, ProvenUnwrittenError
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 
 OPERATIONAL_FAILURES: tuple[type[ApplyLedgerError], ...] = (ProvenUnwrittenError, OutcomeUnknownError)
 """The expected failures of an operation. Any other exception is an internal error (P140)."""

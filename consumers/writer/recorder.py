@@ -24,8 +24,8 @@ from ledger.events.catalog import (
     Truncation,
     new_event,
 )
-from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.model import PlannedOperation
 from ledger.store.records import AppendResult, CommandState, InFlight
 
 RECORDED_DELETE = "recorded delete"

@@ -40,7 +40,7 @@ from consumers.writer.recorder import RunRecorder, sanitize_event_text, truncate
 from consumers.writer.settings import WriterSettings
 from ledger.approvals.model import Approval
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, get_error_code
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, UnavailableError, get_error_code
 from ledger.core.exit_codes import ExitCode
 from ledger.core.resources import ResourceExhaustedError, find_resource_error
 from ledger.core.schema import DestinationSchema
@@ -59,12 +59,10 @@ from ledger.events.catalog import (
 from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.destination import DestinationOpener, OpenDestination
 from ledger.infrahub.errors import DestinationUnavailableError
-from ledger.plan.artifact.checksum import encode_checksum_body
-from ledger.plan.artifact.object_store import fetch_run
-from ledger.plan.artifact.reader import RawPlanArtifact
-from ledger.plan.artifact.stored_operations import get_object_keys, iter_operation_ids
-from ledger.plan.format.errors import ArtifactStoreUnavailableError, PlanCopyFailedError
-from ledger.plan.storage.private_copy import get_temp_folder
+from ledger.plan.canonical import object_key
+from ledger.plan.manifest import encode_checksum_body
+from ledger.plan.read import RawPlanArtifact
+from ledger.plan.remote import fetch_run
 from ledger.store.errors import StoreError
 from ledger.store.records import RunCommand
 
@@ -76,8 +74,7 @@ RETRYABLE_ERRORS = (
     WriterConfigurationError,
     DestinationUnavailableError,
     ResourceExhaustedError,
-    PlanCopyFailedError,
-    ArtifactStoreUnavailableError,
+    UnavailableError,
 )
 """Problems of the writer or the destination, not of the plan. The command stays open and is retried."""
 
@@ -345,7 +342,7 @@ class _Execution:
         """Yield the local artifact root. A run in an object store is copied to a temporary one."""
         validate_location(self._commit.artifact)
         with ExitStack() as copies:
-            fetched = fetch_run(self._executor.settings.artifact_root, self._commit.artifact, within=get_temp_folder())
+            fetched = fetch_run(self._executor.settings.artifact_root, self._commit.artifact)
             yield await asyncio.to_thread(copies.enter_context, fetched)
 
     async def _admit_artifact(self, raw: RawPlanArtifact, policy: Policy) -> tuple[AdmittedPlan, Verdict]:
@@ -404,7 +401,7 @@ class _Execution:
             checksum=checksum,
             body=encode_checksum_body(artifact.manifest_document),
             lines=artifact.lines,
-            object_keys=get_object_keys(artifact.operations),
+            object_keys=[object_key(item.kind, item.identity) for item in artifact.operations],
             coverage=artifact.raw.coverage_lines,
             claims=artifact.raw.claims_lines,
         )
@@ -443,7 +440,7 @@ class _Execution:
 
     def _build_resumed(self, admitted: AdmittedPlan, policy: Policy) -> RunResumed:
         operations = admitted.artifact.operations
-        remaining = (i for i, name in enumerate(iter_operation_ids(operations)) if not self._history.has_success(name))
+        remaining = (i for i, item in enumerate(operations) if not self._history.has_success(item.operation_id))
         by, reason = BY_WRITER, "takeover from the previous writer"
         # A command older than the last terminal event did not request this resumption: a crash interrupted it.
         if self._command.position >= self._history.ended_at and (attribution := _get_attribution(self._command)):

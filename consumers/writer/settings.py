@@ -9,7 +9,7 @@ from pydantic import BaseModel, ConfigDict, Field, model_validator
 
 from ledger.events.approval_policy import ApprovalPolicy, ApprovalRules
 from ledger.events.precedence import Precedence
-from ledger.plan.artifact.object_store import ObjectStore
+from ledger.plan.remote import ObjectStore
 
 MAX_SECONDS = 86_400.0
 """The longest lease or settle period that the database accepts."""

@@ -16,7 +16,7 @@ from consumers.writer.outcomes import classify_crash
 from consumers.writer.ports import LedgerPort
 from consumers.writer.recorder import RunRecorder
 from ledger.events.commit import PlanCommit
-from ledger.plan.format.decode import decode_json
+from ledger.plan.canonical import parse_json
 from ledger.store.errors import IntegrityError
 from ledger.store.records import CommandState, InFlight, RunCommand
 
@@ -77,7 +77,7 @@ async def _find_operation_id(lines: AsyncIterator[bytes], marker: InFlight) -> s
     ordinal = 0
     async for line in lines:
         if ordinal == marker.ordinal:
-            return str(decode_json(line, label="a stored plan line")["operation_id"])
+            return str(parse_json(line)["operation_id"])
         ordinal += 1
     raise _unknown_marker_error(marker, f"a stored plan of {ordinal} operations")
 

@@ -24,8 +24,8 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import shorten_text
 from ledger.infrahub.destination import InfrahubOpener
-from ledger.plan.format.layout import MANIFEST_FILE
-from ledger.plan.format.manifest import decode_manifest, parse_manifest
+from ledger.plan.files import MANIFEST_FILE
+from ledger.plan.manifest import decode_manifest, parse_manifest
 from ledger.store.errors import FencedError, LeaseHeldError
 from ledger.store.ledger import Ledger
 from ledger.store.notifications import CommandListener

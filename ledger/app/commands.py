@@ -20,7 +20,7 @@ from ledger.app.settings import Settings
 from ledger.app.tokens import TOKEN_PATTERN
 from ledger.core.errors import ApplyLedgerError, SecretInTextError, UsageError
 from ledger.events.commit import NAMESPACE, Policy, PolicyChanges
-from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.canonical import canonical_json_bytes
 from producers.config.loader import load_configuration
 from producers.config.settings import expand_variables, list_secrets
 

@@ -12,7 +12,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from ledger.core.errors import UsageError
 from ledger.events.commit import SourceName
-from ledger.plan.storage.files import write_durably
+from ledger.plan.files import write_durably
 from producers.planner.request import PlanRequest
 from producers.runs.run_directory import STDIN_COPY, read_run_record, write_run_record
 

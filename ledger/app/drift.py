@@ -17,8 +17,8 @@ from ledger.infrahub.nodes import NodeLookup, get_pointers, is_readable, iter_ba
 from ledger.infrahub.objects import NodeReader, ObservedObject
 from ledger.ownership.model import ObjectOwnership
 from ledger.plan import read_saved_plan
-from ledger.plan.format.canonical import canonical_json_text, same_bytes
-from ledger.plan.format.describe import format_object
+from ledger.plan.canonical import canonical_json_text, same_bytes
+from ledger.plan.describe import format_object
 from ledger.projections.ownership.documents import LastWrite, ObjectWrites
 from ledger.store.ledger import Ledger
 from ledger.store.records import BindingRow

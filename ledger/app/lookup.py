@@ -10,8 +10,7 @@ from typing import TYPE_CHECKING
 from ledger.core.binding import normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
 from ledger.core.text import escape_text, with_close_match
-from ledger.plan.format.layout import PLAN_DIRECTORY, require_run_id
-from ledger.plan.storage.files import unreadable_error
+from ledger.plan.files import PLAN_DIRECTORY, require_run_id, unreadable_error
 from ledger.review.origin import EndpointCount, PlanOrigin
 from producers.errors import RunDirectoryError
 

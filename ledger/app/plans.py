@@ -52,10 +52,9 @@ from ledger.infrahub.reader import InfrahubReader
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.ownership.model import Ownership
 from ledger.plan import SavedPlan, read_saved_plan
-from ledger.plan.artifact.reader import load_plan_artifact
-from ledger.plan.format.coverage import OnConflict
-from ledger.plan.format.manifest import decode_manifest, parse_manifest
-from ledger.plan.format.model import APPLICABLE_FORMATS, PlanManifest
+from ledger.plan.coverage import OnConflict
+from ledger.plan.manifest import APPLICABLE_FORMATS, PlanManifest, decode_manifest, parse_manifest
+from ledger.plan.read import load_plan_artifact
 from ledger.review.context import ReviewContext
 from ledger.review.origin import PlanOrigin
 from ledger.store.errors import LedgerUnavailableError

@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from ledger.app.context import Context
-from ledger.plan.format.layout import MANIFEST_FILE
+from ledger.plan.files import MANIFEST_FILE
 from producers.errors import RunDirectoryError
 from producers.runs.run_directory import RUN_FILE, read_run_record
 

@@ -10,7 +10,7 @@ from ledger.app.transfer import DestinationBusyError
 from ledger.core.errors import UsageError
 from ledger.infrahub.mutations import derive_client_id
 from ledger.infrahub.reader import InfrahubReader
-from ledger.plan.format.manifest import decode_manifest, parse_manifest
+from ledger.plan.manifest import decode_manifest, parse_manifest
 from ledger.store.ledger import Ledger
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.planner.run import PlannedRun, open_run

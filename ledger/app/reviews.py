@@ -24,10 +24,9 @@ from ledger.app.settings import Settings
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.plan import read_saved_plan
-from ledger.plan.format.errors import PlanArtifactError
-from ledger.plan.format.layout import MANIFEST_FILE, REPLAN
-from ledger.plan.format.manifest import decode_manifest, parse_manifest
-from ledger.plan.format.model import PlanManifest
+from ledger.plan.errors import REPLAN, PlanArtifactError
+from ledger.plan.files import MANIFEST_FILE
+from ledger.plan.manifest import PlanManifest, decode_manifest, parse_manifest
 from ledger.review.index import CATEGORIES, Category, Change, ChangeIndex, build_change, is_unchanged
 from ledger.store.ledger import ApiLedger
 
@@ -187,6 +186,5 @@ def _index_saved(run_dir: Path, checksum: str) -> ChangeIndex:
             expected=f"checksum {checksum}",
             found="other content",
             next_action=REPLAN,
-            findings=plan.problems,
         )
     return ChangeIndex([item.line() for item in plan.operations], (item.line() for item in plan.coverage or ()))

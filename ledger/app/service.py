@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 from functools import partial
-from pathlib import Path
 
 from consumers.service.checkpoints import CheckpointPolicy
 from consumers.service.metrics import ServiceMetrics
@@ -20,8 +19,6 @@ from ledger.app.context import Context, get_embedded_server
 from ledger.app.notifications import Notifier
 from ledger.app.projector import OwnershipProjector
 from ledger.audit.checkpoints.keys import KeyFolder
-from ledger.plan.storage.private_copy import get_temp_folder
-from ledger.plan.storage.private_folder import remove_abandoned
 from ledger.store.embedded.server import keep_running
 from ledger.store.notifications import CommandListener
 
@@ -60,8 +57,6 @@ class ServiceRunner:
         """
         if writers or intake:
             self._settings.require_destinations()
-        if not isinstance(self._settings.artifact_root, Path):
-            await asyncio.to_thread(remove_abandoned, get_temp_folder())
         projector = OwnershipProjector()
         service = await self._build_service(projector, intake=intake, writers=writers, relay=relay)
         parts = service.build_components() + [Component(*item) for item in (components or {}).items()]

@@ -40,7 +40,7 @@ from ledger.events.approval_policy import ApprovalPolicy, ApprovalRules
 from ledger.events.catalog import DEFAULT_MAX_DELETES
 from ledger.events.commit import SourceName
 from ledger.events.precedence import Precedence
-from ledger.plan.artifact.object_store import ObjectStore
+from ledger.plan.remote import ObjectStore
 from ledger.settings.api import ApiLimits
 from ledger.settings.kafka import KafkaSettings
 

@@ -34,7 +34,7 @@ from ledger.core import spans
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
-from ledger.plan.format.errors import DeletesNotAllowedError
+from ledger.plan.errors import DeletesNotAllowedError
 from ledger.store import records
 from producers.config.binding import ADDRESS_VARIABLES, BRANCH_VARIABLE, DEFAULT_BRANCH
 from producers.runs.commit import build_commit, store_run

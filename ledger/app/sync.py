@@ -22,9 +22,9 @@ from ledger.approvals.fingerprint import fingerprint_plan
 from ledger.approvals.model import Approval
 from ledger.events.commit import Policy
 from ledger.plan import SavedPlan
-from ledger.plan.artifact.reader import load_plan_artifact
-from ledger.plan.format.errors import DeletesNotAllowedError
-from ledger.plan.format.manifest import decode_manifest, parse_manifest
+from ledger.plan.errors import DeletesNotAllowedError
+from ledger.plan.manifest import decode_manifest, parse_manifest
+from ledger.plan.read import load_plan_artifact
 from producers.config.starter import StarterSource, write_starter
 from producers.errors import PlanRefusedError
 from producers.runs.guards import count_snapshot_rows, require_no_rowcount_drop

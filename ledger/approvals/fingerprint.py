@@ -10,11 +10,10 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from ledger.approvals.rules import list_forced_fields
-from ledger.plan.artifact.coverage import read_observed_values
-from ledger.plan.artifact.reader import PlanArtifact
-from ledger.plan.artifact.steps import group_steps, merge_steps
-from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.coverage import read_observed_values
+from ledger.plan.model import PlannedOperation, group_steps, merge_steps
+from ledger.plan.read import PlanArtifact
 
 
 def fingerprint_operation(operation: PlannedOperation, observed: Mapping[str, Any] | None = None) -> str:

@@ -10,10 +10,9 @@ from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count, with_close_match
 from ledger.events.approval_policy import ApprovalPolicy, ApprovalRules
 from ledger.events.commit import Policy
-from ledger.plan.artifact.reader import PlanArtifact
-from ledger.plan.artifact.stored_operations import collect_removed
-from ledger.plan.format.claims import ClaimChange
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.claims import ClaimChange
+from ledger.plan.model import PlannedOperation, collect_removed
+from ledger.plan.read import PlanArtifact
 
 
 class PlanContent(NamedTuple):

@@ -14,7 +14,7 @@ from ledger.cli.invocation import call_app
 from ledger.cli.options import ask, require_terminal
 from ledger.cli.output import OutputFormat, print_line, stderr, write_result, write_rows
 from ledger.core.exit_codes import ExitCode
-from ledger.plan.format.describe import format_object, format_value
+from ledger.plan.describe import format_object, format_value
 
 if TYPE_CHECKING:
     from ledger.app.transfer import Transfer

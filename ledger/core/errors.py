@@ -105,7 +105,7 @@ class ApplyLedgerError(Exception):
         self.checked = finding.checked
         self.expected = finding.expected
         self.found = finding.found
-        self.findings = tuple(findings) or (finding,)
+        self.findings: tuple[Finding, ...] = tuple(findings) or (finding,)
 
 
 class UsageError(ApplyLedgerError):

@@ -18,7 +18,7 @@ from ledger.core.errors import Finding, Remedy
 from ledger.events.approval_policy import ApprovalPolicy
 from ledger.events.commit import NAMESPACE, FreshnessMode, PlanCommit, Policy, SourceName
 from ledger.events.precedence import Precedence
-from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.canonical import canonical_json_bytes
 
 SCHEMA_VERSION = 1
 MAX_BODY_BYTES = 256 * 1024

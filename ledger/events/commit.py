@@ -9,8 +9,9 @@ from typing import Annotated, Literal
 from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.core.binding import DestinationBinding
-from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.model import ConfigVersion, Sha256Hex
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.manifest import ConfigVersion
+from ledger.plan.model import Sha256Hex
 
 NAMESPACE = uuid.uuid5(uuid.NAMESPACE_URL, "urn:apply-ledger")
 """The UUIDv5 namespace for the IDs of commits, events and created objects."""

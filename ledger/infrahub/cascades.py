@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 from ledger.core.schema import PROFILES_FIELD, DestinationSchema, Kind, Relationship
 from ledger.infrahub.nodes import READ_BATCH_SIZE, NodeLookup, get_pointers, is_unset, iter_batches
 from ledger.infrahub.objects import FieldSelection, NodeReader, ObservedObject, PeerPointer
-from ledger.plan.format.describe import format_object
-from ledger.plan.format.model import NODE_ID, RemovedObject
+from ledger.plan.describe import format_object
+from ledger.plan.model import NODE_ID, RemovedObject
 from ledger.plan.validation.normal_form import normal_form
 
 

@@ -16,7 +16,7 @@ from ledger.infrahub.schema import SchemaCache, fetch_schema
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.infrahub.transport import DispatchGuard, TransportFactory
 from ledger.infrahub.write_surface import InfrahubWriteSurface, PlannedWriteDestination
-from ledger.plan.format.model import Lineage
+from ledger.plan.manifest import Lineage
 
 SettingsLookup = Callable[[DestinationBinding], InfrahubSettings]
 

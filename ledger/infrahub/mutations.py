@@ -16,8 +16,9 @@ from ledger.core.schema import Kind
 from ledger.events.commit import NAMESPACE
 from ledger.infrahub.classification import Expectation
 from ledger.infrahub.queries import parse_count
-from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.model import Lineage, PartialUpdate, PlannedOperation
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.manifest import Lineage
+from ledger.plan.model import PartialUpdate, PlannedOperation
 from ledger.plan.validation.attribute_values import UNINDEXED_KINDS
 
 Form = Literal["Upsert", "Create", "Update"]

@@ -14,10 +14,10 @@ from typing import Any, TypeVar
 
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.infrahub.objects import FieldSelection, NodeReader, ObservedObject, PeerPointer
-from ledger.plan.format.canonical import Identity, canonical_json_text
-from ledger.plan.format.describe import is_reference
-from ledger.plan.format.errors import UnserializablePayloadValueError
-from ledger.plan.format.model import get_node_id
+from ledger.plan.canonical import Identity, canonical_json_text
+from ledger.plan.describe import is_reference
+from ledger.plan.errors import UnserializablePayloadValueError
+from ledger.plan.model import get_node_id
 from ledger.plan.validation.keying import get_candidate_keys
 from ledger.plan.validation.normal_form import normal_form
 

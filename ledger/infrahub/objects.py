@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from ledger.plan.format.model import Account
+from ledger.plan.manifest import Account
 
 
 @dataclass(frozen=True, slots=True, order=True)

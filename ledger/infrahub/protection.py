@@ -15,7 +15,7 @@ from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableE
 from ledger.infrahub.gateway import InfrahubGateway
 from ledger.infrahub.objects import Protection
 from ledger.infrahub.queries import get_edges
-from ledger.plan.format.model import Account
+from ledger.plan.manifest import Account
 
 
 class ProtectionQuery:

@@ -26,8 +26,8 @@ from ledger.infrahub.responses import Ending, FailedExchange
 from ledger.infrahub.schema import SchemaCache, fetch_schema
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.infrahub.transport import TransportFactory
-from ledger.plan.format.errors import SchemaMismatchError, SecretValueRefusedError
-from ledger.plan.format.model import Account
+from ledger.plan.errors import SchemaMismatchError, SecretValueRefusedError
+from ledger.plan.manifest import Account
 
 _MIN_PAGE_SIZE = 2
 """A page must hold the last object of the previous page and at least one new object."""

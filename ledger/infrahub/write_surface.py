@@ -34,10 +34,11 @@ from ledger.infrahub.objects import FieldSelection
 from ledger.infrahub.peers import InfrahubPeerResolver
 from ledger.infrahub.reader import InfrahubReader
 from ledger.infrahub.responses import Exchange
-from ledger.plan.format.canonical import canonical_value
-from ledger.plan.format.describe import SecretFields, format_object
-from ledger.plan.format.errors import PlanArtifactError, UnserializablePayloadValueError
-from ledger.plan.format.model import NODE_ID, Lineage, PartialUpdate, PlannedOperation, RemovedObject, is_placeholder
+from ledger.plan.canonical import canonical_value
+from ledger.plan.describe import SecretFields, format_object
+from ledger.plan.errors import PlanArtifactError, UnserializablePayloadValueError
+from ledger.plan.manifest import Lineage
+from ledger.plan.model import NODE_ID, PartialUpdate, PlannedOperation, RemovedObject, is_placeholder
 from ledger.plan.validation.keying import check_key_coverage, check_key_values
 from ledger.plan.validation.values import check_operation_values, require_known_kind
 

@@ -18,9 +18,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, commit_id
-from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.decode import decode_json
-from ledger.plan.format.errors import JsonDocumentError
+from ledger.plan.canonical import canonical_json_bytes, parse_json
 
 COMMIT_TYPE = "apply-ledger.plan-commit.v1"
 """The ``ce_type`` header, which identifies the body's format and version."""
@@ -188,13 +186,13 @@ def _check_version(headers: Headers) -> None:
 
 def _parse_commit(value: bytes) -> PlanCommit:
     try:
-        document = decode_json(value, label="the body of the message")
-    except JsonDocumentError as exc:
+        document = parse_json(value)
+    except ValueError as exc:
         raise MessageNotJsonError(
             "The message body is not valid JSON.",
-            checked=exc.checked,
-            expected=exc.expected,
-            found=exc.found,
+            checked="the body of the message",
+            expected="one JSON value",
+            found=str(exc),
             next_action=_REPUBLISH,
         ) from None  # The cause could reveal the payload.
     try:

@@ -19,8 +19,7 @@ from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import StoredEvent
 from ledger.kafka.commit_message import CLOUD_EVENTS_VERSION, CONTENT_TYPE, Headers, Message, encode_message_key
-from ledger.plan.format.decode import decode_json
-from ledger.plan.format.errors import JsonDocumentError
+from ledger.plan.canonical import parse_json
 
 EVENT_TYPE = "apply-ledger.event.v1"
 """The ``ce_type`` header, which identifies the message layout. ``ledger_kind`` identifies the body."""
@@ -141,8 +140,8 @@ def _unreadable_error(subject: str, expected: str, found: str) -> UnreadableEven
 
 def _decode_key(key: bytes) -> DestinationBinding:
     try:
-        names = decode_json(key, label="the key of the message")
-    except JsonDocumentError:
+        names = parse_json(key)
+    except ValueError:
         names = None
     if isinstance(names, list) and len(names) == 2 and all(isinstance(name, str) for name in names):
         binding = DestinationBinding(url=names[0], branch=names[1])

@@ -9,8 +9,8 @@ from typing import Any, Literal
 from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.events.precedence import Precedence
-from ledger.plan.format.canonical import same_bytes
-from ledger.plan.format.claims import Claim, OwnedValue, Restoration
+from ledger.plan.canonical import same_bytes
+from ledger.plan.claims import Claim, OwnedValue, Restoration
 
 Decision = Literal["write", "keep", "conflict"]
 """``write``: the source may set its value. ``keep``: its null yields to another source. ``conflict``: it may not."""

@@ -1,6 +1,6 @@
 """Plan artifacts: their format, storage, verification and validation.
 
-The names below are the public API (A80). They load lazily, so that importing one submodule stays cheap.
+The names below are the public API. They load lazily, so that importing one submodule stays cheap.
 """
 
 from __future__ import annotations
@@ -9,9 +9,10 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from ledger.plan.artifact.saved_plan import PlanSummary, SavedPlan, read_saved_plan
-    from ledger.plan.artifact.verify import VerificationFailure
-    from ledger.plan.format.model import PlanManifest, PlannedOperation, RelationshipReference, SourceSnapshotRecord
+    from ledger.plan.manifest import PlanManifest, SourceSnapshotRecord
+    from ledger.plan.model import PlannedOperation, RelationshipReference
+    from ledger.plan.saved import PlanSummary, SavedPlan, read_saved_plan
+    from ledger.plan.verify import VerificationFailure
 
 __all__ = [
     "PlanManifest",
@@ -25,14 +26,14 @@ __all__ = [
 ]
 
 _MODULES = {
-    "PlanManifest": "format.model",
-    "PlanSummary": "artifact.saved_plan",
-    "PlannedOperation": "format.model",
-    "RelationshipReference": "format.model",
-    "SavedPlan": "artifact.saved_plan",
-    "SourceSnapshotRecord": "format.model",
-    "VerificationFailure": "artifact.verify",
-    "read_saved_plan": "artifact.saved_plan",
+    "PlanManifest": "manifest",
+    "PlanSummary": "saved",
+    "PlannedOperation": "model",
+    "RelationshipReference": "model",
+    "SavedPlan": "saved",
+    "SourceSnapshotRecord": "manifest",
+    "VerificationFailure": "verify",
+    "read_saved_plan": "saved",
 }
 
 

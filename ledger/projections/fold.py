@@ -17,7 +17,7 @@ from pydantic import BaseModel, ConfigDict, ValidationError
 from ledger.events.catalog import BODIES, SCHEMA_VERSION, Body, StoredEvent
 from ledger.events.commit import format_utc
 from ledger.events.encoding import decode_event
-from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.canonical import canonical_json_bytes
 from ledger.projections.errors import UnreadableBodyError, UnreadableDocumentError
 
 

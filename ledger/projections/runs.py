@@ -17,7 +17,7 @@ from ledger.events.catalog import (
     PlanCommitted,
     StoredEvent,
 )
-from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.canonical import canonical_json_bytes
 from ledger.projections.fold import (
     AppliedBatch,
     BatchTarget,

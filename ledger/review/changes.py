@@ -8,11 +8,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from ledger.core.text import format_count, shorten_text
-from ledger.plan.artifact.saved_plan import Resource
-from ledger.plan.artifact.steps import get_step_values
-from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.describe import SENSITIVE, SecretFields, format_field, format_value, is_reference
-from ledger.plan.format.model import NODE_ID, PlannedOperation
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.describe import SENSITIVE, SecretFields, format_field, format_value, is_reference
+from ledger.plan.model import NODE_ID, PlannedOperation, get_step_values
+from ledger.plan.saved import Resource
 
 MAX_INLINE_LENGTH = 160
 """Longer text, and any multi-line text, is displayed as a diff (H21)."""

@@ -9,10 +9,10 @@ from typing import Any
 from rich.text import Text
 
 from ledger.core.text import escape_text
-from ledger.plan.artifact.saved_plan import Resource
-from ledger.plan.format.asserted import get_removed_fields
-from ledger.plan.format.describe import SecretFields, format_field, format_name, format_object
-from ledger.plan.format.model import NODE_ID, RemovedObject
+from ledger.plan.describe import SecretFields, format_field, format_name, format_object
+from ledger.plan.model import NODE_ID, RemovedObject
+from ledger.plan.records import get_removed_fields
+from ledger.plan.saved import Resource
 from ledger.review.changes import mask_identity
 from ledger.review.page import Page
 

@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from typing import Any
 
 from ledger.core.schema import DestinationSchema
-from ledger.plan.artifact.saved_plan import Resource, SavedPlan
-from ledger.plan.format.coverage import COVERAGE_ACTIONS
-from ledger.plan.format.describe import SecretFields
-from ledger.plan.format.model import APPLICABLE_FORMATS
+from ledger.plan.coverage import COVERAGE_ACTIONS
+from ledger.plan.describe import SecretFields
+from ledger.plan.manifest import APPLICABLE_FORMATS
+from ledger.plan.saved import Resource, SavedPlan
 from ledger.review.changes import (
     NOT_RECORDED,
     get_field_changes,

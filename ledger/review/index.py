@@ -12,11 +12,11 @@ from typing import Any, Literal, NamedTuple, get_args
 
 from pydantic import BaseModel, Field, ValidationError
 
-from ledger.plan.artifact.saved_plan import Resource
-from ledger.plan.format.asserted import asserted_fields, get_removed_fields
-from ledger.plan.format.coverage import CoverageAction, CoverageLine
-from ledger.plan.format.describe import SecretFields, format_object, format_value
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.coverage import CoverageAction, CoverageLine
+from ledger.plan.describe import SecretFields, format_object, format_value
+from ledger.plan.model import PlannedOperation
+from ledger.plan.records import asserted_fields, get_removed_fields
+from ledger.plan.saved import Resource
 from ledger.review import changes
 from ledger.review.lineage import describe_protection, get_protected_fields
 from ledger.review.ownership import describe_conflict

@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 
 from rich.text import Text
 
-from ledger.plan.artifact.saved_plan import Resource
-from ledger.plan.format.describe import SecretFields, format_name, format_object
-from ledger.plan.format.model import Lineage
+from ledger.plan.describe import SecretFields, format_name, format_object
+from ledger.plan.manifest import Lineage
+from ledger.plan.saved import Resource
 from ledger.review.page import Page
 
 

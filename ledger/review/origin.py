@@ -10,8 +10,8 @@ from typing import Any
 from rich.text import Text
 
 from ledger.core.text import sanitize_message
-from ledger.plan.artifact.saved_plan import Resource
-from ledger.plan.format.describe import SENSITIVE, SecretFields, format_name
+from ledger.plan.describe import SENSITIVE, SecretFields, format_name
+from ledger.plan.saved import Resource
 from ledger.review.page import Page
 
 

@@ -9,10 +9,10 @@ from typing import Any
 from rich.text import Text
 
 from ledger.core.text import format_count
-from ledger.plan.artifact.saved_plan import Resource, SavedPlan
-from ledger.plan.artifact.stored_operations import collect_removed
-from ledger.plan.format.coverage import ConflictStatus, FieldConflict
-from ledger.plan.format.describe import SecretFields, format_name, format_object
+from ledger.plan.coverage import ConflictStatus, FieldConflict
+from ledger.plan.describe import SecretFields, format_name, format_object
+from ledger.plan.model import collect_removed
+from ledger.plan.saved import Resource, SavedPlan
 from ledger.review.changes import mask_identity, mask_value
 from ledger.review.page import Page
 

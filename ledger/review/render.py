@@ -9,8 +9,8 @@ from rich.console import Console
 from rich.text import Text
 
 from ledger.core.schema import DestinationSchema
-from ledger.plan.artifact.saved_plan import SavedPlan
-from ledger.plan.format.describe import SecretFields
+from ledger.plan.describe import SecretFields
+from ledger.plan.saved import SavedPlan
 from ledger.review.context import NO_LEDGER, ReviewContext
 from ledger.review.deletes import print_blocked_deletes, print_executed_deletes
 from ledger.review.lineage import print_protected

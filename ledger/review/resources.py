@@ -10,9 +10,8 @@ from typing import Any
 from rich.text import Text
 
 from ledger.core.text import shorten_text
-from ledger.plan.artifact.saved_plan import Resource, SavedPlan
-from ledger.plan.format.coverage import COVERAGE_ACTIONS, CoverageAction
-from ledger.plan.format.describe import (
+from ledger.plan.coverage import COVERAGE_ACTIONS, CoverageAction
+from ledger.plan.describe import (
     MAX_PARTS,
     SecretFields,
     format_field,
@@ -21,6 +20,7 @@ from ledger.plan.format.describe import (
     format_object,
     format_value,
 )
+from ledger.plan.saved import Resource, SavedPlan
 from ledger.review.changes import format_change, get_field_changes, get_other_sent_fields, get_previous_key, get_steps
 from ledger.review.lineage import describe_protection, get_protected_fields
 from ledger.review.ownership import describe_delete

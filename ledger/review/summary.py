@@ -11,10 +11,10 @@ from rich.text import Text
 from ledger.approvals.model import Approval
 from ledger.core.errors import Finding
 from ledger.core.text import format_count, shorten_text
-from ledger.plan.artifact.saved_plan import PlanSummary, Resource, SavedPlan, format_counts
-from ledger.plan.format.coverage import COVERAGE_ACTIONS, CoverageAction
-from ledger.plan.format.describe import format_name
-from ledger.plan.format.model import APPLICABLE_FORMATS
+from ledger.plan.coverage import COVERAGE_ACTIONS, CoverageAction
+from ledger.plan.describe import format_name
+from ledger.plan.manifest import APPLICABLE_FORMATS
+from ledger.plan.saved import PlanSummary, Resource, SavedPlan, format_counts
 from ledger.review.lineage import describe_lineage
 from ledger.review.origin import PlanOrigin
 from ledger.review.ownership import describe_claims

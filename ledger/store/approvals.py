@@ -7,7 +7,7 @@ from itertools import groupby
 
 from ledger.approvals.fingerprint import fingerprint_parts, iter_changes
 from ledger.approvals.model import Approval, fold_approval
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from ledger.store.pages import LifecycleEvent
 from ledger.store.plans import PlanQueries
 

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Sequence
 from typing import Any, NamedTuple
 
 from ledger.events.catalog import StoredEvent
-from ledger.plan.format.canonical import canonical_json_text, canonical_operation_id
+from ledger.plan.canonical import canonical_json_text, canonical_operation_id
 from ledger.store.database import Session
 from ledger.store.sql_files import get_query
 

@@ -14,7 +14,7 @@ from pydantic import ValidationError
 from ledger.core.errors import Finding
 from ledger.events.catalog import PlanCommitted, PlanRefused, new_event
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, Policy
-from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.canonical import canonical_json_bytes
 from ledger.store.errors import CommandRefusedError, StoreError, UnreadableValueError
 from ledger.store.log import BindingQueries
 from ledger.store.records import BindingRow, CommandKind, CommitRow, MessageLocation, Receipt, RunCommand, build_record

@@ -8,9 +8,8 @@ from itertools import count
 
 from ledger.events.catalog import PolicyChanged
 from ledger.events.precedence import Precedence
-from ledger.plan.format.canonical import canonical_json_text
-from ledger.plan.format.manifest import decode_manifest, parse_manifest
-from ledger.plan.format.model import PlanManifest
+from ledger.plan.canonical import canonical_json_text
+from ledger.plan.manifest import PlanManifest, decode_manifest, parse_manifest
 from ledger.store.database import Session
 from ledger.store.records import ObjectOutcome, RecentOutcome, Resumption, build_record
 

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import StoredEvent
 from ledger.ownership.model import ObjectOwnership, Ownership
-from ledger.plan.format.canonical import canonical_json_text, object_key
+from ledger.plan.canonical import canonical_json_text, object_key
 from ledger.projections.errors import ProjectionDriftedError
 from ledger.projections.ownership.documents import (
     CONFLICTS,

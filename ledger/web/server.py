@@ -16,8 +16,6 @@ from ledger.app.submit import Submitter
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.core.http_server import Certificate
 from ledger.core.http_server import serve_until as serve_application
-from ledger.plan.storage.private_copy import get_temp_folder
-from ledger.plan.storage.private_folder import remove_abandoned
 from ledger.settings.api import ApiLimits
 from ledger.web.application import PagesFactory, create_app
 from ledger.web.jobs import JobPool
@@ -55,7 +53,6 @@ async def open_api(
     Raises:
         StoreError: The ledger is unreachable.
     """
-    await asyncio.to_thread(remove_abandoned, get_temp_folder())  # Exports left by a killed server.
     async with open_reader(dsns) as reader, open_token_verifier(dsns) as tokens:
         watch = HeadWatcher(reader, limits.stream_poll_seconds)
         metrics = ApiMetrics()

@@ -16,7 +16,7 @@ import yaml
 from pydantic import ValidationError
 
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, UsageError
-from ledger.plan.format.config_version import config_version
+from ledger.plan.canonical import config_version
 from producers.config.checks import (
     UnknownKey,
     check_configuration,

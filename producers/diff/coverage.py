@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ledger.plan.format.canonical import canonical_json_bytes, canonical_value
-from ledger.plan.format.coverage import CoverageLine, Difference, MappingEntry, Providers
-from ledger.plan.format.model import DECODED, PlannedOperation
+from ledger.plan.canonical import canonical_json_bytes, canonical_value
+from ledger.plan.coverage import CoverageLine, Difference, MappingEntry, Providers
+from ledger.plan.model import DECODED, PlannedOperation
 from producers.compact import copy_compactly
 from producers.diff.desired import DesiredObject
 from producers.diff.drafts import Draft

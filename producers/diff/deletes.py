@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 
 from ledger.infrahub.cascades import DeleteGraph, Link
 from ledger.infrahub.objects import PeerPointer
-from ledger.plan.format.canonical import canonical_operation_id, identity_bytes
-from ledger.plan.format.coverage import DELETE_BLOCKED, CoverageLine, Providers
-from ledger.plan.format.model import NODE_ID, PlannedOperation, RemovedObject
+from ledger.plan.canonical import canonical_operation_id, identity_bytes
+from ledger.plan.coverage import DELETE_BLOCKED, CoverageLine, Providers
+from ledger.plan.model import NODE_ID, PlannedOperation, RemovedObject
 from producers.diff.delete_order import schedule_deletes
 from producers.diff.dependencies import is_inseparable
 from producers.diff.drafts import Draft

@@ -14,8 +14,8 @@ from functools import cache, partial
 from typing import Any
 
 from ledger.core.schema import DestinationSchema, Relationship
-from ledger.plan.format.canonical import canonical_json_text
-from ledger.plan.format.describe import is_reference
+from ledger.plan.canonical import canonical_json_text
+from ledger.plan.describe import is_reference
 from producers.diff.desired import DesiredObject
 from producers.diff.drafts import Draft
 from producers.diff.matching import Handle, Matches

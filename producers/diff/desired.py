@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema, Kind
-from ledger.plan.format.canonical import canonical_json_text, same_bytes
+from ledger.plan.canonical import canonical_json_text, same_bytes
 from producers.diff.matching import Handle, Matches, encode_handles, encode_observed
 from producers.extract.records import ObservedRecord, Peer, SourceRecord
 

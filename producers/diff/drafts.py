@@ -9,8 +9,8 @@ from functools import lru_cache
 from typing import Any
 
 from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
-from ledger.plan.format.canonical import canonical_operation_id
-from ledger.plan.format.model import DECODED, PlannedOperation, RelationshipReference
+from ledger.plan.canonical import canonical_operation_id
+from ledger.plan.model import DECODED, PlannedOperation, RelationshipReference
 from producers.compact import copy_compactly
 from producers.diff.desired import DesiredObject
 from producers.extract.records import ObservedRecord, SourceRecord

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
 from ledger.infrahub.objects import PeerPointer
-from ledger.plan.format.canonical import canonical_json_text
+from ledger.plan.canonical import canonical_json_text
 from ledger.plan.validation.keying import get_candidate_keys
 from producers.diff.peer_index import PeerIndex
 from producers.extract.destination import DestinationSide

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from producers.diff.deletes import DeletePlan
 from producers.diff.dependencies import Dependencies
 from producers.diff.drafts import Draft, draft_change

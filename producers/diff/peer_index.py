@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from ledger.plan.format.canonical import Identity
+from ledger.plan.canonical import Identity
 from producers.errors import SkippedPeerError, UnresolvedReferenceError
 from producers.extract.destination import DestinationSide
 from producers.extract.mapping import NAMESPACE_FIELD, CompiledMapping, FieldMapping, has_namespace

@@ -17,10 +17,9 @@ from ledger.core.errors import Finding
 from ledger.infrahub.cascades import DeleteGraph
 from ledger.infrahub.objects import PeerPointer
 from ledger.ownership.model import Ownership
-from ledger.plan.artifact.claims import encode_claims
-from ledger.plan.format.claims import ClaimChange
-from ledger.plan.format.coverage import CoverageLine, Providers
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.claims import ClaimChange
+from ledger.plan.coverage import CoverageLine, Providers
+from ledger.plan.model import PlannedOperation
 from producers.compact import copy_compactly
 from producers.diff.compare import Side, compare
 from producers.diff.coverage import CoverageBuilder, get_observed_values
@@ -219,7 +218,7 @@ class Planner:
             skipped |= self._rejections.spared | removed.difference(self._pruned.removed)
         self._deletes = [(node, operation) for node, operation in self._deletes if node.id not in skipped]
         if self._ownership is not None:
-            self._result.claims = encode_claims(
+            self._result.claims = list(
                 ClaimChanges(
                     stated,
                     skipped,

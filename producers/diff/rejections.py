@@ -9,7 +9,7 @@ from typing import Any
 
 from ledger.approvals.fingerprint import fingerprint_parts
 from ledger.core.text import format_count
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 
 
 @dataclass(slots=True)

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.plan.format.canonical import canonical_json_text
-from ledger.plan.format.errors import UnkeyedCreateRefusedError
+from ledger.plan.canonical import canonical_json_text
+from ledger.plan.errors import UnkeyedCreateRefusedError
 from ledger.plan.validation.keying import explain_unwritable_key, get_candidate_keys, is_usable
 from producers.diff.peer_index import PeerIndex
 from producers.errors import (

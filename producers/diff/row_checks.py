@@ -6,9 +6,9 @@ from collections.abc import Container, Iterable, Mapping, Sequence
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import DestinationSchema
-from ledger.plan.format.canonical import identity_bytes
-from ledger.plan.format.describe import format_value
-from ledger.plan.format.errors import DestinationIdentityCollisionError, SchemaMismatchError
+from ledger.plan.canonical import identity_bytes
+from ledger.plan.describe import format_value
+from ledger.plan.errors import DestinationIdentityCollisionError, SchemaMismatchError
 from ledger.plan.validation.attribute_values import check_value
 from ledger.plan.validation.collision import CollisionIndex, Origin
 from ledger.plan.validation.validate import validate_operation

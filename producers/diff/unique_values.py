@@ -8,7 +8,7 @@ from functools import cache, partial
 from typing import NamedTuple
 
 from ledger.core.schema import DestinationSchema
-from ledger.plan.format.canonical import canonical_json_text
+from ledger.plan.canonical import canonical_json_text
 from producers.diff.drafts import Draft
 from producers.diff.matching import Handle, Matches, encode_handles, encode_observed
 from producers.extract.destination import DestinationSide

@@ -9,7 +9,7 @@ from typing import Any
 
 from ledger.core.errors import Finding
 from ledger.core.schema import DestinationSchema, Kind
-from ledger.plan.format.model import RemovedObject
+from ledger.plan.model import RemovedObject
 from producers.diff.row_checks import MAX_LISTED_ROWS
 from producers.documents.graph import Fields, Graph, encode
 from producers.documents.model import (

@@ -10,7 +10,7 @@ from typing import Any
 
 from ledger.core.schema import BOOLEAN_KINDS, NUMBER_KINDS, Attribute, DestinationSchema, Kind
 from ledger.core.text import with_close_match
-from ledger.plan.format.errors import UnserializablePayloadValueError
+from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.validation.attribute_values import check_value
 from ledger.plan.validation.normal_form import normal_form
 from producers.documents.model import ClientId, FriendlyId, NodeId, ParseError, Reference

@@ -9,7 +9,7 @@ from itertools import product
 from typing import Any
 
 from ledger.core.schema import BOOLEAN_KINDS, KeyPath, Kind
-from ledger.plan.format.canonical import canonical_json_text
+from ledger.plan.canonical import canonical_json_text
 from ledger.plan.validation.normal_form import normalise_text
 from producers.extract.destination import DestinationSide
 from producers.extract.mapping import NAMESPACE_FIELD, CompiledMapping

@@ -25,7 +25,7 @@ from ledger.core.schema import DestinationSchema, Kind
 from ledger.infrahub.errors import DestinationUnavailableError
 from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer
 from ledger.infrahub.reader import InfrahubReader
-from ledger.plan.storage.files import read_regular, write_durably
+from ledger.plan.files import read_regular, write_durably
 from producers.extract.mapping import CompiledMapping, compute_schema_hash
 
 CACHE_FILE = "destination-cache.json.gz"

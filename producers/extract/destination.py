@@ -13,8 +13,8 @@ from dataclasses import dataclass, field, replace
 from ledger.core.schema import PROFILES_FIELD
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer
-from ledger.plan.format.canonical import canonical_json_text
-from ledger.plan.format.errors import UnserializablePayloadValueError
+from ledger.plan.canonical import canonical_json_text
+from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.validation.normal_form import normal_form
 from producers.extract.cache import CachingReader
 from producers.extract.mapping import DEFAULT_NAMESPACE_FLAG, NAMESPACE_KIND, CompiledMapping

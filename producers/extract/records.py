@@ -10,9 +10,9 @@ from typing import Any
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import escape_text
 from ledger.infrahub.objects import PeerPointer
-from ledger.plan.format.canonical import Identity, canonical_json_text
-from ledger.plan.format.coverage import FieldConflict
-from ledger.plan.format.describe import format_object, format_value
+from ledger.plan.canonical import Identity, canonical_json_text
+from ledger.plan.coverage import FieldConflict
+from ledger.plan.describe import format_object, format_value
 from producers.errors import InvalidRowError
 from producers.extract.mapping import EntryMapping
 from producers.extract.object_types import is_same_type, parse_type_name, parse_url_type

@@ -13,11 +13,10 @@ from types import TracebackType
 from typing import Any, Self
 
 from ledger.core.schema import Attribute
-from ledger.plan.format.errors import SchemaMismatchError, SnapshotValueError
-from ledger.plan.format.layout import DESTINATION_SIDE, SOURCE_SIDE
-from ledger.plan.format.model import SourceSnapshotRecord
-from ledger.plan.storage.snapshot import ColumnType, SnapshotWriter
-from ledger.plan.storage.snapshot_rows import get_column_type
+from ledger.plan.errors import SchemaMismatchError
+from ledger.plan.files import DESTINATION_SIDE, SOURCE_SIDE
+from ledger.plan.manifest import SourceSnapshotRecord
+from ledger.plan.snapshots import ColumnType, SnapshotWriter, get_column_type
 from ledger.plan.validation.attribute_values import check_value
 from producers.extract.mapping import CompiledMapping
 from producers.extract.records import LocalId, ObservedRecord, SourceRecord
@@ -105,12 +104,11 @@ def _fits(expected: type | None, value: Any) -> bool:
     return expected is None or (type(value) is expected and (expected is not int or value in _INT64))
 
 
-def _type_error(record: SourceRecord, attribute: Attribute, value: Any) -> SchemaMismatchError | SnapshotValueError:
+def _type_error(record: SourceRecord, attribute: Attribute, value: Any) -> SchemaMismatchError:
     faults = check_value(attribute, value)
     expected = faults[0].expected if faults else f"a value of kind {attribute.kind}"
     found = faults[0].found if faults else f"a value of type {type(value).__name__}"
-    error = SchemaMismatchError if faults else SnapshotValueError
-    return error(
+    return SchemaMismatchError(
         f"Field {attribute.name!r} of {record.label} must be {expected}, but is {found}.",
         checked=f"field {attribute.name} of {record.label}",
         expected=expected,

@@ -11,8 +11,8 @@ from typing import Any
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import escape_text
 from ledger.infrahub.errors import IncompleteExtractionError
-from ledger.plan.format.canonical import canonical_value, same_bytes
-from ledger.plan.format.errors import UnserializablePayloadValueError
+from ledger.plan.canonical import canonical_value, same_bytes
+from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.validation.attribute_values import matches_only_at_start
 from ledger.plan.validation.normal_form import normal_form
 from producers.config.transforms import apply_transforms

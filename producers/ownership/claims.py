@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 
-from ledger.plan.format.canonical import canonical_json_text, canonical_operation_id, same_bytes
-from ledger.plan.format.claims import Claim, ClaimChange
+from ledger.plan.canonical import canonical_json_text, canonical_operation_id, same_bytes
+from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.validation.keying import is_usable
 from producers.diff.desired import DesiredObject
 from producers.diff.matching import Handle, Matches

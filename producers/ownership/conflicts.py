@@ -7,9 +7,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Any
 
-from ledger.plan.format.canonical import same_bytes
-from ledger.plan.format.coverage import ConflictPeer, ConflictStatus, CoverageLine, FieldConflict
-from ledger.plan.format.describe import format_object
+from ledger.plan.canonical import same_bytes
+from ledger.plan.coverage import ConflictPeer, ConflictStatus, CoverageLine, FieldConflict
+from ledger.plan.describe import format_object
 from producers.diff.desired import DesiredObject
 from producers.diff.matching import Handle, Matches
 from producers.errors import ConflictsRefusedError, FieldConflictError

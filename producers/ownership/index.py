@@ -11,8 +11,8 @@ from ledger.core.schema import DestinationSchema, Relationship
 from ledger.events.precedence import Precedence
 from ledger.ownership.model import ObjectOwnership, Ownership
 from ledger.ownership.precedence import resolve_precedence
-from ledger.plan.format.canonical import Identity, canonical_json_text
-from ledger.plan.format.claims import Claim
+from ledger.plan.canonical import Identity, canonical_json_text
+from ledger.plan.claims import Claim
 from producers.diff.matching import Handle, PreviousMatches
 from producers.extract.destination import DestinationSide
 

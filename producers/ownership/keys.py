@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
-from ledger.plan.format.canonical import canonical_json_text
-from ledger.plan.format.describe import format_object, is_reference
+from ledger.plan.canonical import canonical_json_text
+from ledger.plan.describe import format_object, is_reference
 from ledger.plan.validation.keying import is_usable
 from producers.diff.matching import Matches
 from producers.errors import UnwritableChangeError

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from ledger.plan.format.canonical import canonical_json_text
-from ledger.plan.format.model import NODE_ID
+from ledger.plan.canonical import canonical_json_text
+from ledger.plan.model import NODE_ID
 from ledger.plan.validation.keying import is_usable
 from producers.diff.desired import DesiredObject
 from producers.diff.matching import Matches

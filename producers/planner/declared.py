@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ledger.core.schema import DestinationSchema, Kind
-from ledger.plan.format.canonical import canonical_json_text
-from ledger.plan.format.model import NODE_ID, build_placeholder
+from ledger.plan.canonical import canonical_json_text
+from ledger.plan.model import NODE_ID, build_placeholder
 from ledger.plan.validation.keying import Key, is_usable
 from producers.documents.model import find_default_key
 from producers.extract.destination import DestinationSide

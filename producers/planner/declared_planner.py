@@ -11,10 +11,9 @@ from diffsync.enum import DiffSyncFlags
 from ledger.core.errors import Finding
 from ledger.infrahub.cascades import DeleteGraph, read_graph_for_review
 from ledger.infrahub.objects import PeerPointer
-from ledger.plan.artifact.stored_operations import collect_removed
-from ledger.plan.format.canonical import canonical_operation_id
-from ledger.plan.format.coverage import Providers
-from ledger.plan.format.model import RemovedObject
+from ledger.plan.canonical import canonical_operation_id
+from ledger.plan.coverage import Providers
+from ledger.plan.model import RemovedObject, collect_removed
 from producers.compact import copy_compactly
 from producers.diff.deletes import DeletePlan, plan_deletes
 from producers.diff.matching import Matches

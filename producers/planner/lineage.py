@@ -8,8 +8,8 @@ from collections.abc import Callable, Mapping, Sequence
 from ledger.core.errors import ConfigurationError
 from ledger.infrahub.objects import Protection
 from ledger.infrahub.reader import InfrahubReader
-from ledger.plan.format.coverage import CoverageLine
-from ledger.plan.format.model import Account, Lineage
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.manifest import Account, Lineage
 from producers.config.model import SyncConfiguration
 from producers.config.settings import expand_variables
 from producers.extract.destination import DestinationSide

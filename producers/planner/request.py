@@ -10,8 +10,8 @@ from pathlib import Path
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership.model import Ownership
-from ledger.plan.format.coverage import OnConflict
-from ledger.plan.format.model import PlanManifest, PruneMode
+from ledger.plan.coverage import OnConflict
+from ledger.plan.manifest import PlanManifest, PruneMode
 from producers.extract.progress import PlanProgress
 
 

@@ -18,14 +18,13 @@ import structlog
 from ledger.approvals.model import REJECTED_BY
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.infrahub.reader import InfrahubReader
-from ledger.plan.artifact.stored_operations import collect_removed
-from ledger.plan.artifact.writer import write_plan_artifact
-from ledger.plan.format.coverage import count_by_action, encode_coverage
-from ledger.plan.format.describe import format_object
-from ledger.plan.format.layout import COVERAGE_FILE, DESTINATION_SIDE, OPERATIONS_FILE, SOURCE_SIDE
-from ledger.plan.format.model import PlanManifest
-from ledger.plan.storage.files import write_durably
-from ledger.plan.storage.plan_table import write_plan_table
+from ledger.plan.coverage import count_by_action
+from ledger.plan.describe import format_object
+from ledger.plan.files import COVERAGE_FILE, DESTINATION_SIDE, OPERATIONS_FILE, SOURCE_SIDE, write_durably
+from ledger.plan.manifest import PlanHeader, PlanManifest
+from ledger.plan.model import collect_removed
+from ledger.plan.table import write_plan_table
+from ledger.plan.write import write_plan_artifact
 from producers.config.model import FULL_RESYNC_EVERY
 from producers.diff.planner import ComputedPlan
 from producers.diff.rejections import Rejections
@@ -145,21 +144,22 @@ class Run:
         self.reporter.report("saving the plan", 0, len(computed.operations))
         self._write_sidecars(mapping)
         action_counts = count_by_action(computed.coverage)
+        header = PlanHeader(
+            source=self.name,
+            destination_binding=self.reader.binding,
+            delete_operations_computed=computed.delete_operations_computed,
+            partial_updates=True,
+            rebind_rows=self.options.rebind_rows,
+            **manifest_fields,
+        )
         write_artifact = partial(
             write_plan_artifact,
             self.directory,
-            operations=computed.operations,
-            coverage_lines=encode_coverage(computed.coverage),
-            coverage_counts=action_counts,
-            rebind_rows=self.options.rebind_rows,
-            run_id=self.directory.name,
+            header,
+            computed.operations,
             created_at=self.clock(),
-            source=self.name,
-            binding=self.reader.binding,
-            delete_operations_computed=computed.delete_operations_computed,
-            partial_updates=True,
+            coverage=computed.coverage,
             claims=computed.claims,
-            **manifest_fields,
         )
         # A writer that plans again must be able to renew its lease meanwhile.
         manifest = await self.reporter.run_in_thread(write_artifact)

@@ -16,7 +16,7 @@ from typing import NoReturn
 from diffsync.enum import DiffSyncFlags
 
 from ledger.infrahub.cascades import read_graph_for_review
-from ledger.plan.format.coverage import Providers
+from ledger.plan.coverage import Providers
 from producers.config.loader import LoadedConfiguration
 from producers.config.model import IncrementalTable, SyncConfiguration
 from producers.config.settings import expand_variables

@@ -11,9 +11,10 @@ from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
 from ledger.infrahub.cascades import Link, iter_links
 from ledger.infrahub.nodes import NodeLookup, is_readable, list_peers
 from ledger.infrahub.objects import NodeReader, PeerPointer
-from ledger.plan.format.canonical import Identity, object_key
-from ledger.plan.format.coverage import CoverageLine
-from ledger.plan.format.model import PlanManifest, PlannedOperation, RemovedObject, is_placeholder
+from ledger.plan.canonical import Identity, object_key
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.manifest import PlanManifest
+from ledger.plan.model import PlannedOperation, RemovedObject, is_placeholder
 from ledger.store.ledger import Ledger
 from producers.revert.ownership import OwnershipHistory
 

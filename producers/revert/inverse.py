@@ -11,9 +11,9 @@ from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema
 from ledger.infrahub.cascades import Link, is_reference, iter_links
 from ledger.infrahub.nodes import is_readable
 from ledger.infrahub.objects import PeerPointer
-from ledger.plan.format.canonical import same_bytes
-from ledger.plan.format.coverage import FieldConflict
-from ledger.plan.format.model import NODE_ID, RemovedObject
+from ledger.plan.canonical import same_bytes
+from ledger.plan.coverage import FieldConflict
+from ledger.plan.model import NODE_ID, RemovedObject
 from ledger.plan.validation.normal_form import normal_form
 from producers.extract.mapping import NAMESPACE_FIELD
 from producers.extract.records import ObservedRecord

@@ -8,8 +8,8 @@ from typing import Any
 
 from ledger.infrahub.objects import PeerPointer
 from ledger.ownership.model import ObjectOwnership, Ownership
-from ledger.plan.format.canonical import same_bytes
-from ledger.plan.format.claims import Claim, ClaimChange, Restoration
+from ledger.plan.canonical import same_bytes
+from ledger.plan.claims import Claim, ClaimChange, Restoration
 from ledger.projections.ownership.documents import OBJECTS, Documents, MemoryStore, load_documents
 from ledger.projections.ownership.fold import fold_event
 from ledger.projections.ownership.progress import RUN_END_KINDS, Log

@@ -9,11 +9,11 @@ from ledger.core.schema import TEMPLATE_FIELD
 from ledger.infrahub.cascades import DeleteGraph, read_graph
 from ledger.infrahub.objects import PeerPointer
 from ledger.ownership.model import Ownership
-from ledger.plan.format.canonical import canonical_json_text
-from ledger.plan.format.claims import Claim, ClaimChange
-from ledger.plan.format.coverage import DELETE_BLOCKED, CoverageLine, FieldConflict, MappingEntry, Providers
-from ledger.plan.format.describe import format_object
-from ledger.plan.format.errors import DestinationIdentityCollisionError
+from ledger.plan.canonical import canonical_json_text
+from ledger.plan.claims import Claim, ClaimChange
+from ledger.plan.coverage import DELETE_BLOCKED, CoverageLine, FieldConflict, MappingEntry, Providers
+from ledger.plan.describe import format_object
+from ledger.plan.errors import DestinationIdentityCollisionError
 from producers.diff.delete_order import schedule_deletes
 from producers.diff.planner import ComputedPlan
 from producers.ownership.index import OwnershipIndex

@@ -11,15 +11,19 @@ from pydantic import ValidationError
 
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
-from ledger.plan.artifact.checksum import plan_checksum
-from ledger.plan.artifact.object_store import ObjectStore
-from ledger.plan.artifact.reader import PlanArtifact, parse_artifact, read_raw_artifact, require_applicable
-from ledger.plan.artifact.stored_operations import collect_removed
-from ledger.plan.format.errors import DeletesNotAllowedError, ManifestInvalidError
-from ledger.plan.format.layout import REPLAN, SOURCE_SIDE, short_repr
-from ledger.plan.format.manifest import decode_manifest, parse_manifest, require_canonical_manifest
-from ledger.plan.format.model import PlanManifest
-from ledger.plan.storage.files import resolve_inside
+from ledger.plan.describe import short_repr
+from ledger.plan.errors import REPLAN, DeletesNotAllowedError, InvalidPlanError
+from ledger.plan.files import SOURCE_SIDE, resolve_inside
+from ledger.plan.manifest import (
+    PlanManifest,
+    decode_manifest,
+    parse_manifest,
+    plan_checksum,
+    require_canonical_manifest,
+)
+from ledger.plan.model import collect_removed
+from ledger.plan.read import PlanArtifact, parse_artifact, read_raw_artifact, require_applicable
+from ledger.plan.remote import ObjectStore
 from producers.config.loader import load_configuration
 from producers.documents.reader import compute_digest, read_files
 from producers.errors import AlteredPlanError, ConfigurationChangedError, UnexpectedChecksumError
@@ -108,7 +112,7 @@ def _require_checksum(manifest: PlanManifest, expected_checksum: str | None) -> 
 def _require_unaltered(artifact: PlanArtifact) -> None:
     """Verify the manifest before using any of its values. The writer verifies it again (G1)."""
     require_canonical_manifest(artifact.raw.manifest_bytes, artifact.manifest_document)
-    computed = plan_checksum(artifact.manifest_document, artifact.raw.operations)
+    computed = plan_checksum(artifact.manifest_document, artifact.raw.operations_bytes)
     if computed != artifact.manifest.plan_checksum:
         raise AlteredPlanError(
             f"The plan of run {artifact.manifest.run_id} was modified after it was saved.",
@@ -136,7 +140,7 @@ def _report_invalid_fields(manifest: PlanManifest) -> Iterator[None]:
         yield
     except ValidationError as exc:
         fields = sorted({".".join(map(str, error["loc"])) for error in exc.errors(include_input=False)})
-        raise ManifestInvalidError(
+        raise InvalidPlanError(
             f"The plan cannot be committed because these fields are invalid: {', '.join(fields)}.",
             checked=f"the commit of plan {manifest.plan_checksum}",
             expected="names of letters, digits, '.', '_' and '-', and valid UTF-8 text",
@@ -159,7 +163,7 @@ def _load_run_record(run_dir: Path, configuration: Path | None) -> RunRecord:
 
 def _get_planned_binding(manifest: PlanManifest) -> DestinationBinding:
     if manifest.destination_binding is None:
-        raise ManifestInvalidError(
+        raise InvalidPlanError(
             f"The plan of run {manifest.run_id} does not record a destination.",
             checked=f"the destination of run {manifest.run_id}",
             expected="a destination_binding in the manifest",

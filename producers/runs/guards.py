@@ -6,7 +6,7 @@ from collections.abc import Container, Iterable, Mapping
 from pathlib import PurePosixPath
 
 from ledger.core.errors import Finding
-from ledger.plan.format.model import SourceSnapshotRecord
+from ledger.plan.manifest import SourceSnapshotRecord
 from producers.errors import PlanRefusedError, RowCountDropError
 
 MINIMUM_SHARE = 0.5

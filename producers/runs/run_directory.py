@@ -23,9 +23,9 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from ledger.core.errors import ConfigurationError, Finding
 from ledger.events.commit import LedgerPosition
-from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.errors import PlanArtifactUnreadableError
-from ledger.plan.storage.files import read_regular, write_durably
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.errors import PlanArtifactUnreadableError
+from ledger.plan.files import read_regular, write_durably
 from producers.errors import RunDirectoryError, SyncBusyError
 
 CACHE_VARIABLE = "INFRAHUB_SYNC_CACHE_DIR"

@@ -6,8 +6,8 @@ import hashlib
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from ledger.plan.format.config_version import config_version
-from ledger.plan.format.model import PlanManifest
+from ledger.plan.canonical import config_version
+from ledger.plan.manifest import PlanManifest
 from producers.config.model import SyncConfiguration
 from producers.config.settings import find_secret_settings, list_secrets
 

@@ -6,17 +6,17 @@ infinities are passed on, so that the planner can report their kind and field.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator, Mapping
 from typing import IO, Any
 
-from ledger.plan.format.decode import MAX_LINE_BYTES, decode_json
-from ledger.plan.format.errors import JsonDocumentError
 from producers.errors import SourceUnreadableError
 from producers.sources.files import FileSource
 
 MAX_LISTED_LINES = 100
 """Number of invalid lines that one error lists."""
 
+MAX_LINE_BYTES = 16 * 1024 * 1024
 _CHUNK_SIZE = 1 << 20
 _EXPECTED = "one JSON object in UTF-8"
 
@@ -98,15 +98,29 @@ def _read_lines(file: IO[bytes]) -> Iterator[bytes]:
             line = file.readline(_CHUNK_SIZE) or b"\n"
 
 
+def _build_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    row = dict(pairs)
+    if len(row) != len(pairs):
+        raise ValueError("repeated key")
+    return row
+
+
 def _parse_row(line: bytes, position: str) -> Mapping[str, Any]:
     if len(line.rstrip(b"\n")) > MAX_LINE_BYTES:
         raise _invalid_line_error(position, f"more than {MAX_LINE_BYTES:,} bytes")
     if not line.strip():
         raise _invalid_line_error(position, "a blank line")
     try:
-        value = decode_json(line, label=position, any_values=True)
-    except JsonDocumentError as exc:
-        raise _invalid_line_error(position, exc.found) from exc
+        # NaN and text that a plan cannot store are accepted here, and reported later with their field.
+        value = json.loads(line.decode("utf-8"), object_pairs_hook=_build_object)
+    except json.JSONDecodeError as exc:
+        raise _invalid_line_error(position, f"invalid JSON at column {exc.colno}") from None
+    except UnicodeDecodeError:
+        raise _invalid_line_error(position, "bytes that are not UTF-8") from None
+    except RecursionError:
+        raise _invalid_line_error(position, "too many levels of nesting") from None
+    except ValueError:
+        raise _invalid_line_error(position, "a repeated key or a number with too many digits") from None
     if not isinstance(value, dict):
         raise _invalid_line_error(position, f"a {type(value).__name__}")
     return value

@@ -11,8 +11,6 @@ import pytest
 import structlog
 
 from ledger.core.binding import DestinationBinding
-from ledger.plan.artifact import verify
-from ledger.plan.storage.snapshot_process import digest_in_process
 from scripts.servers.kafka_broker import KafkaCluster, broker_jars
 from tests.e2e.live.infrahub import LiveBranch, LiveInfrahub, get_live_infrahub
 from tests.support.servers.postgres import PostgresServer
@@ -136,17 +134,3 @@ def live_branch(live_infrahub: LiveInfrahub) -> Iterator[LiveBranch]:
     branch = live_infrahub.new_branch()
     yield branch
     branch.discard()
-
-
-@pytest.fixture
-def in_process_digests(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Digest snapshots without a subprocess, for tests that verify hundreds of times."""
-    monkeypatch.setattr(verify, "digest_snapshots", lambda paths: [digest_in_process(path) for path in paths])
-
-
-@pytest.fixture(autouse=True)
-def _limit_digest_processes(request: pytest.FixtureRequest) -> None:
-    """Save a process start per plan in the suites that are not about hostile or damaged snapshots."""
-    suites = ("integration", "unit/consumers", "unit/producers", "unit/review", "unit/simulation")
-    if request.node.nodeid.removeprefix("tests/").startswith(suites):
-        request.getfixturevalue("in_process_digests")

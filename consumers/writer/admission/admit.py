@@ -29,16 +29,11 @@ from ledger.events.catalog import DEFAULT_MAX_DELETES, ApprovalRequested
 from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.destination import OpenDestination
 from ledger.infrahub.write_surface import PlannedWriteDestination
-from ledger.plan.artifact.reader import (
-    ObservedValues,
-    PlanArtifact,
-    RawPlanArtifact,
-    read_raw_artifact,
-    require_plan_directory,
-)
-from ledger.plan.format.errors import PathOutsideRunError, PlanArtifactError
-from ledger.plan.format.model import PlanManifest, PlannedOperation
-from ledger.plan.storage.files import require_inside, resolve_inside
+from ledger.plan.errors import InvalidPlanError, PlanArtifactError
+from ledger.plan.files import require_inside, resolve_inside
+from ledger.plan.manifest import PlanManifest
+from ledger.plan.model import PlannedOperation
+from ledger.plan.read import ObservedValues, PlanArtifact, RawPlanArtifact, read_raw_artifact, require_plan_directory
 from ledger.plan.validation.validate import find_unsent_nulls
 
 
@@ -86,7 +81,7 @@ def validate_location(artifact: str) -> None:
         raise _location_error("a URL")
     try:
         require_inside(artifact)
-    except PathOutsideRunError as exc:
+    except InvalidPlanError as exc:
         raise _location_error(exc.found) from exc
 
 

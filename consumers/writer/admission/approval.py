@@ -22,8 +22,8 @@ from ledger.events.approval_policy import ApprovalPolicy
 from ledger.events.catalog import ApprovalRequested, PlanSuperseded
 from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.objects import NodeReader
-from ledger.plan.artifact.reader import PlanArtifact
-from ledger.plan.format.describe import SecretFields, format_object
+from ledger.plan.describe import SecretFields, format_object
+from ledger.plan.read import PlanArtifact
 
 
 @dataclass(frozen=True, slots=True)

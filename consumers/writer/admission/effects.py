@@ -16,11 +16,10 @@ from consumers.writer.history import RunHistory
 from ledger.core.schema import DestinationSchema
 from ledger.infrahub.nodes import READ_BATCH_SIZE, NodeKey, NodeLookup, get_pointers, iter_batches, list_peers
 from ledger.infrahub.objects import NodeReader, PeerPointer
-from ledger.plan.artifact.reader import ObservedValues
-from ledger.plan.artifact.stored_operations import collect_removed
-from ledger.plan.format.canonical import Identity, object_key
-from ledger.plan.format.describe import is_reference
-from ledger.plan.format.model import PlannedOperation, RelationshipReference, RemovedObject
+from ledger.plan.canonical import Identity, object_key
+from ledger.plan.describe import is_reference
+from ledger.plan.model import PlannedOperation, RelationshipReference, RemovedObject, collect_removed
+from ledger.plan.read import ObservedValues
 
 End = tuple[str, str]
 """A node and one of its fields. A node that does not exist yet has the id of the operation that creates it."""

@@ -15,11 +15,11 @@ from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.schema import DestinationSchema, Relationship
 from ledger.infrahub.objects import NodeReader, PeerPointer
 from ledger.ownership.model import ObjectOwnership, Ownership
-from ledger.plan.artifact.reader import PlanArtifact
-from ledger.plan.format.canonical import same_bytes
-from ledger.plan.format.claims import ClaimChange
-from ledger.plan.format.coverage import CoverageLine
-from ledger.plan.format.describe import SecretFields, format_field, format_object
+from ledger.plan.canonical import same_bytes
+from ledger.plan.claims import ClaimChange
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.describe import SecretFields, format_field, format_object
+from ledger.plan.read import PlanArtifact
 from ledger.plan.validation.normal_form import normal_form
 
 _CACHED_OBJECTS = 1_024

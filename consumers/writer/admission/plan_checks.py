@@ -14,22 +14,18 @@ from consumers.writer.errors import (
     CommitContradictsManifestError,
     CommittedChecksumMismatchError,
     DestinationBindingMismatchError,
-    OperationCountError,
 )
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import DEFAULT_MAX_DELETES
 from ledger.events.commit import PlanCommit, Policy
-from ledger.plan.artifact.claims import verify_claims
-from ledger.plan.artifact.coverage import verify_coverage
-from ledger.plan.artifact.reader import PlanArtifact, RawPlanArtifact, parse_artifact, require_applicable
-from ledger.plan.artifact.stored_operations import collect_removed, iter_operation_ids
-from ledger.plan.artifact.verify import verify_plan
-from ledger.plan.format.duplicates import find_duplicates, new_uint64_array
-from ledger.plan.format.errors import DeletesNotAllowedError, PlanArtifactError
-from ledger.plan.format.model import PlanManifest
+from ledger.plan.errors import DeletesNotAllowedError
+from ledger.plan.manifest import PlanManifest
+from ledger.plan.model import collect_removed
+from ledger.plan.read import PlanArtifact, RawPlanArtifact, require_applicable
 from ledger.plan.validation.validate import validate_operations
+from ledger.plan.verify import check_plan
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,28 +52,18 @@ class PlanChecks:
             All findings, and the parsed plan or None if it cannot be parsed.
         """
         findings = self._check_digest(raw)
-        failures = verify_plan(
-            artifact=raw,
+        artifact, problems = check_plan(
+            raw,
             run_id=self.commit.run_id,
             config_version=self.commit.config_version,
             write_surface_missing_on=write_surface_missing_on,
         )
-        findings += [failure.to_finding() for failure in failures]
-        try:
-            artifact = parse_artifact(raw)
-        except PlanArtifactError as exc:
-            # Do not repeat what verification has already reported (P105).
-            known = {finding.code for finding in findings}
-            if not failures or any(finding.code not in known for finding in exc.findings):
-                findings += exc.findings
+        findings += problems
+        if artifact is None:
             return findings, None
         findings += collect_findings(self._check_artifact(artifact))
         findings += collect_findings(list(self._check_deletes(artifact)))
         findings += validate_operations(artifact.operations, schema)
-        if raw.coverage is not None and artifact.manifest.coverage is not None:
-            findings += verify_coverage(raw.coverage, artifact.operations)
-        if raw.claims is not None and (invalid := verify_claims(raw.claims)):
-            return findings + invalid, None
         return findings, artifact
 
     def _check_digest(self, raw: RawPlanArtifact) -> list[Finding]:
@@ -101,7 +87,6 @@ class PlanChecks:
         errors += self._check_checksum(artifact.manifest)
         errors += self._check_commit_fields(artifact)
         errors += self._check_binding(artifact.manifest)
-        errors += _check_operation_ids(artifact)
         return errors
 
     def _check_deletes(self, artifact: PlanArtifact) -> Iterator[ApplyLedgerError]:
@@ -169,24 +154,6 @@ class PlanChecks:
                 next_action="create a plan for this destination, or commit with --allow-destination-change",
             )
         ]
-
-
-def _check_operation_ids(artifact: PlanArtifact) -> list[ApplyLedgerError]:
-    """Check that operation ids are unique and match the manifest's count, so that outcomes add up (P147)."""
-    numbers = new_uint64_array()
-    numbers.extend(int(name[3:], 16) for name in iter_operation_ids(artifact.operations))
-    duplicates = sorted(f"op_{number:016x}" for number in find_duplicates(numbers))
-    if not duplicates and len(artifact.operations) == artifact.manifest.operations_count:
-        return []
-    return [
-        OperationCountError(
-            "The plan repeats an operation id or has a different number of operations than its manifest.",
-            checked="the identifiers of the plan's operations",
-            expected=f"{artifact.manifest.operations_count} operations, each identifier once",
-            found=f"{len(artifact.operations)} operations, duplicates: {', '.join(duplicates[:10]) or 'none'}",
-            next_action="create a new plan",
-        )
-    ]
 
 
 def collect_findings(errors: Sequence[ApplyLedgerError]) -> list[Finding]:

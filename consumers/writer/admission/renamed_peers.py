@@ -12,9 +12,9 @@ from ledger.core.errors import Finding
 from ledger.infrahub.destination import OpenDestination
 from ledger.infrahub.nodes import NodeKey, NodeLookup
 from ledger.ownership.model import ObjectOwnership
-from ledger.plan.format.canonical import object_key
-from ledger.plan.format.describe import SecretFields, format_object, is_reference
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.canonical import object_key
+from ledger.plan.describe import SecretFields, format_object, is_reference
+from ledger.plan.model import PlannedOperation
 
 
 async def check_renamed_peers(

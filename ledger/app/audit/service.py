@@ -43,7 +43,7 @@ from ledger.audit.verification.verify import is_normalised
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.events.catalog import StoredEvent
-from ledger.plan.format.canonical import object_key
+from ledger.plan.canonical import object_key
 from ledger.projections.errors import ProjectionDriftedError
 from ledger.store.projection_rebuild import rebuild
 from ledger.store.projections import ProjectionStore

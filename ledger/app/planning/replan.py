@@ -14,7 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from tempfile import TemporaryDirectory, gettempdir
 
 from consumers.freshness.errors import FreshnessUnavailableError
 from ledger.app.context import Context, build_infrahub_settings, get_schema_cache, open_infrahub_connector
@@ -26,10 +26,9 @@ from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import PlanCommit
 from ledger.infrahub.errors import DestinationUnavailableError
 from ledger.infrahub.reader import open_reader
-from ledger.plan.artifact.reader import PlanArtifact, parse_artifact, read_raw_artifact
-from ledger.plan.format.model import PlannedOperation
-from ledger.plan.storage.files import resolve_inside
-from ledger.plan.storage.private_copy import get_temp_folder
+from ledger.plan.files import resolve_inside
+from ledger.plan.model import PlannedOperation
+from ledger.plan.read import PlanArtifact, parse_artifact, read_raw_artifact
 from ledger.store.errors import StoreError
 from producers.config.loader import LoadedConfiguration, load_configuration
 from producers.documents.reader import DocumentFile, compute_digest, read_files
@@ -126,7 +125,7 @@ class SourceReplanner:
                 make = partial(make_plan, loaded, infrahub=connector)
             else:
                 make = partial(plan_document, *loaded, name=name, tenant_relationship=destination.tenant_relationship)
-            with TemporaryDirectory(prefix="replan-", dir=get_temp_folder()) as root:
+            with TemporaryDirectory(prefix="replan-", dir=gettempdir()) as root:
                 planned = await make(PlanRequest(reader, Path(root), options, state))
                 return await asyncio.to_thread(_read_operations, planned.run_dir)
 

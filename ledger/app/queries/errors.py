@@ -9,7 +9,7 @@ from ledger.audit.model import errors as audit
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError
 from ledger.core.exit_codes import ExitCode
 from ledger.infrahub.errors import DestinationReadError
-from ledger.plan.format.errors import UnserializablePayloadValueError
+from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.store import errors as store
 
 

@@ -9,7 +9,7 @@ from pydantic import BaseModel, ConfigDict, Field
 from pydantic.json_schema import SkipJsonSchema
 
 from ledger.core.binding import DestinationBinding
-from ledger.plan.format.model import RemovedObject
+from ledger.plan.model import RemovedObject
 from ledger.projections.binding_status import LifecycleEvent
 from ledger.projections.runs import Attempt
 

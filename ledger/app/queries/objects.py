@@ -18,8 +18,8 @@ from ledger.audit.history.objects import get_outcome_name
 from ledger.audit.model.records import get_text, try_parse_object
 from ledger.core.errors import NotFoundError
 from ledger.events.commit import format_utc
-from ledger.plan.format.asserted import parse_cascade
-from ledger.plan.format.canonical import object_key
+from ledger.plan.canonical import object_key
+from ledger.plan.records import parse_cascade
 from ledger.store.records import BindingRow, ObjectOutcome, RecentOutcome
 
 MAX_ITEMS = 20

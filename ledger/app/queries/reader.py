@@ -27,7 +27,7 @@ from ledger.audit.history.before_images import find_coverage
 from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import BODIES, StoredEvent
 from ledger.metrics.ledger_state import LedgerStateMetrics
-from ledger.plan.format.asserted import observed_values
+from ledger.plan.records import observed_values
 from ledger.store.ledger import ApiLedger
 from ledger.store.pages import CommittedRun, PageKey
 from ledger.store.projections import ProjectionStore

@@ -12,7 +12,7 @@ from ledger.app.queries import models, run_models
 from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import StoredEvent
 from ledger.events.commit import format_utc
-from ledger.plan.format.asserted import parse_cascade
+from ledger.plan.records import parse_cascade
 from ledger.projections.binding_status import BindingStatus
 from ledger.store.pages import CommandBacklog, CommandRow, OperationRow, RefusedMessage
 from ledger.store.records import BindingRow

@@ -20,7 +20,7 @@ from ledger.audit.model.errors import InvalidAuditFileError
 from ledger.audit.model.records import try_parse_json
 from ledger.events.catalog import CheckpointPublished
 from ledger.events.commit import format_utc
-from ledger.plan.format.canonical import canonical_json_text
+from ledger.plan.canonical import canonical_json_text
 
 _ORIGIN = "apply-ledger/chain/v1 "
 _HEAD = "head "

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from ledger.audit.checkpoints.signed_note import SigningKey, VerifyingKey, parse_verifying_key, validate_key_name
 from ledger.audit.model.errors import AlreadyExistsError, CannotSignError, KeyUnreadableError
-from ledger.plan.storage.files import sync_directory, translate_write_errors, write_durably
+from ledger.plan.files import sync_directory, translate_write_errors, write_durably
 
 _PRIVATE, _PUBLIC = ".key", ".pub"
 _MAX_KEY_BYTES = 16 * 1024

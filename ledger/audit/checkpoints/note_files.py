@@ -14,8 +14,8 @@ from ledger.audit.checkpoints.publish import PublishedCheckpoint, publish_checkp
 from ledger.audit.checkpoints.signed_note import MAX_NOTE_BYTES, SigningKey, VerifyingKey
 from ledger.audit.checkpoints.verifier import TrustedCheckpoint
 from ledger.audit.model.errors import CheckpointRefusedError, InvalidAuditFileError
-from ledger.plan.format.errors import PlanAlreadyWrittenError
-from ledger.plan.storage.files import translate_write_errors, write_durably
+from ledger.core.errors import ConflictError
+from ledger.plan.files import translate_write_errors, write_durably
 from ledger.store.ledger import Ledger
 from ledger.store.records import BindingRow
 
@@ -81,7 +81,7 @@ def write_note(folder: Path, published: PublishedCheckpoint) -> Path:
     path, data = directory / f"{published.position:012}.note", published.note.encode()
     try:
         write_durably(path, data, replace=False)
-    except PlanAlreadyWrittenError:
+    except ConflictError:
         existing = _read(path)
         if existing == data:
             return path

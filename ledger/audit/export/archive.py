@@ -12,7 +12,7 @@ from pathlib import Path
 
 from ledger.audit.checkpoints.note_files import format_folder_name
 from ledger.audit.export.layout import MANIFEST, list_files
-from ledger.plan.storage.files import translate_write_errors
+from ledger.plan.files import translate_write_errors
 from ledger.store.records import BindingRow
 
 CHUNK_SIZE = 256 * 1024

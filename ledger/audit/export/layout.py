@@ -14,9 +14,9 @@ from typing import Literal
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from ledger.audit.model.errors import InvalidAuditFileError
-from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.model import Sha256Hex
-from ledger.plan.storage.files import write_durably
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.files import write_durably
+from ledger.plan.model import Sha256Hex
 
 MANIFEST = "manifest.json"
 EVENTS_TABLE = "events.parquet"

@@ -14,7 +14,7 @@ from ledger.audit.export.reader import ExportedLedger
 from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import PlanRefused, StoredEvent
 from ledger.events.commit import format_utc
-from ledger.plan.format.canonical import canonical_json_text
+from ledger.plan.canonical import canonical_json_text
 
 _COMMIT_KEYS = ("source", "actor", "reason", "committed_at", "commit_id", "operations_count", "plan_checksum")
 COMMIT_COLUMNS = ("run_id", "committed_position", "commit", *_COMMIT_KEYS, "artifact_digest")

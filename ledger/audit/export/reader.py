@@ -23,8 +23,8 @@ from ledger.audit.export.tables import OPERATION_ROW_GROUP_SIZE, compute_object_
 from ledger.audit.model.records import try_parse_object
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import StoredEvent
-from ledger.plan.storage.files import read_regular
-from ledger.plan.storage.plan_table import iter_file_lines
+from ledger.plan.files import read_regular
+from ledger.plan.table import iter_file_lines
 from ledger.store.checkpoints import CheckpointEvent
 from ledger.store.records import BindingRow, CommitRow, StoredArtifact, StoredOperation, StoredPlan
 

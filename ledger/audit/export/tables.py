@@ -11,9 +11,9 @@ from ledger.audit.export import layout
 from ledger.audit.export.columns import EVENTS, OPERATIONS, to_int64
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.catalog import StoredEvent
-from ledger.plan.format.asserted import encode_old_and_new, join_coverage
-from ledger.plan.format.canonical import canonical_json_text, object_key
-from ledger.plan.storage.plan_table import iter_file_lines, write_table
+from ledger.plan.canonical import canonical_json_text, object_key
+from ledger.plan.records import encode_old_and_new, join_coverage
+from ledger.plan.table import iter_file_lines, write_table
 
 OPERATION_ROW_GROUP_SIZE = 50_000
 

@@ -30,7 +30,7 @@ from ledger.audit.model.source import Progress
 from ledger.audit.verification.verify import verify_binding
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
-from ledger.plan.storage.plan_table import PLAN_COLUMNS, PLAN_TABLE, ROW_GROUP_SIZE, iter_file_lines, iter_plan_rows
+from ledger.plan.table import PLAN_COLUMNS, PLAN_TABLE, ROW_GROUP_SIZE, iter_file_lines, iter_plan_rows
 
 _EXPORT_AGAIN = "keep these files, export the ledger again, and run `apply-ledger verify --export NEW --against OLD`"
 

@@ -33,8 +33,8 @@ from ledger.audit.model.records import event_to_dict, try_parse_object
 from ledger.audit.model.source import Progress
 from ledger.events.catalog import StoredEvent
 from ledger.events.commit import format_utc
-from ledger.plan.storage.files import DurableFile, translate_write_errors, write_durably
-from ledger.plan.storage.plan_table import write_plan_table, write_table
+from ledger.plan.files import DurableFile, translate_write_errors, write_durably
+from ledger.plan.table import write_plan_table, write_table
 from ledger.store.ledger import Ledger
 from ledger.store.records import BindingRow
 

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from ledger.audit.model.records import get_text, try_parse_object
-from ledger.plan.format.asserted import get_sort_key
+from ledger.plan.records import get_sort_key
 from ledger.store.ledger import Ledger
 
 

@@ -12,8 +12,8 @@ from ledger.audit.model.errors import NeverWrittenError
 from ledger.audit.model.records import try_parse_object
 from ledger.core.errors import UsageError
 from ledger.core.text import with_close_match
-from ledger.plan.format.canonical import object_key
-from ledger.plan.format.describe import format_identity, format_object, is_reference
+from ledger.plan.canonical import object_key
+from ledger.plan.describe import format_identity, format_object, is_reference
 from ledger.store.ledger import Ledger
 from ledger.store.records import BindingRow
 

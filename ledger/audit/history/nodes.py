@@ -16,8 +16,8 @@ from ledger.audit.history.before_images import find_coverage
 from ledger.audit.model.records import get_text, try_parse_json, try_parse_object
 from ledger.events.commit import format_utc
 from ledger.ownership.model import ObjectOwnership
-from ledger.plan.format.asserted import parse_cascade
-from ledger.plan.format.canonical import object_key
+from ledger.plan.canonical import object_key
+from ledger.plan.records import parse_cascade
 from ledger.store.ledger import Ledger
 from ledger.store.records import ObjectOutcome
 

@@ -21,10 +21,10 @@ from ledger.audit.history.outcomes import find_relationships, get_written_fields
 from ledger.audit.model.errors import NeverWrittenError
 from ledger.audit.model.records import get_text, try_parse_json, try_parse_object
 from ledger.events.commit import format_utc
-from ledger.plan.format.asserted import get_removed_fields, observed_values, parse_cascade
-from ledger.plan.format.canonical import object_key
-from ledger.plan.format.describe import format_object, format_value
-from ledger.plan.format.model import RemovedObject
+from ledger.plan.canonical import object_key
+from ledger.plan.describe import format_object, format_value
+from ledger.plan.model import RemovedObject
+from ledger.plan.records import get_removed_fields, observed_values, parse_cascade
 from ledger.store.ledger import Ledger
 from ledger.store.records import BindingRow, ObjectOutcome, Resumption
 

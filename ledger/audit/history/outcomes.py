@@ -10,7 +10,7 @@ from ledger.audit.model.errors import StoredPlanMissingError
 from ledger.audit.model.records import get_text, try_parse_json
 from ledger.audit.model.source import Progress
 from ledger.events.commit import format_utc
-from ledger.plan.format.asserted import asserted_fields
+from ledger.plan.records import asserted_fields
 from ledger.store.ledger import Ledger
 from ledger.store.records import BindingRow, OutcomeRow
 

@@ -21,9 +21,9 @@ from ledger.audit.history.outcomes import (
 from ledger.audit.history.spill import NodeSpill
 from ledger.audit.model.records import get_text, try_parse_json, try_parse_object
 from ledger.audit.model.source import Progress
-from ledger.plan.format import canonical
-from ledger.plan.format.asserted import parse_cascade
-from ledger.plan.format.canonical import same_bytes
+from ledger.plan import canonical
+from ledger.plan.canonical import same_bytes
+from ledger.plan.records import parse_cascade
 from ledger.store.ledger import Ledger
 from ledger.store.records import BindingRow
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from ledger.events.catalog import StoredEvent
 from ledger.events.commit import format_utc
-from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.canonical import canonical_json_bytes
 
 
 def try_parse_json(data: bytes) -> Any:

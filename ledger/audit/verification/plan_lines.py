@@ -16,7 +16,7 @@ from typing import Any
 from ledger.audit.model.records import try_parse_json
 from ledger.audit.model.source import AuditSource, HashedSource
 from ledger.events.catalog import StoredEvent
-from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.canonical import canonical_json_bytes
 
 _APPLIED, _SKIPPED = b"a", b"s"
 _ID_SIZE = 19

@@ -18,7 +18,7 @@ from ledger.audit.model.source import AuditSource
 from ledger.audit.verification.plan_lines import PlanDigest, derive_columns, iter_plan_pages
 from ledger.audit.verification.run_traces import RunTrace
 from ledger.events.catalog import OUTCOME_KINDS, StoredEvent
-from ledger.plan.artifact.checksum import encode_checksum_body
+from ledger.plan.manifest import encode_checksum_body
 from ledger.store.ledger import Ledger
 from ledger.store.records import StoredArtifact, StoredOperation, StoredPlan
 

@@ -12,8 +12,8 @@ from ledger.audit.model.source import AuditSource
 from ledger.audit.verification.plans import RunAudit
 from ledger.audit.verification.run_traces import CommitSummary, RunTrace
 from ledger.events.approval_policy import ApprovalPolicy, ApprovalRules
-from ledger.plan.format.claims import ClaimChange
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.claims import ClaimChange
+from ledger.plan.model import PlannedOperation
 from ledger.projections.ownership.progress import iter_records
 from ledger.store.records import BindingRow
 

@@ -12,7 +12,7 @@ from ledger.audit.verification.plan_lines import OutcomeDigest
 from ledger.events.approval_policy import ApprovalPolicy
 from ledger.events.catalog import BODIES, OUTCOME_KINDS, PlanCommitted, PlanRefused, StoredEvent, Truncation
 from ledger.events.commit import Policy
-from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.canonical import canonical_json_bytes
 
 
 @dataclass(frozen=True, slots=True)

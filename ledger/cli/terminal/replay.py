@@ -7,7 +7,7 @@ from typing import Any
 
 from ledger.cli.output import OutputFormat, format_timestamp, stderr, write_rows
 from ledger.core.text import escape_text
-from ledger.plan.format.describe import format_name
+from ledger.plan.describe import format_name
 
 _COLUMNS = {
     "events": (

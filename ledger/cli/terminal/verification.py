@@ -29,8 +29,8 @@ from ledger.cli.output import (
     write_rows,
 )
 from ledger.core.errors import Finding
-from ledger.plan.format.asserted import parse_cascade
-from ledger.plan.format.describe import format_object, format_value
+from ledger.plan.describe import format_object, format_value
+from ledger.plan.records import parse_cascade
 
 _STATUS_LABELS = {
     Status.PASSED: ("passed", "green"),

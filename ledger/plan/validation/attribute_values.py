@@ -14,8 +14,8 @@ from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from ledger.core.schema import BOOLEAN_KINDS, NUMBER_KINDS, Attribute
-from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.describe import format_value
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.describe import format_value
 from ledger.plan.validation.keying import is_pool_request
 from ledger.plan.validation.normal_form import normalise_float, normalise_text
 

@@ -14,17 +14,16 @@ Key parts are compared as Infrahub compares them:
 from __future__ import annotations
 
 import unicodedata
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal
 
 from ledger.core.schema import TEMPLATE_FIELD, Attribute, DestinationSchema, KeyPath, Kind
-from ledger.plan.format.canonical import canonical_json_bytes, canonical_json_text, identity_bytes
-from ledger.plan.format.describe import SecretFields, format_object, is_reference
-from ledger.plan.format.duplicates import find_duplicates, new_uint64_array
-from ledger.plan.format.errors import DestinationIdentityCollisionError
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.canonical import canonical_json_bytes, canonical_json_text, identity_bytes
+from ledger.plan.describe import SecretFields, format_object, is_reference
+from ledger.plan.errors import DestinationIdentityCollisionError
+from ledger.plan.model import PlannedOperation
 from ledger.plan.validation.normal_form import normal_form, normalise_peer_identity
 
 Origin = Literal["create", "update", "unchanged", "destination"]
@@ -340,8 +339,8 @@ class CollisionSearch:
     def __init__(self, schema: DestinationSchema) -> None:
         self._schema = schema
         self._index = CollisionIndex(schema)
-        self._create_hashes = new_uint64_array()
-        self._other_hashes = new_uint64_array()
+        self._create_hashes: list[int] = []
+        self._other_hashes: list[int] = []
 
     def add(self, operation: PlannedOperation) -> None:
         """Record the key hashes of an operation."""
@@ -371,4 +370,5 @@ class CollisionSearch:
 
     def _find_shared_hashes(self) -> set[int]:
         """Return the hashes that a create shares with any other operation."""
-        return find_duplicates(self._create_hashes + self._other_hashes).intersection(self._create_hashes)
+        counts = Counter(self._create_hashes + self._other_hashes)
+        return {key for key in self._create_hashes if counts[key] > 1}

@@ -13,9 +13,9 @@ from collections.abc import Container, Sequence
 from typing import Any
 
 from ledger.core.schema import DestinationSchema, KeyPath, Kind, parse_key_path
-from ledger.plan.format.describe import SecretFields, format_object
-from ledger.plan.format.errors import UnaccountedIdentityComponentError, UnkeyedCreateRefusedError
-from ledger.plan.format.model import NODE_ID, PlannedOperation, RelationshipReference, is_placeholder
+from ledger.plan.describe import SecretFields, format_object
+from ledger.plan.errors import UnaccountedIdentityComponentError, UnkeyedCreateRefusedError
+from ledger.plan.model import NODE_ID, PlannedOperation, RelationshipReference, is_placeholder
 
 Key = tuple[KeyPath, ...]
 

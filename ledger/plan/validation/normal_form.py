@@ -20,8 +20,8 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from ledger.core.schema import NUMBER_KINDS, Attribute, DestinationSchema
-from ledger.plan.format.canonical import Identity, canonical_identity, canonical_value
-from ledger.plan.format.describe import is_reference
+from ledger.plan.canonical import Identity, canonical_identity, canonical_value
+from ledger.plan.describe import is_reference
 
 _MAX_EXACT_FLOAT = 2**53
 

@@ -11,9 +11,8 @@ from typing import Final
 
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.schema import DestinationSchema, Kind
-from ledger.plan.artifact.steps import group_steps, merge_steps
-from ledger.plan.format.errors import TooManyFindingsError
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.errors import PlanArtifactError
+from ledger.plan.model import PlannedOperation, group_steps, merge_steps
 from ledger.plan.validation.collision import CollisionSearch
 from ledger.plan.validation.keying import check_create_key, check_key_coverage, check_key_values
 from ledger.plan.validation.values import check_operation_values, require_known_kind
@@ -53,7 +52,7 @@ def validate_operations(
 def _report_omitted(problems: int, colliding: int) -> list[Finding]:
     if not problems and not colliding:
         return []
-    error = TooManyFindingsError(
+    error = PlanArtifactError(
         "The plan has more problems than can be listed.",
         checked="all operations of the plan",
         expected="no problems",

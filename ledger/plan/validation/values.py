@@ -11,14 +11,9 @@ from typing import Any
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import Attribute, DestinationSchema, Kind, Relationship
-from ledger.plan.format.describe import SecretFields, format_object, format_value, is_reference, quote_name
-from ledger.plan.format.errors import (
-    NullRelationshipValueError,
-    ReservedNameError,
-    SchemaMismatchError,
-    SecretValueRefusedError,
-)
-from ledger.plan.format.model import PlannedOperation, RelationshipReference
+from ledger.plan.describe import SecretFields, format_object, format_value, is_reference, quote_name
+from ledger.plan.errors import NullRelationshipValueError, SchemaMismatchError, SecretValueRefusedError
+from ledger.plan.model import PlannedOperation, RelationshipReference
 from ledger.plan.validation.attribute_values import check_value
 
 _RESERVED_FIELDS = {"get": ("create", "update"), "items": ("update",), "keys": ("update",)}
@@ -72,7 +67,7 @@ def check_operation_values(
 def _check_reserved_names(subject: _Subject) -> list[ApplyLedgerError]:
     action = subject.operation.action
     return [
-        ReservedNameError(
+        SchemaMismatchError(
             f"Infrahub cannot {action} {subject.kind.kind} objects because the schema has {reason}.",
             checked=str(subject),
             expected=f"a kind that Infrahub can {action}",

@@ -10,7 +10,7 @@ from pydantic import BaseModel, Field, ValidationError
 
 from ledger.events.precedence import Precedence
 from ledger.ownership.model import ObjectOwnership
-from ledger.plan.format.canonical import canonical_json_text
+from ledger.plan.canonical import canonical_json_text
 from ledger.projections.errors import UnreadableDocumentError
 
 M = TypeVar("M", bound=BaseModel)

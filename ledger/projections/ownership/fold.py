@@ -18,10 +18,10 @@ from pydantic import BaseModel, Field
 from ledger.events.catalog import OwnershipTransferred, PolicyChanged, StoredEvent
 from ledger.events.precedence import Precedence
 from ledger.ownership.model import ObjectOwnership
-from ledger.plan.format.canonical import canonical_json_bytes, same_bytes
-from ledger.plan.format.claims import Claim, ClaimChange
-from ledger.plan.format.coverage import Difference
-from ledger.plan.format.model import NODE_ID, get_node_id, is_placeholder
+from ledger.plan.canonical import canonical_json_bytes, same_bytes
+from ledger.plan.claims import Claim, ClaimChange
+from ledger.plan.coverage import Difference
+from ledger.plan.model import NODE_ID, get_node_id, is_placeholder
 from ledger.projections.fold import Projection, is_recognised, parse_body
 from ledger.projections.ownership.documents import (
     CONFLICTS,

@@ -11,9 +11,9 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 from pydantic import BaseModel, Field, ValidationError
 
 from ledger.events.catalog import TERMINAL_KINDS, UNAPPROVED_KINDS, OperationApplied, RunStarted, StoredEvent
-from ledger.plan.format.asserted import asserted_fields
-from ledger.plan.format.claims import Claim, ClaimChange
-from ledger.plan.format.model import RemovedObject
+from ledger.plan.claims import Claim, ClaimChange
+from ledger.plan.model import RemovedObject
+from ledger.plan.records import asserted_fields
 from ledger.projections.fold import is_recognised, parse_body
 
 BATCH_SIZE = 1000

@@ -13,6 +13,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import ExitStack, aclosing
 from dataclasses import dataclass
 from pathlib import Path
+from tempfile import TemporaryDirectory, gettempdir
 from typing import Any, TypeVar
 
 import structlog
@@ -27,9 +28,7 @@ from ledger.audit.export.archive import build_comment_header, format_archive_nam
 from ledger.audit.export.layout import measure_size
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.ndjson import format_record, format_stream_header
-from ledger.plan.storage.files import translate_write_errors
-from ledger.plan.storage.private_copy import get_temp_folder
-from ledger.plan.storage.private_folder import private_folder
+from ledger.plan.files import translate_write_errors
 from ledger.web.errors import ExportTooLargeError
 from ledger.web.jobs import Job, JobFunction
 from ledger.web.problems import build_problem
@@ -90,8 +89,8 @@ class JobRunner:
 
         async def write(job: Job[None]) -> None:
             with ExitStack() as stack:
-                with translate_write_errors(parent := get_temp_folder()):
-                    folder = stack.enter_context(private_folder(parent))
+                with translate_write_errors(Path(gettempdir())):
+                    folder = Path(stack.enter_context(TemporaryDirectory()))
                 monitor = _ExportMonitor(job, folder, self.service.limits.max_export_bytes)
                 async with job.connect(audit, monitor.on_progress) as connected:
                     await connected.export(folder, row_group_size=row_group_size, ndjson=ndjson)

@@ -12,9 +12,9 @@ from starlette.responses import Response
 from ledger.app.queries.object_models import ObjectView
 from ledger.audit.history.lookup import NODE_ID_PATTERN, parse_identity
 from ledger.core.errors import ApplyLedgerError, UsageError
-from ledger.plan.format.canonical import object_key
-from ledger.plan.format.errors import UnserializablePayloadValueError
-from ledger.plan.format.model import get_node_id
+from ledger.plan.canonical import object_key
+from ledger.plan.errors import UnserializablePayloadValueError
+from ledger.plan.model import get_node_id
 from ledger.web.api.objects import MAX_IDENTITY, ObjectKey
 from ledger.web.dashboard.rendering import PageRenderer, Query, Renderer, format_object_command
 from ledger.web.problems import build_problem

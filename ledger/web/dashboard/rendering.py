@@ -15,7 +15,7 @@ from pydantic import BaseModel, ConfigDict, model_validator
 from starlette.responses import HTMLResponse
 
 from ledger.app.tokens import Caller, redact_tokens
-from ledger.plan.format.canonical import canonical_json_text
+from ledger.plan.canonical import canonical_json_text
 from ledger.web.auth import Authenticator
 from ledger.web.dashboard.permissions import PAGE_PERMISSIONS
 from ledger.web.errors import ForeignOriginError

@@ -18,8 +18,8 @@ from ledger.app.reviews import ReviewFilter
 from ledger.audit.history.timeline import format_policy
 from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import StoredEvent
-from ledger.plan.format.asserted import asserted_fields, get_removed_fields
-from ledger.plan.format.canonical import object_key
+from ledger.plan.canonical import object_key
+from ledger.plan.records import asserted_fields, get_removed_fields
 from ledger.web.api.runs import KindName, SourceName
 from ledger.web.dashboard import run_view
 from ledger.web.dashboard.rendering import Query, Renderer

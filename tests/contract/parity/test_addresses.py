@@ -9,7 +9,7 @@ from ledger.infrahub.destination import InfrahubOpener
 from ledger.infrahub.errors import StaleDestinationIdError
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.infrahub.write_surface import InfrahubWriteSurface
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from tests.contract.harness.session import Session, peer, values
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard
 from tests.support.plans.operations import update

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from tests.contract.harness.session import Session, peer, values
 from tests.contract.harness.write_surface import Surface
 from tests.support.plans.operations import create, one

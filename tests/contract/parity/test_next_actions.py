@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from ledger.infrahub.errors import OutcomeUnknownError
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from tests.contract.harness.session import Session, peer, values
 from tests.contract.harness.write_surface import Surface, create_site_and_device, find_ids, port
 from tests.support.plans.operations import create, one, update

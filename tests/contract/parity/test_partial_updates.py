@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.plan.format.model import PartialUpdate
+from ledger.plan.model import PartialUpdate
 from tests.contract.harness.session import Session, peer, values
 from tests.contract.harness.write_surface import Surface
 from tests.support.plans.operations import clear, update

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from ledger.core.schema import parse_schema
-from ledger.plan.format.errors import UnserializablePayloadValueError
+from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.validation.attribute_values import check_value
 from ledger.plan.validation.normal_form import normal_form
 from producers.extract.cells import coerce_value

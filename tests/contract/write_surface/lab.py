@@ -8,7 +8,7 @@ from typing import Any
 
 from ledger.infrahub.objects import FieldSelection, ObservedObject
 from ledger.infrahub.write_surface import InfrahubWriteSurface
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from tests.contract.write_surface.conftest import Lab
 
 

@@ -8,7 +8,7 @@ import pytest
 from ledger.infrahub import errors
 from ledger.infrahub.errors import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.infrahub.mutations import derive_client_id
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.contract.write_surface.conftest import Lab
 from tests.contract.write_surface.lab import apply, open_surface

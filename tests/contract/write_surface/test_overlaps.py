@@ -8,7 +8,7 @@ import pytest
 from ledger.infrahub import errors
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.objects import FieldSelection
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from scripts.servers.sandbox.faults import FaultRule
 from tests.contract.write_surface.conftest import Lab
 from tests.contract.write_surface.lab import apply, read_all

@@ -8,8 +8,8 @@ import pytest
 
 from ledger.infrahub.errors import OutcomeUnknownError, PeerAmbiguousError, PeerNotFoundError, StaleDestinationIdError
 from ledger.infrahub.objects import FieldSelection, PeerPointer
-from ledger.plan.format.errors import UnkeyedCreateRefusedError
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.errors import UnkeyedCreateRefusedError
+from ledger.plan.model import PlannedOperation
 from tests.contract.write_surface.conftest import Lab
 from tests.contract.write_surface.lab import apply, open_surface, read_all
 from tests.support.plans.operations import create, many, one, update

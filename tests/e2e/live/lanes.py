@@ -14,7 +14,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from tests.e2e.live.infrahub import LiveBranch
 from tests.e2e.live.worker_process import WorkerConfig, run
 from tests.e2e.live.writing import LiveWriter, create

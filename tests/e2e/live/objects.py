@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from ledger.plan.format.model import PlannedOperation, RelationshipReference
+from ledger.plan.model import PlannedOperation, RelationshipReference
 from tests.e2e.live.infrahub import LiveBranch
 from tests.e2e.live.writing import create as put
 from tests.support.plans.operations import create, many, update

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from ledger.plan.artifact.reader import PlanArtifact, load_plan_artifact
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
+from ledger.plan.read import PlanArtifact, load_plan_artifact
 from tests.e2e.live.infrahub import LiveBranch
 from tests.support.harness.cli import run_main
 

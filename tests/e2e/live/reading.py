@@ -11,8 +11,8 @@ from infrahub_sdk import Config, InfrahubClient
 from infrahub_sdk.node import InfrahubNode
 from infrahub_sdk.schema import MainSchemaTypesAPI
 
-from ledger.plan.format.canonical import canonical_identity, canonical_json_bytes
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.canonical import canonical_identity, canonical_json_bytes
+from ledger.plan.model import PlannedOperation
 from tests.e2e.live.infrahub import LiveBranch
 
 _PAGE_SIZE = 100

@@ -15,7 +15,7 @@ from ledger.infrahub.destination import InfrahubOpener
 from ledger.infrahub.peers import InfrahubPeerResolver
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.infrahub.write_surface import InfrahubWriteSurface
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from tests.e2e.live.infrahub import LiveBranch
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard
 from tests.support.proxies.http import HttpProxy

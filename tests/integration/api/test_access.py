@@ -15,7 +15,7 @@ from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.core.errors import ConfigurationError
 from ledger.core.http_server import listen
-from ledger.plan.format.canonical import object_key
+from ledger.plan.canonical import object_key
 from ledger.settings.api import ApiLimits
 from ledger.store.ledger import ApiLedger
 from ledger.web.application import list_endpoints

@@ -12,7 +12,7 @@ import pytest
 
 from ledger.app.tokens import Role
 from ledger.audit.history.objects import ObjectHistory, load_history
-from ledger.plan.format.canonical import object_key
+from ledger.plan.canonical import object_key
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.audit_scenario import TAG, changed_tag, commit, create_audit_database, make_covered_plan
 from tests.support.ledgers.recorded_runs import Recorder, recorder

@@ -31,7 +31,7 @@ from ledger.app.submit import Submitter
 from ledger.app.tokens import Role
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
-from ledger.plan.format.canonical import object_key
+from ledger.plan.canonical import object_key
 from ledger.store.ledger import ApiLedger
 from tests.integration.api.conftest import record_sample_runs
 from tests.support.ledgers.recorded_runs import BINDING, make_plan, recorder

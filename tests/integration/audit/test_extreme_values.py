@@ -21,7 +21,7 @@ from ledger.audit.history.lookup import list_known_kinds
 from ledger.audit.history.objects import load_history
 from ledger.audit.history.state import iter_states
 from ledger.audit.verification.verify import verify_binding
-from ledger.plan.format.canonical import MAX_INTEGER_DIGITS, MAX_VALUE_NESTING, object_key
+from ledger.plan.canonical import MAX_INTEGER_DIGITS, MAX_VALUE_NESTING, object_key
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore
 from tests.support.ledgers.audit_scenario import TAG, make_covered_plan

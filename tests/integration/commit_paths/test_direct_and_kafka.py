@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from ledger.events.commit import PlanCommit, Policy
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from tests.support.harness.real_writer import RealWriter
 from tests.support.kafka.commit_paths import CommitPath
 from tests.support.plans.committed import commit_of, in_order, save, tag

@@ -19,7 +19,7 @@ from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.core.text import escape_text
 from ledger.events.catalog import NewEvent, PlanSealed, new_event
-from ledger.plan.format.canonical import object_key
+from ledger.plan.canonical import object_key
 from ledger.store.ledger import Ledger
 from ledger.store.records import BindingRow
 from ledger.web.dashboard import events as event_pages

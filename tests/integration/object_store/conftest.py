@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from ledger.plan.artifact.object_store import ObjectStore
+from ledger.plan.remote import ObjectStore
 from tests.integration.writer.conftest import branch, real, sandbox
 from tests.support.servers.s3_server import S3Server, s3_server
 

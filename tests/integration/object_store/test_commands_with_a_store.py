@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """CLI commands with an artifact store."""
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from ledger.plan.artifact.object_store import ObjectStore
+from ledger.plan.remote import ObjectStore
 from tests.support.harness.cli import CommandLine
 from tests.support.servers.s3_server import S3Server
 

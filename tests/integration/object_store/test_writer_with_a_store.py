@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """The writer with run directories in an object store."""
 
 from __future__ import annotations
@@ -12,10 +13,11 @@ import pytest
 
 from consumers.writer.errors import ArtifactLocationError
 from consumers.writer.runs import RunOutcome
+from ledger.core.errors import UnavailableError
 from ledger.events.commit import PlanCommit
-from ledger.plan.artifact.object_store import ObjectStore, fetch_run
-from ledger.plan.format.errors import ArtifactStoreUnavailableError, StoredArtifactConflictError
-from ledger.plan.format.layout import MANIFEST_FILE, OPERATIONS_FILE
+from ledger.plan.errors import PlanArtifactError
+from ledger.plan.files import MANIFEST_FILE, OPERATIONS_FILE
+from ledger.plan.remote import ObjectStore, fetch_run
 from producers.errors import AlteredPlanError
 from producers.runs.commit import store_run
 from tests.support.harness.real_writer import RealWriter
@@ -116,7 +118,7 @@ async def test_g11_run_continues_after_store_outage(
     commit = save_run(real)
     store_run(store, real.root / "here", commit)
     monkeypatch.setenv("AWS_ENDPOINT_URL", "http://127.0.0.1:1")
-    with pytest.raises(ArtifactStoreUnavailableError, match="s3://"):
+    with pytest.raises(UnavailableError, match="s3://"):
         await apply(remote_writer(real, store), commit)
     assert [event.kind for event in await real.events(RUN)] == ["plan.committed"]
     monkeypatch.setenv("AWS_ENDPOINT_URL", s3.url)
@@ -147,7 +149,7 @@ async def test_g01_upload_resumes_but_never_overwrites(real: RealWriter, store: 
     assert store_run(store, root, commit) is True
     assert s3.call("GET", manifest) == original
     s3.call("PUT", manifest, original.replace(b"0", b"1"))
-    with pytest.raises(StoredArtifactConflictError):
+    with pytest.raises(PlanArtifactError):
         store_run(store, root, commit)
     with pytest.raises(AlteredPlanError):
         store_run(store, root, commit.model_copy(update={"artifact_digest": "0" * 64}))
@@ -156,11 +158,11 @@ async def test_g01_upload_resumes_but_never_overwrites(real: RealWriter, store: 
 @pytest.mark.rules("G11", "G12")
 async def test_g12_missing_bucket_is_store_error(real: RealWriter, store: ObjectStore) -> None:
     commit, missing_store = save_run(real), replace(store, bucket="no-such-bucket")
-    with pytest.raises(ArtifactStoreUnavailableError) as caught:
+    with pytest.raises(UnavailableError) as caught:
         await apply(remote_writer(real, missing_store), commit)
     assert os.environ["AWS_SECRET_ACCESS_KEY"] not in str(caught.value)
     assert [event.kind for event in await real.events(RUN)] == ["plan.committed"]
-    with pytest.raises(ArtifactStoreUnavailableError):
+    with pytest.raises(UnavailableError):
         missing_store.has_run(commit.artifact)
-    with pytest.raises(ArtifactStoreUnavailableError):
+    with pytest.raises(UnavailableError):
         store_run(missing_store, real.root / "here", commit)

@@ -13,8 +13,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ledger.core.exit_codes import ExitCode
-from ledger.plan.artifact.coverage import read_coverage
-from ledger.plan.format.coverage import CoverageLine
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.read import load_plan_artifact
 from producers.errors import PlanRefusedError
 from producers.planner.run import PlannedRun
 from tests.support.harness.pipeline import Pipeline, names, operations
@@ -104,7 +104,7 @@ async def plan(lab: Pipeline, inventory: Inventory, *, ordered: bool = False, **
 
 
 def read_lines(run: PlannedRun, action: str) -> list[CoverageLine]:
-    return [line for line in read_coverage((run.run_dir / "plan/coverage.jsonl").read_bytes()) if line.action == action]
+    return [line for line in load_plan_artifact(run.run_dir).coverage or () if line.action == action]
 
 
 def find_differences(lab: Pipeline, inventory: Inventory) -> set[str]:

@@ -10,10 +10,9 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.artifact.coverage import read_coverage
-from ledger.plan.artifact.reader import read_raw_artifact
-from ledger.plan.artifact.verify import verify_plan
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
+from ledger.plan.read import load_plan_artifact, read_raw_artifact
+from ledger.plan.verify import verify_plan
 from producers.errors import PlanRefusedError
 from producers.planner.run import PlannedRun
 from scripts.paths import ROOT
@@ -105,7 +104,7 @@ def test_day1_plan_contains_only_changes(plans: DailyPlans) -> None:
     references = {name: {item.field: item for item in op.relationships or []} for name, op in sites.items()}
     assert [fields["asns"].peers for fields in references.values() if "asns" in fields] == [[]] * 14
     assert all(len(fields["tags"].peers) == 3 for fields in references.values())
-    lines = read_coverage((run.run_dir / "plan" / "coverage.jsonl").read_bytes())
+    lines = load_plan_artifact(run.run_dir).coverage or ()
     differing = {
         line.identity["name"]: line.differences for line in lines if line.kind == "LocationSite" and line.differences
     }
@@ -156,7 +155,7 @@ async def test_repeated_plans_are_byte_identical(tmp_path: Path, plans: DailyPla
 
 
 def test_static_namespace_is_not_deleted(plans: DailyPlans) -> None:
-    lines = read_coverage((plans.day0.run_dir / "plan" / "coverage.jsonl").read_bytes())
+    lines = load_plan_artifact(plans.day0.run_dir).coverage or ()
     (line,) = (line for line in lines if line.kind == "IpamNamespace")
     assert (line.action, line.identity) == ("none", {"name": "default"})
     assert "IpamPrefix.ip_namespace" in str(line.reason)

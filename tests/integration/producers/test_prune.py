@@ -11,9 +11,8 @@ import pytest
 
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.plan.artifact.coverage import read_coverage
-from ledger.plan.format.coverage import DELETE_BLOCKED
-from ledger.plan.format.layout import COVERAGE_FILE
+from ledger.plan.coverage import DELETE_BLOCKED
+from ledger.plan.read import load_plan_artifact
 from producers.errors import PlanRefusedError, PruneRefusedError
 from producers.planner.run import PlannedRun
 from tests.support.harness.lab import BY_NAME, NAME, REFERENCES, Inventory, Lab
@@ -98,7 +97,7 @@ def list_writes(run: PlannedRun) -> list[str]:
 
 
 def get_blocked(run: PlannedRun) -> dict[str, str]:
-    lines = read_coverage((run.run_dir / COVERAGE_FILE).read_bytes())
+    lines = load_plan_artifact(run.run_dir).coverage or ()
     return {
         line.identity["name"]: line.reason.removeprefix(DELETE_BLOCKED)
         for line in lines

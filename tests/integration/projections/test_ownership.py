@@ -18,8 +18,8 @@ from ledger.audit.verification.verify import verify_binding
 from ledger.events.catalog import OwnershipTransferred, PolicyChanged, new_event
 from ledger.events.precedence import Precedence
 from ledger.ownership.model import Conflict, ObjectOwnership
-from ledger.plan.format.claims import Claim, ClaimChange
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.claims import Claim, ClaimChange
+from ledger.plan.model import PlannedOperation
 from ledger.projections.errors import ProjectionDriftedError
 from ledger.store.ledger import Ledger
 from ledger.store.projection_rebuild import rebuild

@@ -9,9 +9,10 @@ import pytest
 
 from ledger.app.transfer import DestinationBusyError
 from ledger.core.errors import UsageError
-from ledger.plan.artifact.writer import write_plan_artifact
-from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.layout import COVERAGE_FILE
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.files import COVERAGE_FILE
+from ledger.plan.manifest import PlanHeader
+from ledger.plan.write import write_plan_artifact
 from tests.integration.revert.lab import RevertLab, list_reasons
 from tests.support.harness.documents import create, destroy, upsert
 from tests.support.harness.lab import Inventory, is_settled
@@ -158,18 +159,15 @@ async def test_plan_in_the_form_of_version_0_1_0_is_reverted(lab: RevertLab) -> 
     records = map(json.loads, (run.run_dir / COVERAGE_FILE).read_bytes().splitlines())
     old = [{key: record[key] for key in record.keys() - {"peer_ids", "inherited"}} for record in records]
     (folder := run.run_dir.with_name("old")).mkdir()
-    write_plan_artifact(
-        folder,
-        operations=operations(run),
-        coverage_lines=[canonical_json_bytes(record) + b"\n" for record in old],
-        coverage_counts=run.counts,
-        run_id="old",
-        created_at=CLOCK(),
+    header = PlanHeader(
         config_version="1",
         source="a",
-        binding=lab.pipeline.binding,
+        destination_binding=lab.pipeline.binding,
         source_snapshot=[],
         delete_operations_computed=True,
+    )
+    write_plan_artifact(
+        folder, header, operations(run), created_at=CLOCK(), coverage=map(CoverageLine.model_validate, old)
     )
     await lab.pipeline.apply(folder)
     assert await lab.dump() != before

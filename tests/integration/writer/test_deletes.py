@@ -12,7 +12,7 @@ from consumers.writer.runs import RunOutcome
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.infrahub.errors import StaleDestinationIdError
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.integration.producers.test_later_days import open_branch
 from tests.integration.writer.test_freshness import edit, get_id

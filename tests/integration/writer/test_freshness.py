@@ -13,7 +13,7 @@ from consumers.writer.runs import RunOutcome
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.infrahub.errors import DestinationUnavailableError
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from producers.planner.run import PlannedRun
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.integration.producers.test_later_days import NODES, Inventory, host, open_branch, plan, ports, sync

@@ -13,7 +13,7 @@ from ledger.app.settings import DestinationSettings, Settings
 from ledger.app.tokens import Role
 from ledger.audit.history.objects import load_history, require_histories
 from ledger.audit.history.state import iter_states
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from ledger.store.ledger import Ledger
 from tests.support.harness.real_writer import TOKEN, RealWriter
 from tests.support.plans.committed import commit_of, cover, in_order, save

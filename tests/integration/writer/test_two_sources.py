@@ -15,7 +15,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.events.precedence import Precedence
 from ledger.ownership.model import Ownership
-from ledger.plan.format.model import PlannedOperation, RelationshipReference
+from ledger.plan.model import PlannedOperation, RelationshipReference
 from producers.planner.run import PlannedRun
 from tests.support.harness.real_writer import RealWriter
 from tests.support.harness.sync import SyncHarness

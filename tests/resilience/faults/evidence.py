@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from ledger.events.catalog import OUTCOME_KINDS, WRITER_DIED, StoredEvent
 from ledger.events.commit import Policy
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from tests.support.harness.real_writer import RealWriter
 from tests.support.plans.inventory_operations import (
     changed_manufacturer,

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from ledger.plan.format.errors import PlanWriteFailedError
+from ledger.core.errors import ApplyLedgerError
 from producers.errors import PlanRefusedError
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import entry, mapped, plan, write_config
@@ -16,7 +16,7 @@ TAGS = entry("BuiltinTag", "tags", ["name"], mapped("name"))
 
 
 def _raise_disk_full(*_: object) -> None:
-    raise PlanWriteFailedError(
+    raise ApplyLedgerError(
         "Disk full.", checked="run.json", expected="a file", found="No space left", next_action="free space"
     )
 

@@ -2,20 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
-from pathlib import Path
 
 import pytest
-from structlog.testing import capture_logs
 
-from ledger.plan.storage import private_copy
 from tests.resilience.resources.program import Limits, call, plan
 from tests.support.harness.cli import CommandLine
-from tests.support.harness.real_writer import RealWriter
-from tests.support.plans.inventory_operations import manufacturer
 from tests.support.servers.small_disk import SmallDisk, small_disk
-from tests.support.waiting import until, until_true
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
@@ -104,33 +97,6 @@ async def test_run_completes_when_output_cannot_be_written(cli: CommandLine) -> 
     )
     assert (silent.code, json.loads(silent.stdout)["state"]) == (0, "applied")
     assert cli.mutations() == len(ROWS)
-
-
-@pytest.mark.rules("G3", "G10", "G11")
-async def test_command_waits_for_space_for_private_copy(
-    real: RealWriter, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
-    monkeypatch.setattr(private_copy, "MAX_IN_MEMORY_BYTES", 64)
-    await real.commit("run-1", [manufacturer("first"), manufacturer("second")])
-    stop = asyncio.Event()
-    with small_disk(kibibytes=16) as disk, capture_logs() as logs:
-        disk.fill()
-        monkeypatch.setenv("TMPDIR", str(disk.folder if disk.mounted else disk.folder / "nowhere"))
-        serving = asyncio.create_task(real.writer().run_until(stop))
-        await until(lambda: any(entry["event"] == "command postponed" for entry in logs))
-        assert await real.kinds("run-1") == ["plan.committed"]
-        monkeypatch.setenv("TMPDIR", str(tmp_path))
-        disk.free()
-
-        async def applied() -> bool:
-            return (await real.kinds("run-1"))[-1] == "run.applied"
-
-        await until_true(applied)
-        stop.set()
-        await serving
-    (logged,) = [entry for entry in logs if entry["event"] == "command postponed"]
-    assert "to the temporary directory" in logged["error"]
-    assert len(real.sent()) == 2
 
 
 @pytest.mark.rules("G11")

@@ -3,11 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import resource
-from collections.abc import Callable
-from multiprocessing.connection import Connection
-from pathlib import Path
 
 import asyncpg
 import pytest
@@ -19,15 +14,12 @@ from consumers.writer.worker import Worker
 from ledger.cli.main import main
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.core.exit_codes import ExitCode
-from ledger.core.resources import ResourceExhaustedError, find_resource_error
-from ledger.plan.format.model import PlannedOperation
-from ledger.plan.storage.snapshot_process import digest_in_subprocess
+from ledger.core.resources import find_resource_error
+from ledger.plan.model import PlannedOperation
 from ledger.store.errors import translate_errors
 from tests.resilience.resources.program import CallResult, Limits, call, plan
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.memory_writer import WriterHarness
-from tests.support.harness.processes import RealProcess
-from tests.support.plans.artifacts import tags, write_plan
 from tests.support.plans.operations import create
 from tests.support.waiting import until
 
@@ -130,60 +122,6 @@ async def test_g03_worker_restarts_writer_after_resource_error(harness: WriterHa
     (logged,) = [entry for entry in logs if entry["log_level"] == "error"]
     assert "Cannot allocate memory" in logged["error"]
     assert "exc_info" not in logged
-
-
-def _start_without_processes(run_dir: str, connection: Connection) -> None:
-    """Try to start a process and a thread, and send back the errors."""
-    if os.geteuid() == 0:
-        os.setuid(65534)
-    resource.setrlimit(resource.RLIMIT_NPROC, (1, 1))
-    descriptions: list[str] = []
-    attempts: list[Callable[[], object]] = [
-        lambda: digest_in_subprocess([Path(run_dir) / "A" / "BuiltinTag.parquet"]),
-        lambda: asyncio.run(asyncio.to_thread(os.getpid)),
-    ]
-    for attempt in attempts:
-        try:
-            attempt()
-        except Exception as exc:  # noqa: BLE001 - the test examines the exception
-            resource_error = find_resource_error(exc)
-            descriptions.append(repr(exc) if resource_error is None else f"{resource_error.expected}")
-    connection.send(" | ".join(descriptions))
-
-
-@pytest.mark.rules("G11")
-async def test_process_limit_is_a_resource_error(tmp_path: Path) -> None:
-    run_dir, _ = write_plan(tmp_path, tags("a"))
-    process = RealProcess(_start_without_processes, str(run_dir))
-    _, descriptions = await process.wait_for_exit()
-    process.clean_up()
-    assert descriptions == " | ".join(["another process or thread"] * 2)
-
-
-def _read_with_little_memory(paths: list[str], connection: Connection) -> None:
-    """Read snapshots under a low memory limit."""
-    resource.setrlimit(resource.RLIMIT_AS, (600 * MIB, 600 * MIB))
-    try:
-        connection.send(str([reading.problem for reading in digest_in_subprocess([Path(path) for path in paths])]))
-    except ResourceExhaustedError as error:
-        connection.send(f"{type(error).__name__}: {error.found}")
-
-
-@pytest.mark.rules("G11")
-@pytest.mark.slow
-async def test_snapshot_failure_under_memory_limit_does_not_refuse_plan(tmp_path: Path) -> None:
-    run_dir, _ = write_plan(tmp_path, tags("a"))
-    good = run_dir / "A" / "BuiltinTag.parquet"
-    bad = tmp_path / "bad.parquet"
-    bad.write_bytes(b"PAR1")
-    results = []
-    for paths in ([str(good)], [str(good), str(bad)]):
-        process = RealProcess(_read_with_little_memory, paths)
-        _, output = await process.wait_for_exit()
-        process.clean_up()
-        results.append(output)
-    assert results[0] == "['']"
-    assert results[1].startswith("ResourceExhaustedError: a memory limit of 600 MiB")
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ import pytest
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
-from ledger.plan.artifact.reader import load_plan_artifact
+from ledger.plan.read import load_plan_artifact
 from tests.security.fuzz.responses.documents import nested
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import entry, mapped, plan, write_config

@@ -22,8 +22,8 @@ from urllib.parse import urlsplit
 import asyncpg
 import pytest
 
-from ledger.plan.artifact.checksum import plan_checksum
-from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.manifest import plan_checksum
 from ledger.store.embedded.server import Dsns, EmbeddedPostgres
 from scripts.paths import ROOT
 from tests.security.secret_leaks import canaries

@@ -14,8 +14,9 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema, Kind, parse_schema
 from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer, Protection
 from ledger.infrahub.reader import InfrahubReader
-from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.model import Account, PlannedOperation
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.manifest import Account
+from ledger.plan.model import PlannedOperation
 from scripts.paths import ROOT
 
 DATA = ROOT / "examples/data"

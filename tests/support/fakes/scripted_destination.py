@@ -14,8 +14,8 @@ from ledger.infrahub.destination import OpenDestination
 from ledger.infrahub.errors import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.infrahub.transport import DispatchGuard
 from ledger.infrahub.write_surface import PeerResolver, PlannedWriteDestination
-from ledger.plan.format.canonical import identity_bytes
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.canonical import identity_bytes
+from ledger.plan.model import PlannedOperation
 
 Answer = Callable[[PlannedOperation], Awaitable[str]]
 

@@ -12,7 +12,7 @@ from pydantic import SecretStr
 from ledger.infrahub.reader import open_reader
 from ledger.infrahub.schema import SchemaCache
 from ledger.infrahub.settings import InfrahubSettings
-from ledger.plan.artifact.reader import read_raw_artifact
+from ledger.plan.read import read_raw_artifact
 from producers.planner.run import PlannedRun
 from producers.planner.sync import make_plan
 from tests.e2e.live.infrahub import LiveBranch

@@ -16,7 +16,7 @@ from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent
 from ledger.events.commit import PlanCommit, Policy
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from tests.support.fakes.memory_ledger import MemoryLedger
 from tests.support.fakes.scripted_destination import ScriptedDestination
 from tests.support.plans.committed import BINDING, commit_of, in_order, save

@@ -26,10 +26,10 @@ from ledger.infrahub.peers import InfrahubPeerResolver
 from ledger.infrahub.reader import open_reader
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.infrahub.write_surface import InfrahubWriteSurface
-from ledger.plan.artifact.checksum import artifact_digest
-from ledger.plan.artifact.reader import load_plan_artifact
-from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.manifest import artifact_digest
+from ledger.plan.model import PlannedOperation
+from ledger.plan.read import load_plan_artifact
 from producers.config.loader import LoadedConfiguration
 from producers.planner.run import PlannedRun
 from producers.planner.sync import make_plan

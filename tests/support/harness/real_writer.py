@@ -19,7 +19,7 @@ from ledger.events.catalog import OUTCOME_KINDS, StoredEvent
 from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.destination import DestinationOpener, InfrahubOpener
 from ledger.infrahub.settings import InfrahubSettings
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
 from scripts.servers.sandbox import JournalEntry

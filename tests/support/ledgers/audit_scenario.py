@@ -16,11 +16,11 @@ from typing import Any
 
 from ledger.events.catalog import RunResumed
 from ledger.events.commit import Policy
-from ledger.plan.artifact.checksum import encode_checksum_body, plan_checksum
-from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.claims import ClaimChange
-from ledger.plan.format.coverage import COVERAGE_ACTIONS, CoverageLine
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.claims import ClaimChange
+from ledger.plan.coverage import COVERAGE_ACTIONS, CoverageLine
+from ledger.plan.manifest import encode_checksum_body, plan_checksum
+from ledger.plan.model import PlannedOperation
 from tests.support.ledgers.events import BRANCH, URL
 from tests.support.ledgers.recorded_runs import RecordedPlan, Recorder, copy_scenario, make_commit
 from tests.support.plans.operations import create, delete, update

@@ -18,7 +18,7 @@ from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
 from ledger.events.catalog import OperationFailed, OperationUnknown, PlanRefused, Truncation, new_event
-from ledger.plan.format.canonical import canonical_json_bytes, object_key
+from ledger.plan.canonical import canonical_json_bytes, object_key
 from ledger.store.records import MessageLocation
 from tests.support.ledgers.audit_scenario import TAG, changed_tag, commit, make_covered_plan, record_audit_scenario, tag
 from tests.support.ledgers.events import BRANCH, URL

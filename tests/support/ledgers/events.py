@@ -24,7 +24,7 @@ from ledger.events.catalog import (
 )
 from ledger.events.chain import GENESIS, event_hash
 from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
-from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.canonical import canonical_json_bytes
 
 URL = "http://infrahub.example:8000"
 BRANCH = "main"

@@ -29,9 +29,9 @@ from ledger.events.catalog import (
     new_event,
 )
 from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
-from ledger.plan.artifact.checksum import artifact_digest, encode_checksum_body, plan_checksum
-from ledger.plan.format.canonical import canonical_json_bytes, object_key, operation_id
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.canonical import canonical_json_bytes, object_key, operation_id
+from ledger.plan.manifest import artifact_digest, encode_checksum_body, plan_checksum
+from ledger.plan.model import PlannedOperation
 from ledger.store.ledger import Ledger
 from ledger.store.records import AppendResult, CommandState, Lease
 from ledger.store.writer import WriterStore

@@ -24,7 +24,7 @@ from ledger.events.catalog import (
 )
 from ledger.events.chain import event_hash
 from ledger.events.commit import PlanCommit, Policy, commit_id
-from ledger.plan.format.canonical import canonical_json_bytes, object_key, operation_id
+from ledger.plan.canonical import canonical_json_bytes, object_key, operation_id
 from ledger.store.ledger import Ledger
 from ledger.store.records import Lease
 from ledger.store.writer import WriterStore

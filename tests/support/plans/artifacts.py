@@ -9,12 +9,14 @@ from pathlib import Path
 from typing import Any
 
 from ledger.core.binding import DestinationBinding
-from ledger.plan.artifact.checksum import plan_checksum
-from ledger.plan.artifact.writer import write_plan_artifact
-from ledger.plan.format.canonical import canonical_json_bytes, operation_id
-from ledger.plan.format.layout import MANIFEST_FILE, OPERATIONS_FILE
-from ledger.plan.format.model import Action, PlanManifest, PlannedOperation, SourceSnapshotRecord
-from ledger.plan.storage.snapshot import ColumnType, SnapshotWriter
+from ledger.plan.canonical import canonical_json_bytes, operation_id
+from ledger.plan.claims import ClaimChange
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.files import MANIFEST_FILE, OPERATIONS_FILE
+from ledger.plan.manifest import PlanHeader, PlanManifest, SourceSnapshotRecord, plan_checksum
+from ledger.plan.model import Action, PlannedOperation
+from ledger.plan.snapshots import ColumnType, SnapshotWriter
+from ledger.plan.write import write_plan_artifact
 from scripts.paths import ROOT
 
 GOLDEN = ROOT / "tests/data/golden-plan"
@@ -61,25 +63,25 @@ def write_plan(
     run_id: str = RUN_ID,
     created_at: datetime = CREATED_AT,
     snapshot_rows: Mapping[str, str] | None = None,
+    coverage: Iterable[CoverageLine] | None = None,
+    claims: Iterable[ClaimChange] | None = None,
     **changes: Any,
 ) -> tuple[Path, PlanManifest]:
-    """Write a run with one snapshot under ``root``, using the real plan writer."""
+    """Write a run with one snapshot under ``root``, with the real plan writer. ``changes`` sets header fields."""
     run_dir = root / run_id
     (run_dir / "A").mkdir(parents=True)
     snapshot = write_snapshot(run_dir, snapshot_rows if snapshot_rows is not None else {"0": "prod"})
-    arguments: dict[str, Any] = {
-        "operations": operations,
-        "coverage_lines": None,
-        "coverage_counts": None,
-        "run_id": run_id,
-        "created_at": created_at,
+    fields: dict[str, Any] = {
         "config_version": CONFIG_VERSION,
         "source": "from-netbox",
-        "binding": BINDING,
+        "destination_binding": BINDING,
         "source_snapshot": [snapshot],
         "delete_operations_computed": True,
     }
-    return run_dir, write_plan_artifact(run_dir, **{**arguments, **changes})
+    header = PlanHeader(**(fields | changes))
+    return run_dir, write_plan_artifact(
+        run_dir, header, operations, created_at=created_at, coverage=coverage, claims=claims
+    )
 
 
 def write_snapshot(run_dir: Path, names: Mapping[str, str], kind: str = "BuiltinTag") -> SourceSnapshotRecord:

@@ -9,10 +9,11 @@ from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit, Policy, commit_id
-from ledger.plan.artifact.reader import read_raw_artifact
-from ledger.plan.artifact.writer import write_plan_artifact
-from ledger.plan.format.coverage import CoverageLine, count_by_action, encode_coverage
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.manifest import PlanHeader
+from ledger.plan.model import PlannedOperation
+from ledger.plan.read import read_raw_artifact
+from ledger.plan.write import write_plan_artifact
 from tests.support.plans.operations import create, delete, update
 
 BINDING = DestinationBinding(url="http://infrahub.example:8000", branch="main")
@@ -48,9 +49,9 @@ def in_order(operations: Sequence[PlannedOperation]) -> list[PlannedOperation]:
 
 def cover(
     operations: Sequence[PlannedOperation], changes: Mapping[str, Mapping[str, tuple[Any, Any]]]
-) -> tuple[list[bytes], dict[str, int]]:
+) -> list[CoverageLine]:
     """Return the coverage of creates and updates. ``changes`` has the old and new values by node id and field."""
-    lines = [
+    return [
         CoverageLine.model_validate(
             {
                 **item.model_dump(include={"action", "kind", "identity", "tier", "operation_id", "destination_id"}),
@@ -64,7 +65,6 @@ def cover(
         for item in operations
         if item.step is None
     ]
-    return list(encode_coverage(lines)), count_by_action(lines)
 
 
 def save(
@@ -75,26 +75,21 @@ def save(
     source: str | None = SOURCE,
     binding: DestinationBinding | None = BINDING,
     created_at: datetime = CREATED_AT,
-    coverage: tuple[list[bytes], dict[str, int]] | None = None,
+    coverage: list[CoverageLine] | None = None,
     partial_updates: bool = False,
 ) -> Path:
     """Write the artifact of a run below ``root`` and return its run directory."""
     run_dir = root / "sync" / run_id
     run_dir.mkdir(parents=True)
-    write_plan_artifact(
-        run_dir,
-        operations=operations,
-        coverage_lines=None if coverage is None else coverage[0],
-        coverage_counts=None if coverage is None else coverage[1],
-        run_id=run_id,
-        created_at=created_at,
+    header = PlanHeader(
         config_version=CONFIG_VERSION,
         source=source,
-        binding=binding,
+        destination_binding=binding,
         source_snapshot=[],
         delete_operations_computed=True,
         partial_updates=partial_updates,
     )
+    write_plan_artifact(run_dir, header, operations, created_at=created_at, coverage=coverage)
     return run_dir
 
 
@@ -108,7 +103,7 @@ def commit_of(
     **changes: Any,
 ) -> PlanCommit:
     """Return the commit of a saved plan. ``changes`` overrides its fields."""
-    from ledger.plan.artifact.reader import parse_artifact
+    from ledger.plan.read import parse_artifact
 
     raw = read_raw_artifact(run_dir)
     manifest = parse_artifact(raw).manifest

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from ledger.events.commit import PlanCommit, commit_id
-from ledger.plan.artifact.checksum import artifact_digest
-from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.manifest import artifact_digest
 from tests.support.harness.real_writer import RealWriter
 from tests.support.plans.artifacts import CONFIG_VERSION, RUN_ID, manifest_document, raw_run
 

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from ledger.core.errors import Finding
-from ledger.plan.artifact.reader import load_plan_artifact
-from ledger.plan.format.errors import TornPlanArtifactError
+from ledger.plan.errors import InvalidPlanError
+from ledger.plan.read import load_plan_artifact
 from tests.support.plans.artifacts import line, manifest_document, raw_run, record
 
 A, B, C = sorted((line(record(identity={"name": name})) for name in "abc"), key=lambda raw: raw.split(b"op_")[1])
@@ -41,7 +41,7 @@ def classify(finding: Finding) -> str:
 def load_faults(root: Path, operations: bytes, **manifest: Any) -> list[str]:
     """Load a plan that must be torn, and classify its findings."""
     run_dir = raw_run(root, operations, manifest_document(operations, **manifest))
-    with pytest.raises(TornPlanArtifactError) as caught:
+    with pytest.raises(InvalidPlanError) as caught:
         load_plan_artifact(run_dir)
     assert len(str(caught.value)) < 2000
     return [classify(finding) for finding in caught.value.findings]

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from ledger.plan.format.canonical import operation_id
-from ledger.plan.format.model import PlannedOperation, RelationshipReference, RemovedObject
+from ledger.plan.canonical import operation_id
+from ledger.plan.model import PlannedOperation, RelationshipReference, RemovedObject
 from scripts.servers.sandbox.model.branch import BranchStore
 
 

@@ -10,8 +10,8 @@ from typing import Any
 
 import yaml
 
-from ledger.plan.artifact.reader import load_plan_artifact
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
+from ledger.plan.read import load_plan_artifact
 from producers.config.loader import LoadedConfiguration, load_configuration
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.planner.run import PlannedRun

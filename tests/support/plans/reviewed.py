@@ -8,8 +8,8 @@ from typing import Any
 
 from rich.console import Console
 
-from ledger.plan.artifact.saved_plan import read_saved_plan
-from ledger.plan.format.coverage import Difference, MappingEntry
+from ledger.plan.coverage import Difference, MappingEntry
+from ledger.plan.saved import read_saved_plan
 from ledger.review.render import render_review
 from tests.support.plans.validation import coverage_line as line
 from tests.support.plans.validation import create, operation, pair, ref, save_plan, update

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 from collections.abc import Iterable, Sequence
 from pathlib import Path
@@ -10,10 +9,15 @@ from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import Attribute, DestinationSchema, KeyPath, Kind, Relationship, parse_key_path, parse_schema
-from ledger.plan.artifact.checksum import plan_checksum
-from ledger.plan.format.canonical import canonical_json_bytes, operation_id
-from ledger.plan.format.coverage import CoverageLine, MappingEntry, Providers, count_by_action, encode_coverage
-from ledger.plan.format.model import Action, PlannedOperation, RelationshipReference
+from ledger.plan.canonical import canonical_json_bytes, operation_id
+from ledger.plan.coverage import (
+    CoverageLine,
+    MappingEntry,
+    Providers,
+    summarise_coverage,
+)
+from ledger.plan.manifest import plan_checksum
+from ledger.plan.model import Action, PlannedOperation, RelationshipReference
 from scripts.paths import ROOT
 
 DATA = ROOT / "examples/data"
@@ -139,9 +143,9 @@ def save_plan(
         "destination_binding": DestinationBinding(url="http://infrahub.example:8000", branch="main").model_dump(),
     }
     if coverage is not None:
-        encoded = b"".join(encode_coverage(coverage))
-        (plan / "coverage.jsonl").write_bytes(encoded)
-        document["coverage"] = {"counts": count_by_action(coverage), "digest": hashlib.sha256(encoded).hexdigest()}
+        lines = [line.line() for line in sorted(coverage, key=lambda line: line.order)]
+        (plan / "coverage.jsonl").write_bytes(b"".join(lines))
+        document["coverage"] = summarise_coverage(lines).model_dump()
     document |= manifest
     document.setdefault("plan_checksum", plan_checksum(document, data))
     (plan / "operations.jsonl").write_bytes(data)

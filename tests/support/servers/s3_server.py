@@ -10,7 +10,7 @@ from dataclasses import dataclass
 import httpx
 from moto.server import ThreadedMotoServer
 
-from ledger.plan.artifact.object_store import ObjectStore
+from ledger.plan.remote import ObjectStore
 
 KEYS = {"AWS_ACCESS_KEY_ID": "AKIATESTTESTTESTTEST", "AWS_SECRET_ACCESS_KEY": "canary-7c1e-object-store-secret"}
 

@@ -17,7 +17,7 @@ from ledger.cli.progress import TerminalReporter
 from ledger.cli.runs import OVERRIDE_OPTIONS, show_result, suggest_commands
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.infrahub.errors import DestinationReadError
-from ledger.plan.format.errors import DeletesNotAllowedError
+from ledger.plan.errors import DeletesNotAllowedError
 from ledger.store.errors import FencedError, LeaseHeldError, LedgerPermissionError
 from tests.support.ledgers.run_documents import make_run
 

@@ -13,8 +13,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ledger.audit.history.before_images import find_coverage
-from ledger.plan.format.asserted import get_sort_key
-from ledger.plan.format.canonical import operation_id
+from ledger.plan.canonical import operation_id
+from ledger.plan.records import get_sort_key
 from ledger.store.ledger import Ledger
 from ledger.store.records import StoredPlan
 

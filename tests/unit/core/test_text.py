@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from ledger.core.errors import MAX_LISTED_FINDINGS, ApplyLedgerError, ErrorGroup, Finding
 from ledger.core.text import MAX_TEXT_LENGTH, escape_json, escape_text, sanitize_message, shorten_text
-from ledger.plan.format.describe import quote_name
+from ledger.plan.describe import quote_name
 
 INVISIBLE_CATEGORIES = {"Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp"}
 ANY_TEXT = st.text(st.characters(exclude_categories=[]), max_size=40)  # surrogates too

@@ -6,7 +6,7 @@ import pytest
 
 from ledger.events.precedence import Precedence
 from ledger.ownership.model import Conflict, ObjectOwnership
-from ledger.plan.format.claims import Claim, Restoration
+from ledger.plan.claims import Claim, Restoration
 
 NO_PRECEDENCE = Precedence()
 

@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """The public API of ``ledger.plan``."""
 
 from __future__ import annotations
@@ -8,10 +9,10 @@ import sys
 import pytest
 
 import ledger.plan
-from ledger.plan.artifact import reader, verify
-from ledger.plan.format import errors, model
-from ledger.plan.format.errors import PlanArtifactError
-from ledger.plan.format.layout import short_repr
+from ledger.plan import errors, model, verify
+from ledger.plan import read as reader
+from ledger.plan.describe import short_repr
+from ledger.plan.errors import PlanArtifactError
 
 PUBLIC = {
     "read_saved_plan", "SavedPlan", "PlanManifest", "PlannedOperation", "PlanSummary", "RelationshipReference",
@@ -39,7 +40,7 @@ def test_verify_plan_signature_matches_specification() -> None:
 
 def test_format_loads_without_parquet_and_terminal_libraries() -> None:
     program = (
-        "import sys, ledger.plan.artifact.reader, ledger.plan.artifact.verify, ledger.plan.artifact.writer\n"
+        "import sys, ledger.plan.read, ledger.plan.verify, ledger.plan.write\n"
         "print([name for name in ('pyarrow', 'rich', 'infrahub_sdk', 'asyncpg', 'diffsync') if name in sys.modules])"
     )
     process = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from ledger.plan.artifact.reader import load_plan_artifact
+from ledger.plan.read import load_plan_artifact
 from tests.security.fuzz.artifacts.checker import Checker, review
 from tests.security.fuzz.artifacts.files import COVERAGE, MANIFEST, OPERATIONS, Artifact
 from tests.security.fuzz.artifacts.plans import SNAPSHOT, plan_with_coverage, plan_with_snapshot

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.format.coverage import CoverageLine
-from ledger.plan.format.model import PlannedOperation, RemovedObject
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.model import PlannedOperation, RemovedObject
 from ledger.review.index import Category, Change, ChangeIndex, build_change
 from tests.support.ledgers.audit_scenario import TAG, changed_tag, tag
 from tests.support.plans.operations import delete, executed_delete, step

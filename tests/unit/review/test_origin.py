@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from ledger.core.errors import Finding
-from ledger.plan.artifact.saved_plan import read_saved_plan
+from ledger.plan.saved import read_saved_plan
 from ledger.review.context import ReviewContext
 from ledger.review.document import build_review_document
 from ledger.review.origin import EndpointCount, PlanOrigin

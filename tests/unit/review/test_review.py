@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from ledger.plan.artifact.saved_plan import read_saved_plan
-from ledger.plan.format.coverage import Difference
-from ledger.plan.format.errors import PlanArtifactAbsentError, UnrecognisedPlanFormatError
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.coverage import Difference
+from ledger.plan.errors import PlanArtifactError
+from ledger.plan.model import PlannedOperation
+from ledger.plan.saved import read_saved_plan
 from ledger.review.document import build_review_document
 from tests.support.plans.artifacts import golden_copy
 from tests.support.plans.reviewed import render_text
@@ -58,7 +58,7 @@ def test_review_writes_nothing(run_dir: Path) -> None:
     render_text(run_dir, detail=True)
     build_review_document(read_saved_plan(run_dir))
     assert state() == before
-    with pytest.raises(PlanArtifactAbsentError):
+    with pytest.raises(PlanArtifactError):
         read_saved_plan(run_dir.parent / "20260101T0000-00000000")
     assert state() == before
     assert not (run_dir.parent / "20260101T0000-00000000").exists()
@@ -252,7 +252,7 @@ class TestFormats:
 
     @pytest.mark.rules("A11", "C21")
     def test_unknown_format_is_refused_and_not_partly_read(self, tmp_path: Path) -> None:
-        with pytest.raises(UnrecognisedPlanFormatError):
+        with pytest.raises(PlanArtifactError):
             read_saved_plan(save_plan(tmp_path / "a", [], format_version=5))
 
     @pytest.mark.rules("A80", "A81", "A85")

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from ledger.core.schema import Attribute
-from ledger.plan.artifact.saved_plan import read_saved_plan
-from ledger.plan.format.coverage import Difference, MappingEntry
+from ledger.plan.coverage import Difference, MappingEntry
+from ledger.plan.saved import read_saved_plan
 from ledger.review.document import build_review_document
 from tests.support.plans.reviewed import render_text
 from tests.support.plans.validation import coverage_line as line

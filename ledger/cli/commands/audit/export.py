@@ -15,7 +15,7 @@ from ledger.cli.options import BranchOption, OutputOption, RunArgument, UrlOptio
 from ledger.cli.output import OutputFormat, print_line, print_next, print_warning, write_result, write_rows
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
-from ledger.plan.storage.files import write_durably
+from ledger.plan.files import write_durably
 
 
 def register(app: typer.Typer) -> None:

@@ -22,7 +22,7 @@ from ledger.cli.output import (
 )
 from ledger.cli.ownership import write_conflicts, write_drift
 from ledger.core.exit_codes import ExitCode
-from ledger.plan.format.describe import format_object, format_value
+from ledger.plan.describe import format_object, format_value
 
 KindArgument = Annotated[
     str, typer.Argument(metavar="KIND", help="The object's kind, such as BuiltinTag, or its node id.")

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 import httpx
 import pytest
 
-from ledger.plan.artifact.checksum import plan_checksum
-from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.manifest import plan_checksum
 from scripts.paths import ROOT
 from tests.support.harness.cli import SCHEMA, TOKEN, CommandLine, InProcessCli
 from tests.support.servers.sandbox import RunningSandbox

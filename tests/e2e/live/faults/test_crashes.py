@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from scripts.servers.infrahub.server import InfrahubServer
 from tests.e2e.live.infrahub import HOME
 from tests.e2e.live.writing import LiveWriter, create

@@ -6,7 +6,7 @@ from collections import deque
 
 import pytest
 
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from tests.e2e.live.writing import LONG_TIMEOUTS, LiveWriter, create
 from tests.support.plans.inventory_operations import device_type, interface_template, manufacturer
 from tests.support.plans.operations import many, update

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from ledger.infrahub.errors import OutcomeUnknownError, ProvenUnwrittenError
-from ledger.plan.format import errors as planning
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan import errors as planning
+from ledger.plan.model import PlannedOperation
 from ledger.plan.validation.keying import check_key_coverage, check_key_values
 from tests.e2e.live.objects import put_device, put_tags, site, tags
 from tests.e2e.live.surface import LiveSurface, live_surface

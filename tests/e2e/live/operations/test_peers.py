@@ -10,7 +10,7 @@ import pytest
 from ledger.core.errors import ApplyLedgerError
 from ledger.infrahub.errors import PeerAmbiguousError, PeerNotFoundError
 from ledger.infrahub.write_surface import PeerResolver
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from tests.e2e.live.objects import delete_node, put_cable_ends
 from tests.e2e.live.surface import LiveSurface
 from tests.e2e.live.writing import create as put

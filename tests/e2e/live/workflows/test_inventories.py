@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from tests.e2e.live import inventories
 from tests.e2e.live.infrahub import LiveInfrahub
 from tests.e2e.live.program import LiveProgram, assert_snapshot_restores

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.artifact.saved_plan import read_saved_plan
+from ledger.plan.saved import read_saved_plan
 from tests.e2e.live.program import LiveProgram
 from tests.support.plans.planning import entry, mapped, write_config
 

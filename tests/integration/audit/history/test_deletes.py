@@ -22,8 +22,8 @@ from ledger.infrahub.cascades import read_graph_for_review
 from ledger.infrahub.objects import PeerPointer
 from ledger.infrahub.reader import open_reader
 from ledger.plan import read_saved_plan
-from ledger.plan.format.asserted import encode_old_and_new
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
+from ledger.plan.records import encode_old_and_new
 from ledger.review.document import build_review_document
 from ledger.review.render import render_review
 from ledger.store.ledger import Ledger

@@ -9,7 +9,7 @@ import pytest
 
 from ledger.audit.history.objects import ObjectHistory, load_history, require_histories
 from ledger.audit.model.errors import NeverWrittenError
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.audit_scenario import (
     CREATED,

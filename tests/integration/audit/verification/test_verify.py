@@ -16,7 +16,7 @@ from ledger.core.errors import Finding
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import PlanRefused, StoredEvent, Truncation
 from ledger.events.commit import Policy
-from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.canonical import canonical_json_bytes
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.audit_reports import edit, get_failed_levels, run_verify
 from tests.support.ledgers.recorded_runs import BINDING, Recorder

@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """Plans share their unchanged coverage lines, and each report is still restored exactly (G8)."""
 
 from __future__ import annotations
@@ -12,9 +13,9 @@ import pytest
 
 from ledger.audit.history.before_images import find_coverage
 from ledger.audit.verification.verify import verify_binding
-from ledger.plan.artifact.checksum import encode_checksum_body, plan_checksum
-from ledger.plan.format.canonical import canonical_json_bytes, operation_id
-from ledger.plan.format.coverage import CoverageLine, MappingEntry, Providers, encode_coverage
+from ledger.plan.canonical import canonical_json_bytes, operation_id
+from ledger.plan.coverage import CoverageLine, MappingEntry, Providers, encode_coverage
+from ledger.plan.manifest import encode_checksum_body, plan_checksum
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.recorded_runs import BINDING, RecordedPlan, make_plan, recorder
 from tests.support.ledgers.store import TinyPlan

@@ -18,9 +18,9 @@ from ledger.core.binding import DestinationBinding
 from ledger.infrahub.reader import open_reader
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.infrahub.write_surface import PlannedWriteDestination
-from ledger.plan.artifact.reader import load_plan_artifact
-from ledger.plan.format.canonical import object_key
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.canonical import object_key
+from ledger.plan.model import PlannedOperation
+from ledger.plan.read import load_plan_artifact
 from producers.config.loader import LoadedConfiguration
 from producers.planner.sync import make_plan
 from tests.support.fakes.reader import DATA, real_schema

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit
-from ledger.plan.format.model import PlannedOperation, RelationshipReference
+from ledger.plan.model import PlannedOperation, RelationshipReference
 from tests.resilience.faults.campaign.plans import Pool, get_object_key, keyed_by_constraint_alone, select_slice
 from tests.resilience.faults.campaign.script import RunScript, Script
 from tests.resilience.faults.facts import PlannedRun, planned_run

@@ -13,7 +13,7 @@ from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit, Policy
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from tests.resilience.faults.facts import PlannedRun, planned_run
 from tests.resilience.faults.soak.script import SOURCES, ScheduledRun
 from tests.support.plans.committed import commit_of, in_order, save

@@ -8,7 +8,7 @@ import pytest
 from rich.console import Console
 
 from ledger.core.exit_codes import ExitCode
-from ledger.plan.artifact.saved_plan import read_saved_plan
+from ledger.plan.saved import read_saved_plan
 from ledger.review.render import render_review
 from producers.errors import PlanRefusedError, SourceUnreadableError
 from producers.planner.run import PlannedRun

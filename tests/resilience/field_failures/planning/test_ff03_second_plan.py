@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.plan.artifact.saved_plan import read_saved_plan
+from ledger.plan.saved import read_saved_plan
 from tests.support.harness.pipeline import Pipeline, operations
 from tests.support.plans.planning import Rows, entry, mapped
 

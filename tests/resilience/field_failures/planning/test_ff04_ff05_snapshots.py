@@ -12,7 +12,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.plan.format.errors import SnapshotCorruptError
+from ledger.plan.errors import InvalidPlanError
 from producers.errors import PlanRefusedError
 from producers.planner.run import PlannedRun
 from tests.support.fakes.memory_source import MemorySource
@@ -85,9 +85,9 @@ async def test_ff04_lossy_parquet_writer_fails_planning(
                 table = table.set_column(index, "notes", pa.nulls(table.num_rows, pa.string()))
             super().write_table(table.select(self.kept.names))
 
-    monkeypatch.setattr("ledger.plan.storage.snapshot.pq.ParquetWriter", LossyWriter)
+    monkeypatch.setattr("ledger.plan.snapshots.pq.ParquetWriter", LossyWriter)
     rows = {"parts": [{"id": n, "first": str(n), "second": "x", "notes": "kept"} for n in range(3)]}
-    with pytest.raises(SnapshotCorruptError) as caught:
+    with pytest.raises(InvalidPlanError) as caught:
         await lab.plan(rows, [PARTS])
     assert caught.value.exit_code is ExitCode.REFUSED
     assert caught.value.checked == f"the snapshot of LabPart, {'notes' if loss == 'a column' else 'any field'}"

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from producers.errors import PlanRefusedError
 from tests.support.harness.pipeline import Pipeline, names
 from tests.support.plans.operations import create, one, update

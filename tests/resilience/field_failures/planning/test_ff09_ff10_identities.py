@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.plan.format.canonical import identity_bytes, operation_id
-from ledger.plan.format.errors import UnserializablePayloadValueError
+from ledger.plan.canonical import identity_bytes, operation_id
+from ledger.plan.errors import UnserializablePayloadValueError
 from producers.errors import PlanRefusedError
 from tests.support.fakes.memory_source import MemorySource
 from tests.support.harness.pipeline import Pipeline, names, operations

@@ -6,8 +6,8 @@ import pytest
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
-from ledger.plan.artifact.reader import load_plan_artifact
-from ledger.plan.format.layout import OPERATIONS_FILE
+from ledger.plan.files import OPERATIONS_FILE
+from ledger.plan.read import load_plan_artifact
 from tests.support.harness.real_writer import RealWriter
 from tests.support.harness.sync import SyncHarness
 from tests.support.plans.artifacts import tags

@@ -19,9 +19,9 @@ import pytest
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
-from ledger.plan.artifact.reader import load_plan_artifact
-from ledger.plan.format.errors import PlanArtifactAbsentError, TornPlanArtifactError
-from ledger.plan.format.layout import MANIFEST_FILE, OPERATIONS_FILE
+from ledger.plan.errors import InvalidPlanError, PlanArtifactError
+from ledger.plan.files import MANIFEST_FILE, OPERATIONS_FILE
+from ledger.plan.read import load_plan_artifact
 from tests.support.harness.cli import PROGRAM, CommandLine
 from tests.support.harness.processes import RealProcess
 from tests.support.harness.real_writer import RealWriter
@@ -88,18 +88,18 @@ def _use_legacy_format(run_dir: Path) -> None:
 
 
 DAMAGES: dict[str, tuple[Damage, str]] = {
-    "an empty manifest": (_empty_manifest, "TornPlanArtifactError"),
-    "half a manifest": (_truncate_manifest, "TornPlanArtifactError"),
-    "a manifest of zeros": (_zero_manifest, "TornPlanArtifactError"),
-    "no manifest": (_remove(MANIFEST_FILE), "TornPlanArtifactError"),
-    "no operations": (_remove(OPERATIONS_FILE), "TornPlanArtifactError"),
-    "a cut last line": (_truncate_operations, "TornPlanArtifactError"),
-    "a last line less": (_drop_last_line, "TornPlanArtifactError"),
+    "an empty manifest": (_empty_manifest, "InvalidPlanError"),
+    "half a manifest": (_truncate_manifest, "InvalidPlanError"),
+    "a manifest of zeros": (_zero_manifest, "InvalidPlanError"),
+    "no manifest": (_remove(MANIFEST_FILE), "InvalidPlanError"),
+    "no operations": (_remove(OPERATIONS_FILE), "InvalidPlanError"),
+    "a cut last line": (_truncate_operations, "InvalidPlanError"),
+    "a last line less": (_drop_last_line, "InvalidPlanError"),
     "another version": (_set_unknown_version, "UnrecognisedPlanFormatError"),
     "plan is a file": (_replace_with_file, "PlanArtifactUnreadableError"),
     "a folder for a manifest": (_replace_with_directory(MANIFEST_FILE), "PlanArtifactUnreadableError"),
     "a folder for operations": (_replace_with_directory(OPERATIONS_FILE), "PlanArtifactUnreadableError"),
-    "the older format": (_use_legacy_format, "PlanArtifactAbsentError"),
+    "the older format": (_use_legacy_format, "PlanArtifactError"),
 }
 
 
@@ -155,14 +155,14 @@ async def test_ff35_crash_at_any_fsync_leaves_complete_plan_or_none(tmp_path: Pa
         try:
             assert len(load_plan_artifact(run_dir).operations) == 3
             states.append("whole")
-        except (PlanArtifactAbsentError, TornPlanArtifactError) as error:
+        except (PlanArtifactError, InvalidPlanError) as error:
             assert status == -signal.SIGKILL
             states.append(type(error).__name__)
         if result == "written":
             break
     assert states[-1] == "whole"
     assert states == sorted(states)  # Always absent, then torn, then whole.
-    assert set(states) == {"PlanArtifactAbsentError", "TornPlanArtifactError", "whole"}
+    assert set(states) == {"PlanArtifactError", "InvalidPlanError", "whole"}
 
 
 @pytest.mark.rules("A5", "C32")

@@ -18,7 +18,7 @@ from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import NewEvent
 from ledger.events.chain import event_hash
-from ledger.plan.artifact.reader import load_plan_artifact
+from ledger.plan.read import load_plan_artifact
 from ledger.store.errors import CommandRefusedError, StoreError
 from ledger.store.ledger import Ledger
 from ledger.store.records import InFlight, Lease

@@ -8,7 +8,7 @@ import pytest
 
 from ledger.core.exit_codes import ExitCode
 from ledger.infrahub.errors import ProvenUnwrittenError
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from producers.errors import PlanRefusedError
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.pipeline import Pipeline, names

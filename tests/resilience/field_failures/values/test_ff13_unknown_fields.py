@@ -10,7 +10,7 @@ import pytest
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.infrahub.errors import ProvenUnwrittenError
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from producers.errors import PlanRefusedError
 from tests.support.harness.pipeline import Pipeline
 from tests.support.harness.real_writer import TOKEN

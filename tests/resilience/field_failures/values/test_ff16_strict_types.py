@@ -9,7 +9,7 @@ import pytest
 
 from ledger.core.exit_codes import ExitCode
 from ledger.infrahub.errors import PeerNotFoundError
-from ledger.plan.format.canonical import identity_bytes, operation_id
+from ledger.plan.canonical import identity_bytes, operation_id
 from producers.errors import PlanRefusedError
 from tests.support.harness.pipeline import Pipeline, names, operations
 from tests.support.plans.artifacts import line

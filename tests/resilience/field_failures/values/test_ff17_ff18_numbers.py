@@ -12,8 +12,8 @@ import pytest
 from ledger.core.exit_codes import ExitCode
 from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.objects import FieldSelection
-from ledger.plan.format.canonical import canonical_json_bytes, operation_id
-from ledger.plan.format.errors import UnserializablePayloadValueError
+from ledger.plan.canonical import canonical_json_bytes, operation_id
+from ledger.plan.errors import UnserializablePayloadValueError
 from producers.errors import PlanRefusedError, SourceUnreadableError
 from tests.support.fakes.memory_source import MemorySource
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, lab_reader, text

@@ -12,7 +12,7 @@ from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.plan.format.canonical import canonical_json_bytes, operation_id
+from ledger.plan.canonical import canonical_json_bytes, operation_id
 from producers.errors import PlanRefusedError, SourceUnreadableError
 from tests.support.fakes.memory_source import MemorySource
 from tests.support.fakes.scripted_destination import ScriptedDestination, unknown

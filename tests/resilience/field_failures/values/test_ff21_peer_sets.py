@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.plan.artifact.reader import load_plan_artifact
-from ledger.plan.format.canonical import canonical_json_bytes, operation_id
-from ledger.plan.format.errors import TornPlanArtifactError
-from ledger.plan.format.model import PlannedOperation, RelationshipReference
+from ledger.plan.canonical import canonical_json_bytes, operation_id
+from ledger.plan.errors import InvalidPlanError
+from ledger.plan.model import PlannedOperation, RelationshipReference
+from ledger.plan.read import load_plan_artifact
 from producers.errors import PlanRefusedError
 from tests.support.harness.real_writer import RealWriter
 from tests.support.harness.sync import SyncHarness
@@ -142,7 +142,7 @@ def _make_raw_line(node_id: str, peers: Any) -> bytes:
     ids=lambda peers: canonical_json_bytes(peers).decode(),
 )
 def test_ff21_malformed_peer_list_fails_to_load(tmp_path: Path, peers: Any) -> None:
-    with pytest.raises(TornPlanArtifactError):
+    with pytest.raises(InvalidPlanError):
         load_plan_artifact(raw_run(tmp_path, _make_raw_line("17a0", peers)))
 
 

@@ -15,7 +15,7 @@ from ledger.core.schema import parse_schema
 from ledger.infrahub.destination import InfrahubOpener, OpenDestination
 from ledger.infrahub.transport import DispatchGuard
 from ledger.infrahub.write_surface import PeerResolver, PlannedWriteDestination
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.fakes.scripted_destination import RememberingResolver
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, graphql

@@ -14,7 +14,7 @@ from ledger.audit.verification.verify import verify_binding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from ledger.store.errors import StoreError
 from ledger.store.ledger import Ledger
 from ledger.store.records import InFlight

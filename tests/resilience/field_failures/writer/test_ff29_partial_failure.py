@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.plan.format.layout import OPERATIONS_FILE
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.files import OPERATIONS_FILE
+from ledger.plan.model import PlannedOperation
 from producers.planner.run import PlannedRun
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.cli import SHORT_LEASE_VARIABLES, CommandLine

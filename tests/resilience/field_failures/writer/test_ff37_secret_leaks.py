@@ -22,8 +22,8 @@ from ledger.core.exit_codes import ExitCode
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.infrahub.reader import open_reader
 from ledger.infrahub.settings import InfrahubSettings
-from ledger.plan.artifact.reader import load_plan_artifact
-from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.read import load_plan_artifact
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, applied, graphql, text
 from tests.support.harness.cli import TOKEN, CommandLine
 from tests.support.harness.real_writer import REAL_SCHEMA, RealWriter

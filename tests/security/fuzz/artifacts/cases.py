@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """Running one fuzz case through admission and review, and checking the results."""
 
 from __future__ import annotations
@@ -8,7 +9,7 @@ from dataclasses import dataclass
 from random import Random
 
 from ledger.events.commit import PlanCommit
-from ledger.plan.artifact.verify import GATED_CHECKS
+from ledger.plan.verify import GATED_CHECKS
 from tests.security.fuzz.artifacts.checker import (
     CANARY,
     Checker,

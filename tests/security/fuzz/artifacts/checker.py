@@ -23,7 +23,7 @@ from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import PlanCommit, Policy, commit_id
 from ledger.infrahub.destination import OpenDestination
-from ledger.plan.artifact.saved_plan import read_saved_plan
+from ledger.plan.saved import read_saved_plan
 from ledger.review.document import build_review_document
 from ledger.review.render import render_review
 from tests.security.fuzz.artifacts.files import Artifact

@@ -8,7 +8,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.infrahub.errors import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.infrahub.mutations import derive_client_id
 from ledger.infrahub.write_surface import InfrahubWriteSurface
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from tests.security.fuzz.responses.documents import corrupt, mutate, serialize
 from tests.security.fuzz.responses.generate import build_intact, draw_response, randomize_transfer
 from tests.security.fuzz.responses.oracle import Form, expect_outcome, is_read_back

@@ -20,7 +20,7 @@ from consumers.writer.recorder import RunRecorder
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.infrahub.errors import OutcomeUnknownError, ProvenUnwrittenError
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from ledger.store.errors import LedgerUnavailableError
 from ledger.store.records import InFlight
 from tests.support.fakes.scripted_destination import refused, unknown

@@ -9,7 +9,7 @@ import pytest
 from consumers.writer.errors import ArtifactNotLocalError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from tests.support.fakes.scripted_destination import refused, unknown
 from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import tag

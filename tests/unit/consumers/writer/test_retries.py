@@ -8,7 +8,7 @@ import pytest
 
 from ledger.core.errors import Remedy
 from ledger.events.commit import Policy
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from tests.support.fakes.scripted_destination import unknown
 from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import tag

@@ -11,7 +11,7 @@ from consumers.writer.errors import LeaseLostError
 from consumers.writer.failpoints import Failpoint
 from consumers.writer.takeover import UnknownMarkerError
 from ledger.events.commit import Policy
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from ledger.store.errors import FencedError, LeaseHeldError, LedgerUnavailableError
 from ledger.store.records import InFlight
 from tests.support.harness.memory_writer import WriterHarness

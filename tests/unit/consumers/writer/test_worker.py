@@ -11,7 +11,7 @@ from structlog.testing import capture_logs
 from consumers.writer.errors import WriterConfigurationError
 from consumers.writer.worker import Worker
 from ledger.core.errors import ConfigurationError
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from ledger.store.errors import LedgerUnavailableError
 from tests.support.fakes.scripted_destination import refused
 from tests.support.harness.memory_writer import WriterHarness

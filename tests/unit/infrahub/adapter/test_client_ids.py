@@ -13,7 +13,7 @@ from ledger.events.commit import NAMESPACE
 from ledger.infrahub import errors
 from ledger.infrahub.errors import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.infrahub.mutations import derive_client_id
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from tests.support.fakes.scripted_infrahub import (
     RUN_ID,
     ScriptedInfrahub,

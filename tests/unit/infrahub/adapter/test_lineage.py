@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from ledger.infrahub.mutations import Peers, add_lineage, build_upsert
-from ledger.plan.format.model import Account, Lineage, PartialUpdate, PlannedOperation
+from ledger.plan.manifest import Account, Lineage
+from ledger.plan.model import PartialUpdate, PlannedOperation
 from tests.support.fakes.reader import real_schema
 from tests.support.plans.operations import create, many, update
 

@@ -12,8 +12,8 @@ from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.infrahub import operation_checks
 from ledger.infrahub.errors import ProvenUnwrittenError
-from ledger.plan.format import errors as planning
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan import errors as planning
+from ledger.plan.model import PlannedOperation
 from ledger.plan.validation.keying import check_key_coverage, check_key_values
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, applied, open_surface
 from tests.support.plans.lab_schema import lab_schema

@@ -9,7 +9,7 @@ import pytest
 
 from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.objects import Protection
-from ledger.plan.format.model import Account
+from ledger.plan.manifest import Account
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, graphql, lab_reader
 
 NOC = Account(id="id-noc", name="noc")

@@ -10,7 +10,7 @@ import pytest
 from ledger.core.exit_codes import ExitCode
 from ledger.infrahub.errors import DestinationReadError, IncompleteExtractionError
 from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer
-from ledger.plan.format.errors import SchemaMismatchError, SecretValueRefusedError
+from ledger.plan.errors import SchemaMismatchError, SecretValueRefusedError
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, ScriptedResponse, graphql, lab_reader, text
 
 NAME = FieldSelection(attributes=("name",))

@@ -14,7 +14,7 @@ from structlog.testing import capture_logs
 from ledger.infrahub import errors
 from ledger.infrahub.errors import OutcomeUnknownError, ProvenUnwrittenError, StaleDestinationIdError
 from ledger.infrahub.write_surface import InfrahubWriteSurface, PlannedWriteDestination
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from tests.support.fakes.scripted_infrahub import (
     TOKEN,
     Guard,

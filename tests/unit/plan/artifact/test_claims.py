@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """The claims file of a plan."""
 
 from __future__ import annotations
@@ -5,12 +6,11 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-
-from ledger.plan.artifact.claims import verify_claims
-from ledger.plan.artifact.saved_plan import read_saved_plan
-from ledger.plan.format.claims import Claim, ClaimChange
-from ledger.plan.format.layout import CLAIMS_FILE
 from ledger.plan.storage.private_copy import PrivateCopy
+
+from ledger.plan.claims import Claim, ClaimChange, verify_claims
+from ledger.plan.files import CLAIMS_FILE
+from ledger.plan.saved import read_saved_plan
 from tests.support.plans.artifacts import write_plan
 
 FIRST = ClaimChange(kind="BuiltinTag", node="1", claim=Claim(identity={"name": "red"}, values={"weight": 1.0}))

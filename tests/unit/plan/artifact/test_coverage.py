@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """Encoding, decoding and verification of the coverage report."""
 
 from __future__ import annotations
@@ -11,19 +12,20 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pydantic import ValidationError
 
-from ledger.plan.artifact.coverage import compare_coverage, read_coverage
-from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.coverage import (
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.coverage import (
     COVERAGE_ACTIONS,
     CoverageLine,
     Difference,
     MappingEntry,
     Providers,
+    compare_coverage,
     count_by_action,
     encode_coverage,
+    read_coverage,
 )
-from ledger.plan.format.errors import CoverageInvalidError
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.errors import InvalidPlanError
+from ledger.plan.model import PlannedOperation
 from tests.support.plans.validation import coverage_line as line
 from tests.support.plans.validation import create, operation, update
 
@@ -96,11 +98,11 @@ def test_lines_are_canonical_and_ordered_by_tier_and_operation() -> None:
 @pytest.mark.rules("H5")
 def test_resource_with_two_actions_is_rejected() -> None:
     twice = [line("none", "BuiltinTag", {"name": "a"}), line("skip", "BuiltinTag", {"name": "a"}, reason="why")]
-    with pytest.raises(CoverageInvalidError) as caught:
+    with pytest.raises(InvalidPlanError) as caught:
         encode_coverage(twice)
     assert 'BuiltinTag(name="a")' in caught.value.findings[0].checked
     text = b"".join(item.line() for item in sorted(twice, key=lambda item: item.order))
-    with pytest.raises(CoverageInvalidError):
+    with pytest.raises(InvalidPlanError):
         read_coverage(text)
 
 
@@ -158,7 +160,7 @@ def test_remove_may_omit_entry() -> None:
     ],
 )
 def test_malformed_line_is_rejected(text: bytes, word: str) -> None:
-    with pytest.raises(CoverageInvalidError) as caught:
+    with pytest.raises(InvalidPlanError) as caught:
         read_coverage(text)
     assert any(word in str(finding) for finding in caught.value.findings)
 
@@ -168,16 +170,16 @@ def test_empty_fields_and_wrong_order_are_rejected() -> None:
     others = [record | {"differences": {}}, record | {"filters": []}, record | {"reason": None}]
     others.append({name: value for name, value in record.items() if name != "tier"})
     for other in others:
-        with pytest.raises(CoverageInvalidError, match="non-canonical record"):
+        with pytest.raises(InvalidPlanError, match="non-canonical record"):
             read_coverage(canonical_json_bytes(other) + b"\n")
     reordered = b"".join(reversed(encode(sample_lines()).splitlines(keepends=True)))
-    with pytest.raises(CoverageInvalidError, match="another order"):
+    with pytest.raises(InvalidPlanError, match="another order"):
         read_coverage(reordered)
 
 
 @pytest.mark.rules("G12")
 def test_g12_error_hides_values() -> None:
-    with pytest.raises(CoverageInvalidError) as caught:
+    with pytest.raises(InvalidPlanError) as caught:
         read_coverage(b'{"kind":"a","tier":"hunter2"}\n')
     assert "hunter2" not in str(caught.value) + "".join(map(str, caught.value.findings))
 

@@ -9,10 +9,10 @@ import pytest
 from pydantic import ValidationError
 
 from ledger.core.schema import parse_schema
-from ledger.plan.artifact.reader import load_plan_artifact
-from ledger.plan.artifact.saved_plan import read_saved_plan
-from ledger.plan.format.errors import TornPlanArtifactError
-from ledger.plan.format.model import PlannedOperation, RelationshipReference
+from ledger.plan.errors import InvalidPlanError
+from ledger.plan.model import PlannedOperation, RelationshipReference
+from ledger.plan.read import load_plan_artifact
+from ledger.plan.saved import read_saved_plan
 from ledger.plan.validation.validate import validate_operations
 from ledger.review.document import build_review_document
 from tests.support.plans.artifacts import manifest_document, raw_run
@@ -47,7 +47,7 @@ def test_extensions_need_format_4(tmp_path: Path, operations: list[PlannedOperat
     artifact = load_plan_artifact(save(tmp_path, "run", in_order(operations)))
     assert (artifact.manifest.format_version, list(artifact.operations)) == (4, in_order(operations))
     assert not validate_operations(artifact.operations, parse_schema(sandbox_schema()))
-    with pytest.raises(TornPlanArtifactError) as caught:
+    with pytest.raises(InvalidPlanError) as caught:
         _load_unchecked(tmp_path, operations, 3)
     assert "needs plan format 4" in caught.value.findings[0].message
 
@@ -59,7 +59,7 @@ def test_partial_updates_stay_in_format_3(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("operations", [[LINK], [LINK, NEW], [CLEAR, TAKE]])
 def test_step_without_its_main_operation_is_refused(tmp_path: Path, operations: list[PlannedOperation]) -> None:
-    with pytest.raises(TornPlanArtifactError, match="no such operation"):
+    with pytest.raises(InvalidPlanError, match="no such operation"):
         _load_unchecked(tmp_path, operations, 4)
 
 

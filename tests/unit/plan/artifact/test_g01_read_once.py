@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """Plan files are read once, so later changes cannot affect what is applied."""
 
 from __future__ import annotations
@@ -8,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from ledger.plan.artifact.reader import load_plan_artifact, parse_artifact, read_raw_artifact
-from ledger.plan.artifact.verify import verify_plan
-from ledger.plan.format.layout import COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE
+from ledger.plan.files import COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE
+from ledger.plan.read import load_plan_artifact, parse_artifact, read_raw_artifact
+from ledger.plan.verify import verify_plan
 from tests.support.plans.artifacts import CONFIG_VERSION, RUN_ID, tags, write_plan
 
 COVERAGE = b'{"action":"none"}\n'

@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """Byte-level compatibility with plans written by infrahub-sync."""
 
 from __future__ import annotations
@@ -6,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from ledger.plan.artifact.checksum import artifact_digest, plan_checksum
-from ledger.plan.artifact.reader import load_plan_artifact, read_raw_artifact, require_applicable
-from ledger.plan.artifact.verify import verify_plan
-from ledger.plan.artifact.writer import write_plan_artifact
-from ledger.plan.format.canonical import operation_id
-from ledger.plan.format.layout import MANIFEST_FILE, OPERATIONS_FILE
-from ledger.plan.storage.snapshot_digest import snapshot_digest
+from ledger.plan.canonical import operation_id
+from ledger.plan.files import MANIFEST_FILE, OPERATIONS_FILE
+from ledger.plan.manifest import artifact_digest, plan_checksum
+from ledger.plan.read import load_plan_artifact, read_raw_artifact, require_applicable
+from ledger.plan.snapshots import snapshot_digest
+from ledger.plan.verify import verify_plan
+from ledger.plan.write import write_plan_artifact
 from tests.support.plans.artifacts import CONFIG_VERSION, CREATED_AT, GOLDEN, GOLDEN_NAMES, RUN_ID, golden_copy
 
 

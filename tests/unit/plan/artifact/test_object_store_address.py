@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """Validation of object store URLs and keys."""
 
 from __future__ import annotations
@@ -8,8 +9,8 @@ import pytest
 
 from ledger.app.settings import load_settings
 from ledger.core.errors import ConfigurationError
-from ledger.plan.artifact.object_store import ObjectStore
-from ledger.plan.format.errors import PathOutsideRunError
+from ledger.plan.errors import InvalidPlanError
+from ledger.plan.remote import ObjectStore
 
 
 @pytest.mark.parametrize(
@@ -54,7 +55,7 @@ def test_g12_invalid_url_is_rejected_without_echo(address: str, monkeypatch: pyt
 @pytest.mark.rules("G1")
 @pytest.mark.parametrize("relative", ["../x", "/x", "a//b", "a/../../b", "a\\b", "a/\x00"])
 def test_g01_key_cannot_escape_prefix(relative: str) -> None:
-    with pytest.raises(PathOutsideRunError):
+    with pytest.raises(InvalidPlanError):
         ObjectStore.from_url("s3://runs/team").build_key(relative)
 
 

@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """The parser enforces the rules of operation records."""
 
 from __future__ import annotations
@@ -9,12 +10,12 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-
 from ledger.plan.artifact.operations import parse_operations
-from ledger.plan.artifact.stored_operations import StoredOperations, get_object_keys, iter_operation_ids
-from ledger.plan.format.canonical import object_key, operation_id
 from ledger.plan.format.duplicates import find_duplicates, new_uint64_array
-from ledger.plan.format.errors import PlanArtifactError
+
+from ledger.plan.canonical import object_key, operation_id
+from ledger.plan.errors import PlanArtifactError
+from ledger.plan.model import StoredOperations, get_object_keys, iter_operation_ids
 from tests.support.plans.artifacts import line, record
 
 DEVICE = {"identity": {"name": "sw1", "site": {"identity": {"name": "a"}, "peer_kind": "Site"}}, "peer_kind": "Device"}

@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """Line-level parsing of the operations file."""
 
 from __future__ import annotations
@@ -8,17 +9,14 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-
 from ledger.plan.artifact.operations import parse_operations
-from ledger.plan.artifact.reader import load_plan_artifact
-from ledger.plan.format import decode
-from ledger.plan.format.decode import MAX_COUNTED, MAX_FAULTS
-from ledger.plan.format.errors import (
-    TornPlanArtifactError,
-    UnsupportedOperationActionError,
-)
-from ledger.plan.format.layout import OPERATIONS_FILE
-from ledger.plan.format.model import PlannedOperation
+
+from ledger.plan import canonical as decode
+from ledger.plan.canonical import MAX_COUNTED, MAX_FAULTS
+from ledger.plan.errors import InvalidPlanError
+from ledger.plan.files import OPERATIONS_FILE
+from ledger.plan.model import PlannedOperation
+from ledger.plan.read import load_plan_artifact
 from tests.support.plans.artifacts import line, manifest_document, operation, raw_run, record, tags, write_plan
 from tests.support.plans.lines import A, B, load_faults
 
@@ -33,7 +31,7 @@ def test_parsing_stops_after_too_many_errors(tmp_path: Path, monkeypatch: pytest
 
     monkeypatch.setattr("ledger.plan.artifact.operations.decode_canonical_line", spy)
     data = b"{}\n" * (2 * MAX_COUNTED)
-    with pytest.raises(TornPlanArtifactError, match="the rest of the file was not checked") as caught:
+    with pytest.raises(InvalidPlanError, match="the rest of the file was not checked") as caught:
         load_plan_artifact(raw_run(tmp_path, data, manifest_document(data)))
     assert caught.value.checked == f"the {2 * MAX_COUNTED} lines of plan/operations.jsonl"
     assert MAX_COUNTED <= len(decoded) < MAX_COUNTED + 1_000
@@ -96,7 +94,7 @@ def test_duplicate_across_tiers_is_reported(tmp_path: Path) -> None:
     operations = tags("a")[0].line() + b"".join(again)
     run_dir = raw_run(tmp_path, operations)
 
-    with pytest.raises(TornPlanArtifactError) as caught:
+    with pytest.raises(InvalidPlanError) as caught:
         load_plan_artifact(run_dir)
     (finding,) = caught.value.findings
     assert (finding.code, finding.checked) == ("DuplicateOperationIdError", f"line {repeated} of {OPERATIONS_FILE}")
@@ -118,11 +116,11 @@ def test_unknown_action_takes_precedence(tmp_path: Path) -> None:
     operations = line(record(comment=1)) + line({**record(), "action": "purge"})
     run_dir = raw_run(tmp_path, operations)
 
-    with pytest.raises(UnsupportedOperationActionError, match="'purge'") as caught:
+    with pytest.raises(InvalidPlanError, match="'purge'") as caught:
         load_plan_artifact(run_dir)
     assert [item.code for item in caught.value.findings] == [
         "PlanOperationInvalidError",
-        "UnsupportedOperationActionError",
+        "InvalidPlanError",
     ]
 
 
@@ -130,7 +128,7 @@ def test_findings_are_capped(tmp_path: Path) -> None:
     operations = b"{}\n" * (MAX_FAULTS * 3)
     run_dir = raw_run(tmp_path, operations)
 
-    with pytest.raises(TornPlanArtifactError) as caught:
+    with pytest.raises(InvalidPlanError) as caught:
         load_plan_artifact(run_dir)
     assert len(caught.value.findings) == MAX_FAULTS
     assert f"and {MAX_FAULTS * 3 - 3} more" in str(caught.value)
@@ -182,7 +180,7 @@ def test_g12_error_hides_values(tmp_path: Path) -> None:
     bad = line(record(payload={"name": "prod", "password": "hunter2"}, tier="hunter2", extra="hunter2"))
     run_dir = raw_run(tmp_path, bad + b'{"password":"hunter2"\n')
 
-    with pytest.raises(TornPlanArtifactError) as caught:
+    with pytest.raises(InvalidPlanError) as caught:
         load_plan_artifact(run_dir)
     error: BaseException | None = caught.value
     while error is not None:

@@ -13,22 +13,14 @@ import pytest
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
-from ledger.plan.artifact.reader import (
-    load_plan_artifact,
-    read_raw_artifact,
-    require_applicable,
-    require_plan_directory,
-)
-from ledger.plan.format.errors import (
-    PathOutsideRunError,
-    PlanArtifactAbsentError,
+from ledger.plan.errors import (
+    InvalidPlanError,
+    PlanArtifactError,
     PlanArtifactUnreadableError,
     PlanFormatApplyUnsupportedError,
-    TornPlanArtifactError,
-    UnrecognisedPlanFormatError,
-    UnsupportedOperationActionError,
 )
-from ledger.plan.format.layout import MANIFEST_FILE, OPERATIONS_FILE
+from ledger.plan.files import MANIFEST_FILE, OPERATIONS_FILE
+from ledger.plan.read import load_plan_artifact, read_raw_artifact, require_applicable, require_plan_directory
 from tests.support.plans.artifacts import line, manifest_document, raw_run, record, write_plan
 from tests.support.plans.lines import A, B, C
 
@@ -42,7 +34,7 @@ def test_missing_plan_directory_lists_possible_causes(tmp_path: Path, exists: bo
         (run_dir / "plan.parquet").write_bytes(b"PAR1")
 
     for read in (require_plan_directory, read_raw_artifact, load_plan_artifact):
-        with pytest.raises(PlanArtifactAbsentError) as caught:
+        with pytest.raises(PlanArtifactError) as caught:
             read(run_dir)
         assert all(cause in str(caught.value) for cause in ("plan.parquet", "never written", "removed"))
         assert "fresh plan" in caught.value.next_action
@@ -65,7 +57,7 @@ def test_torn_plan_names_the_damage(tmp_path: Path, damage: Callable[[Path], Any
     run_dir = raw_run(tmp_path, A + B)
     damage(run_dir)
 
-    with pytest.raises(TornPlanArtifactError, match=expected):
+    with pytest.raises(InvalidPlanError, match=expected):
         load_plan_artifact(run_dir)
 
 
@@ -73,7 +65,7 @@ def test_torn_plan_names_the_damage(tmp_path: Path, damage: Callable[[Path], Any
 def test_unknown_format_is_not_partially_read(tmp_path: Path) -> None:
     run_dir = raw_run(tmp_path, b"no operations at all", manifest_document(b"", format_version=5))
 
-    with pytest.raises(UnrecognisedPlanFormatError, match="found 5"):
+    with pytest.raises(PlanArtifactError, match="found 5"):
         load_plan_artifact(run_dir)
 
 
@@ -164,7 +156,7 @@ def test_symlink_outside_run_is_rejected(tmp_path: Path, file: str) -> None:
     (run_dir / file).rename(outside)
     (run_dir / file).symlink_to(outside)
 
-    with pytest.raises(PathOutsideRunError):
+    with pytest.raises(InvalidPlanError):
         read_raw_artifact(run_dir)
 
 
@@ -174,7 +166,7 @@ def test_symlinked_plan_directory_is_rejected(tmp_path: Path) -> None:
     run_dir.mkdir()
     (run_dir / "plan").symlink_to(other / "plan")
 
-    with pytest.raises(PathOutsideRunError):
+    with pytest.raises(InvalidPlanError):
         read_raw_artifact(run_dir)
 
 
@@ -218,7 +210,7 @@ def test_format_2_is_read_and_reviewed_but_not_applied(tmp_path: Path) -> None:
 def test_torn_format_2_plan_is_reported_as_torn(tmp_path: Path) -> None:
     run_dir = raw_run(tmp_path, A, manifest_document(A, format_version=2, operations_count=2))
 
-    with pytest.raises(TornPlanArtifactError):
+    with pytest.raises(InvalidPlanError):
         load_plan_artifact(run_dir)
 
 
@@ -227,7 +219,7 @@ def test_reading_preserves_gc_state(tmp_path: Path) -> None:
     for enabled in (True, False):
         (gc.enable if enabled else gc.disable)()
         try:
-            with pytest.raises(TornPlanArtifactError):
+            with pytest.raises(InvalidPlanError):
                 load_plan_artifact(run_dir)
             assert gc.isenabled() is enabled
         finally:
@@ -237,8 +229,8 @@ def test_reading_preserves_gc_state(tmp_path: Path) -> None:
 @pytest.mark.rules("G11")
 def test_g11_reader_errors_exit_as_refused() -> None:
     for error_class in (
-        PlanArtifactAbsentError, TornPlanArtifactError, UnrecognisedPlanFormatError, PlanArtifactUnreadableError,
-        PlanFormatApplyUnsupportedError, UnsupportedOperationActionError,
+        PlanArtifactError, InvalidPlanError, PlanArtifactError, PlanArtifactUnreadableError,
+        PlanFormatApplyUnsupportedError, InvalidPlanError,
     ):  # fmt: skip
         assert issubclass(error_class, ApplyLedgerError)
         assert error_class.exit_code is ExitCode.REFUSED

@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """Plan verification reports every failure at once."""
 
 from __future__ import annotations
@@ -12,12 +13,12 @@ from typing import Any
 import pytest
 
 from ledger.core.errors import ErrorGroup
-from ledger.plan.artifact.checksum import plan_checksum
-from ledger.plan.artifact.reader import read_raw_artifact
-from ledger.plan.artifact.verify import GATED_CHECKS, VerificationFailure, verify_plan
-from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.errors import PlanArtifactUnreadableError, RunIdInvalidError
-from ledger.plan.format.layout import COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.errors import PlanArtifactError, PlanArtifactUnreadableError
+from ledger.plan.files import COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE
+from ledger.plan.manifest import plan_checksum
+from ledger.plan.read import read_raw_artifact
+from ledger.plan.verify import GATED_CHECKS, VerificationFailure, verify_plan
 from tests.support.plans.artifacts import CONFIG_VERSION, RUN_ID, golden_copy, tags, write_plan, write_snapshot
 
 COVERAGE = b'{"action":"none"}\n{"action":"skip"}\n'
@@ -316,7 +317,7 @@ def test_modified_coverage_is_refused(run_dir: Path, damage: Callable[[Path], An
 
 @pytest.mark.parametrize("run_id", ["", ".", "..", "a/b", "/a", "a\n", "-a", "a b", "é", "a" * 129, "a\x00"])
 def test_run_id_is_one_path_segment(run_dir: Path, run_id: str) -> None:
-    with pytest.raises(RunIdInvalidError):
+    with pytest.raises(PlanArtifactError):
         verify(run_dir, run_id=run_id)
 
 

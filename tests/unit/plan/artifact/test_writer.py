@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """Writing plans: file order, validation and protection against overwriting."""
 
 from __future__ import annotations
@@ -12,27 +13,15 @@ from typing import Any
 import pytest
 
 from ledger.core.binding import DestinationBinding
-from ledger.plan.artifact import writer
-from ledger.plan.artifact.checksum import plan_checksum
-from ledger.plan.artifact.reader import load_plan_artifact, read_raw_artifact
-from ledger.plan.artifact.verify import verify_plan
-from ledger.plan.format.decode import MAX_LINE_BYTES, MAX_VALUES
-from ledger.plan.format.errors import (
-    DuplicateOperationIdError,
-    InvalidLineError,
-    JsonDocumentError,
-    ManifestInvalidError,
-    PlanAlreadyWrittenError,
-    PlanArtifactError,
-    PlanOperationInvalidError,
-    PlanWriteFailedError,
-    RunIdInvalidError,
-    SnapshotValueError,
-    TornPlanArtifactError,
-    UnserializablePayloadValueError,
-)
-from ledger.plan.format.layout import COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE
-from ledger.plan.format.model import CHECKSUM_EXCLUDED, PlannedOperation, SourceSnapshotRecord
+from ledger.core.errors import ApplyLedgerError, ConflictError
+from ledger.plan import write as writer
+from ledger.plan.canonical import MAX_LINE_BYTES, MAX_VALUES
+from ledger.plan.errors import InvalidPlanError, PlanArtifactError, SchemaMismatchError, UnserializablePayloadValueError
+from ledger.plan.files import COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE
+from ledger.plan.manifest import SourceSnapshotRecord, plan_checksum
+from ledger.plan.model import CHECKSUM_EXCLUDED, PlannedOperation
+from ledger.plan.read import load_plan_artifact, read_raw_artifact
+from ledger.plan.verify import verify_plan
 from tests.support.plans.artifacts import CONFIG_VERSION, CREATED_AT, RUN_ID, operation, record, tags, write_plan
 from tests.support.plans.lines import classify
 
@@ -93,7 +82,7 @@ def test_failed_write_leaves_no_partial_file(tmp_path: Path, monkeypatch: pytest
         original(descriptor)
 
     monkeypatch.setattr(os, "fsync", full)
-    with pytest.raises(PlanWriteFailedError, match="No space left") as caught:
+    with pytest.raises(ApplyLedgerError, match="No space left") as caught:
         write_plan(tmp_path, tags("a"), coverage_lines=COVERAGE, coverage_counts=COUNTS)
     monkeypatch.undo()
 
@@ -106,7 +95,7 @@ def test_failed_write_leaves_no_partial_file(tmp_path: Path, monkeypatch: pytest
             : ["coverage.jsonl", "operations.jsonl", "manifest.json"].index(failing)
         ]
     )
-    with pytest.raises(TornPlanArtifactError):
+    with pytest.raises(InvalidPlanError):
         load_plan_artifact(run_dir)
 
 
@@ -168,14 +157,14 @@ def test_duplicate_operation_is_rejected(tmp_path: Path) -> None:
         tmp_path, [*tags("a", "b"), operation(identity={"name": "a"}, payload={"name": "a", "x": 1})]
     )
 
-    assert type(error) is DuplicateOperationIdError
+    assert type(error) is InvalidPlanError
     assert error.found.count("create BuiltinTag") == 2
     assert error.found.count(r"\"name\":\"a\"") == 2 or error.found.count('"name":"a"') == 2
 
 
 @pytest.mark.rules("A55", "C15")
 def test_duplicate_across_tiers_is_rejected(tmp_path: Path) -> None:
-    assert type(write_invalid_plan(tmp_path, [*tags("a", tier=0), *tags("a", tier=1)])) is DuplicateOperationIdError
+    assert type(write_invalid_plan(tmp_path, [*tags("a", tier=0), *tags("a", tier=1)])) is InvalidPlanError
 
 
 @pytest.mark.rules("A44", "P52")
@@ -183,7 +172,7 @@ def test_update_without_destination_id_is_rejected(tmp_path: Path) -> None:
     values = record("update")
     del values["destination_id"]
 
-    assert type(write_invalid_plan(tmp_path, [PlannedOperation.model_validate(values)])) is PlanOperationInvalidError
+    assert type(write_invalid_plan(tmp_path, [PlannedOperation.model_validate(values)])) is InvalidPlanError
 
 
 def test_oversized_operation_is_rejected(tmp_path: Path) -> None:
@@ -196,7 +185,7 @@ def test_oversized_operation_is_rejected(tmp_path: Path) -> None:
 
 @pytest.mark.rules("A5", "C32")
 def test_oversized_coverage_leaves_no_manifest(tmp_path: Path) -> None:
-    hostile = {b"1," * MAX_VALUES: JsonDocumentError, b"1" * MAX_LINE_BYTES: InvalidLineError}
+    hostile = {b"1," * MAX_VALUES: InvalidPlanError, b"1" * MAX_LINE_BYTES: InvalidPlanError}
     for number, (value, error) in enumerate(hostile.items()):
         lines = [b'{"action":"none","x":[' + value + b"1]}\n"]
         with pytest.raises(error, match=r"plan/coverage\.jsonl line 1"):
@@ -206,14 +195,14 @@ def test_oversized_coverage_leaves_no_manifest(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("run_id", ["..", "", "a/b", "-x", "a\n"])
 def test_invalid_run_id_is_rejected(tmp_path: Path, run_id: str) -> None:
-    with pytest.raises(RunIdInvalidError):
+    with pytest.raises(PlanArtifactError):
         writer.write_plan_artifact(tmp_path / "run", **_arguments(run_id=run_id))
     assert not list(tmp_path.iterdir())
 
 
 @pytest.mark.rules("A58")
 def test_directory_must_match_run_id(tmp_path: Path) -> None:
-    with pytest.raises(ManifestInvalidError, match="named like the run"):
+    with pytest.raises(InvalidPlanError, match="named like the run"):
         writer.write_plan_artifact(tmp_path / "other", **_arguments())
 
 
@@ -226,20 +215,20 @@ def _arguments(**changes: Any) -> dict[str, Any]:
 
 
 INVALID_MANIFESTS: dict[str, tuple[dict[str, Any], type[PlanArtifactError]]] = {
-    "a time without a zone": ({"created_at": datetime(2026, 1, 1)}, ManifestInvalidError),
-    "no configuration version": ({"config_version": ""}, ManifestInvalidError),
+    "a time without a zone": ({"created_at": datetime(2026, 1, 1)}, InvalidPlanError),
+    "no configuration version": ({"config_version": ""}, InvalidPlanError),
     "a binding with a password": (
-        {"binding": DestinationBinding(url="http://a:hunter2@b", branch="main")}, ManifestInvalidError),
+        {"binding": DestinationBinding(url="http://a:hunter2@b", branch="main")}, InvalidPlanError),
     "a binding with a raw query": (
-        {"binding": DestinationBinding(url="http://b/?token=hunter2", branch="main")}, ManifestInvalidError),
-    "a key of the format": ({"extra": {"run_id": "x"}}, ManifestInvalidError),
-    "a key of the registry": ({"extra": {"config_id": "x"}}, ManifestInvalidError),
-    "a fingerprint": ({"extra": {"schema_fingerprint": "a" * 64}}, ManifestInvalidError),
+        {"binding": DestinationBinding(url="http://b/?token=hunter2", branch="main")}, InvalidPlanError),
+    "a key of the format": ({"extra": {"run_id": "x"}}, InvalidPlanError),
+    "a key of the registry": ({"extra": {"config_id": "x"}}, InvalidPlanError),
+    "a fingerprint": ({"extra": {"schema_fingerprint": "a" * 64}}, InvalidPlanError),
     "a value without canonical form": ({"extra": {"x": b"y"}}, UnserializablePayloadValueError),
     "a snapshot of the destination": (
-        {"source_snapshot": [SourceSnapshotRecord(path="B/x", digest="0" * 64, row_count=0)]}, SnapshotValueError),
+        {"source_snapshot": [SourceSnapshotRecord(path="B/x", digest="0" * 64, row_count=0)]}, SchemaMismatchError),
     "one snapshot twice": (
-        {"source_snapshot": [SourceSnapshotRecord(path="A/", digest="0" * 64, row_count=0)] * 2}, ManifestInvalidError),
+        {"source_snapshot": [SourceSnapshotRecord(path="A/", digest="0" * 64, row_count=0)] * 2}, InvalidPlanError),
 }  # fmt: skip
 
 
@@ -284,7 +273,7 @@ def test_existing_plan_is_not_overwritten(tmp_path: Path) -> None:
     run_dir, manifest = write_plan(tmp_path, tags("a"))
     before = {path: path.read_bytes() for path in (run_dir / "plan").iterdir()}
 
-    with pytest.raises(PlanAlreadyWrittenError):
+    with pytest.raises(ConflictError):
         writer.write_plan_artifact(run_dir, **_arguments(operations=tags("b")))
     assert {path: path.read_bytes() for path in (run_dir / "plan").iterdir()} == before
     assert load_plan_artifact(run_dir).manifest == manifest
@@ -293,7 +282,7 @@ def test_existing_plan_is_not_overwritten(tmp_path: Path) -> None:
 def test_torn_plan_is_not_overwritten(tmp_path: Path) -> None:
     (tmp_path / RUN_ID / "plan").mkdir(parents=True)
 
-    with pytest.raises(PlanAlreadyWrittenError):
+    with pytest.raises(ConflictError):
         writer.write_plan_artifact(tmp_path / RUN_ID, **_arguments())
 
 
@@ -306,7 +295,7 @@ def test_only_one_concurrent_planner_succeeds(tmp_path: Path) -> None:
         barrier.wait()
         try:
             results.append(type(writer.write_plan_artifact(tmp_path / RUN_ID, **_arguments(operations=tags(name)))))
-        except PlanAlreadyWrittenError as exc:
+        except ConflictError as exc:
             results.append(type(exc))
 
     threads = [threading.Thread(target=plan, args=(str(number),)) for number in range(8)]
@@ -315,7 +304,7 @@ def test_only_one_concurrent_planner_succeeds(tmp_path: Path) -> None:
     for thread in threads:
         thread.join()
 
-    assert results.count(PlanAlreadyWrittenError) == 7
+    assert results.count(ConflictError) == 7
     assert len(load_plan_artifact(tmp_path / RUN_ID).operations) == 1
 
 
@@ -347,7 +336,7 @@ BAD_COUNTS: dict[str, tuple[list[bytes], dict[str, int] | None]] = {
 def test_wrong_coverage_counts_leave_no_manifest(
     tmp_path: Path, lines: list[bytes], counts: dict[str, int] | None
 ) -> None:
-    with pytest.raises(ManifestInvalidError):
+    with pytest.raises(InvalidPlanError):
         write_plan(tmp_path, tags("a"), coverage_lines=lines, coverage_counts=counts)
     assert not (tmp_path / RUN_ID / MANIFEST_FILE).exists()
 

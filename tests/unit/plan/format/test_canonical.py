@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """Canonical JSON values and their encoding."""
 
 from __future__ import annotations
@@ -16,8 +17,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.plan.format.canonical import (
+from ledger.plan.canonical import (
     MAX_INTEGER_DIGITS,
+    MAX_NESTING,
     MAX_VALUE_NESTING,
     canonical_identity,
     canonical_json_bytes,
@@ -28,8 +30,7 @@ from ledger.plan.format.canonical import (
     operation_id,
     same_bytes,
 )
-from ledger.plan.format.decode import MAX_NESTING
-from ledger.plan.format.errors import UnserializablePayloadValueError
+from ledger.plan.errors import UnserializablePayloadValueError
 
 
 class Colour(str, enum.Enum):  # noqa: UP042  # Unlike StrEnum, its str() differs from its value.

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.format.config_version import config_version
-from ledger.plan.format.errors import UnserializablePayloadValueError
+from ledger.plan.canonical import config_version
+from ledger.plan.errors import UnserializablePayloadValueError
 
 DOCUMENT: dict[str, Any] = {
     "name": "from-netbox",

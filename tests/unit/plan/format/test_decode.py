@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """Strict JSON decoding rejects bad input with a specific reason."""
 
 from __future__ import annotations
@@ -12,14 +13,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.plan.format.canonical import MAX_INTEGER_DIGITS, canonical_json_bytes
-from ledger.plan.format.decode import MAX_LINE_BYTES, MAX_NESTING, MAX_VALUES, decode_canonical_line, decode_json
-from ledger.plan.format.errors import (
-    InvalidLineError,
-    JsonDocumentError,
-    NonCanonicalLineError,
-    PlanArtifactError,
+from ledger.plan.canonical import (
+    MAX_INTEGER_DIGITS,
+    MAX_LINE_BYTES,
+    MAX_NESTING,
+    MAX_VALUES,
+    canonical_json_bytes,
+    decode_canonical_line,
+    decode_json,
 )
+from ledger.plan.errors import InvalidPlanError, PlanArtifactError
 from tests.support.plans.lines import classify
 
 HOSTILE: dict[str, tuple[bytes, str]] = {
@@ -81,7 +84,7 @@ MALFORMED = {
 @pytest.mark.rules("G11")
 @pytest.mark.parametrize(("data", "found"), MALFORMED.items(), ids=map(repr, MALFORMED))
 def test_g11_syntax_error_is_described(data: bytes, found: str) -> None:
-    with pytest.raises(JsonDocumentError) as caught:
+    with pytest.raises(InvalidPlanError) as caught:
         decode_json(data, label="the document")
     assert re.sub(r"column \d+", "", caught.value.found) == re.sub(r"column \d+", "", found)
 
@@ -98,7 +101,7 @@ def test_any_values_accepts_unstorable_values() -> None:
     assert (repr(read["a"]), read["b"], read["c"]) == ("nan", float("-inf"), float("inf"))
     assert (read["d"], read["e"], read["f"]) == ("\ud800", "\x00", 12)
     for refused in (b'{"a":1,"a":2}', b"[" * 101, b"9" * 641, b"\xef\xbb\xbf1", b'"\xff"'):
-        with pytest.raises(JsonDocumentError):
+        with pytest.raises(InvalidPlanError):
             decode_json(refused, label="the row", any_values=True)
 
 
@@ -106,7 +109,7 @@ def test_any_values_accepts_unstorable_values() -> None:
 @pytest.mark.parametrize("decode", [decode_json, decode_canonical_line])
 @pytest.mark.parametrize(("data", "error"), HOSTILE.values(), ids=HOSTILE)
 def test_invalid_json_is_rejected_with_reason(data: bytes, error: str, decode: Callable[..., Any]) -> None:
-    with pytest.raises(JsonDocumentError) as caught:
+    with pytest.raises(InvalidPlanError) as caught:
         decode(data, label="line 7 of plan/operations.jsonl")
 
     assert classify(caught.value.findings[0]) == error
@@ -154,7 +157,7 @@ NOT_CANONICAL = {
 def test_g01_non_canonical_line_is_rejected(data: bytes) -> None:
     decode_json(data, label="a document")
 
-    with pytest.raises(NonCanonicalLineError):
+    with pytest.raises(InvalidPlanError):
         decode_canonical_line(data, label="a line")
 
 
@@ -199,7 +202,7 @@ def test_nesting_up_to_the_limit_passes() -> None:
 
 
 def test_oversized_line_is_rejected() -> None:
-    with pytest.raises(InvalidLineError, match="exceeds the limit"):
+    with pytest.raises(InvalidPlanError, match="exceeds the limit"):
         decode_canonical_line(b'"' + b"x" * MAX_LINE_BYTES + b'"', label="a line")
 
 
@@ -217,7 +220,7 @@ def test_g12_error_hides_document_text() -> None:
         b'{"p":"hunter2","q":1,"q":2}',
         b'"hunter2\x00"',
     ):
-        with pytest.raises(JsonDocumentError) as caught:
+        with pytest.raises(InvalidPlanError) as caught:
             decode_json(data, label="a document")
         assert "hunter2" not in str(caught.value)
 

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from pydantic import BaseModel, ValidationError
 
-from ledger.plan.format.decode import format_validation_error
-from ledger.plan.format.model import DECODED, PlanManifest, PlannedOperation
+from ledger.plan.manifest import PlanManifest
+from ledger.plan.model import DECODED, PlannedOperation, format_validation_error
 from tests.support.plans.artifacts import manifest_document, record
 
 CASES: list[tuple[type[BaseModel], Any, str]] = [

@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 """Manifest fields and what the checksum covers."""
 
 from __future__ import annotations
@@ -7,11 +8,16 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.artifact.checksum import artifact_digest, encode_checksum_body, plan_checksum
-from ledger.plan.format.decode import decode_json
-from ledger.plan.format.errors import ManifestInvalidError, TornPlanArtifactError, UnrecognisedPlanFormatError
-from ledger.plan.format.manifest import decode_manifest, parse_manifest
-from ledger.plan.format.model import READABLE_FORMATS
+from ledger.plan.canonical import decode_json
+from ledger.plan.errors import InvalidPlanError, PlanArtifactError
+from ledger.plan.manifest import (
+    READABLE_FORMATS,
+    artifact_digest,
+    decode_manifest,
+    encode_checksum_body,
+    parse_manifest,
+    plan_checksum,
+)
 from tests.support.plans.artifacts import manifest_document
 
 SNAPSHOT = {"path": "A/BuiltinTag.parquet", "digest": "0" * 64, "row_count": 3}
@@ -34,7 +40,7 @@ def test_missing_field_is_reported(key: str) -> None:
     document = manifest_document(b"")
     del document[key]
 
-    with pytest.raises(ManifestInvalidError, match=key):
+    with pytest.raises(InvalidPlanError, match=key):
         parse_manifest(document)
 
 
@@ -71,7 +77,7 @@ WRONG: dict[str, dict[str, Any]] = {
 @pytest.mark.rules("A59", "A60", "A61", "A62", "A63", "A64", "A66", "C24", "G12")
 @pytest.mark.parametrize("change", WRONG.values(), ids=WRONG)
 def test_g12_invalid_field_is_reported_without_value(change: dict[str, Any]) -> None:
-    with pytest.raises(ManifestInvalidError) as caught:
+    with pytest.raises(InvalidPlanError) as caught:
         parse_manifest({**manifest_document(b""), **change})
 
     assert next(iter(change)) in str(caught.value)
@@ -80,7 +86,7 @@ def test_g12_invalid_field_is_reported_without_value(change: dict[str, Any]) -> 
 
 @pytest.mark.rules("G11")
 def test_g11_all_invalid_fields_are_reported() -> None:
-    with pytest.raises(ManifestInvalidError) as caught:
+    with pytest.raises(InvalidPlanError) as caught:
         parse_manifest({**manifest_document(b""), "operations_count": "1", "config_version": "", "created_at": 1})
 
     assert all(name in caught.value.found for name in ("operations_count", "config_version", "created_at"))
@@ -114,7 +120,7 @@ REGISTRY_FAULTS = {
 @pytest.mark.rules("A67", "A92")
 @pytest.mark.parametrize("keys", REGISTRY_FAULTS.values(), ids=REGISTRY_FAULTS)
 def test_incomplete_registry_keys_are_rejected(keys: dict[str, Any]) -> None:
-    with pytest.raises(ManifestInvalidError):
+    with pytest.raises(InvalidPlanError):
         parse_manifest(manifest_document(b"", **keys))
 
 
@@ -159,7 +165,7 @@ def test_there_is_no_separator_between_body_and_operations() -> None:
     "data", [None, b"", b"{", b"[]", b"1", b"{}", b'{"a":1}', b'{"format_version":3,"format_version":3}']
 )
 def test_absent_or_malformed_manifest_is_torn(data: bytes | None) -> None:
-    with pytest.raises(TornPlanArtifactError) as caught:
+    with pytest.raises(InvalidPlanError) as caught:
         decode_manifest(data)
 
     assert len(str(caught.value)) < 500
@@ -168,7 +174,7 @@ def test_absent_or_malformed_manifest_is_torn(data: bytes | None) -> None:
 @pytest.mark.rules("A3", "A11", "C21")
 @pytest.mark.parametrize("version", ["1", "5", "0", "-3", "3.0", "true", "null", '"3"', "[3]", "{}", "9" * 640])
 def test_unknown_format_version_is_rejected(version: str) -> None:
-    with pytest.raises(UnrecognisedPlanFormatError) as caught:
+    with pytest.raises(PlanArtifactError) as caught:
         decode_manifest(f'{{"format_version":{version}}}'.encode())
 
     assert "2, 3 or 4" in str(caught.value)

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 from pydantic import ValidationError
 
-from ledger.plan.format.canonical import operation_id
-from ledger.plan.format.errors import UnserializablePayloadValueError
-from ledger.plan.format.model import DECODED, PlannedOperation, RelationshipReference
+from ledger.plan.canonical import operation_id
+from ledger.plan.errors import UnserializablePayloadValueError
+from ledger.plan.model import DECODED, PlannedOperation, RelationshipReference
 from tests.support.plans.artifacts import operation, record
 
 

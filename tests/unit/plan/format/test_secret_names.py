@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.plan.format.describe import SENSITIVE, SecretFields, format_identity
+from ledger.plan.describe import SENSITIVE, SecretFields, format_identity
 from ledger.review.changes import mask_value
 from tests.support.plans.lab_schema import lab_schema
 

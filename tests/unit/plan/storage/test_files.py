@@ -9,11 +9,8 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.format.errors import (
-    PlanAlreadyWrittenError,
-    PlanWriteFailedError,
-)
-from ledger.plan.storage import files
+from ledger.core.errors import ApplyLedgerError, ConflictError
+from ledger.plan import files
 
 
 def test_write_syncs_file_then_renames_then_syncs_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -53,7 +50,7 @@ def test_interrupted_write_keeps_old_file(tmp_path: Path, replace_old: bool) -> 
 
 def test_replace_false_keeps_existing_file(tmp_path: Path) -> None:
     files.write_durably(tmp_path / "x", b"one")
-    with pytest.raises(PlanAlreadyWrittenError):
+    with pytest.raises(ConflictError):
         files.write_durably(tmp_path / "x", b"two", replace=False)
     assert [path.read_bytes() for path in tmp_path.iterdir()] == [b"one"]
     files.write_durably(tmp_path / "x", b"three")
@@ -64,5 +61,5 @@ def test_replace_false_keeps_existing_file(tmp_path: Path) -> None:
 def test_missing_directory_raises_write_error(tmp_path: Path, prepare: Callable[[Path], Any]) -> None:
     prepare(tmp_path)
 
-    with pytest.raises(PlanWriteFailedError):
+    with pytest.raises(ApplyLedgerError):
         files.write_durably(tmp_path / "missing" / "x", b"")

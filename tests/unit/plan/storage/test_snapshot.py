@@ -13,19 +13,18 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.errors import (
+from ledger.core.errors import ApplyLedgerError
+from ledger.plan import snapshots as digest_module
+from ledger.plan import snapshots as snapshot
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.errors import (
+    InvalidPlanError,
     PlanArtifactUnreadableError,
-    PlanWriteFailedError,
-    SnapshotCorruptError,
-    SnapshotValueError,
+    SchemaMismatchError,
     UnserializablePayloadValueError,
 )
-from ledger.plan.format.model import SourceSnapshotRecord
-from ledger.plan.storage import snapshot
-from ledger.plan.storage import snapshot_digest as digest_module
-from ledger.plan.storage.snapshot import ColumnType, SnapshotWriter
-from ledger.plan.storage.snapshot_digest import snapshot_digest
+from ledger.plan.manifest import SourceSnapshotRecord
+from ledger.plan.snapshots import ColumnType, SnapshotWriter, snapshot_digest
 
 COLUMNS = {
     "name": ColumnType.TEXT,
@@ -137,7 +136,7 @@ WRONG_VALUES: dict[str, tuple[str, Any]] = {
 @pytest.mark.rules("A76", "G11")
 @pytest.mark.parametrize(("field", "value"), WRONG_VALUES.values(), ids=WRONG_VALUES)
 def test_value_of_wrong_type_is_rejected(side: Path, field: str, value: Any) -> None:
-    with pytest.raises(SnapshotValueError, match=rf"DcimDevice\.{field}"):
+    with pytest.raises(SchemaMismatchError, match=rf"DcimDevice\.{field}"):
         write(side, [{"name": "first"}, {field: value}])
     assert list(side.iterdir()) == []
 
@@ -153,7 +152,7 @@ def test_value_without_canonical_form_fails_naming_kind_and_field(side: Path, fi
 
 @pytest.mark.rules("A61")
 def test_field_without_a_column_is_refused_and_not_dropped(side: Path) -> None:
-    with pytest.raises(SnapshotValueError, match="serial"):
+    with pytest.raises(SchemaMismatchError, match="serial"):
         write(side, [{"name": "a"}, {"name": "b", "serial": "x"}])
 
 
@@ -165,7 +164,7 @@ def test_times_and_decimals_are_kept_as_their_text(side: Path) -> None:
 
 
 def test_reserved_column_name_is_rejected(side: Path) -> None:
-    with pytest.raises(SnapshotValueError, match="_tombstone"):
+    with pytest.raises(SchemaMismatchError, match="_tombstone"):
         SnapshotWriter(side / "x.parquet", kind="x", columns={"_tombstone": ColumnType.BOOLEAN})
     assert list(side.iterdir()) == []
 
@@ -183,7 +182,7 @@ def test_snapshot_that_reads_back_differently_is_removed_and_refused(
 ) -> None:
     monkeypatch.setattr(snapshot, "snapshot_digest", lambda path: ("0" * 64, 1))
 
-    with pytest.raises(SnapshotCorruptError, match="DcimDevice"):
+    with pytest.raises(InvalidPlanError, match="DcimDevice"):
         write(side, [{"name": "a"}])
     assert list(side.iterdir()) == []
 
@@ -196,7 +195,7 @@ def test_lossy_arrow_conversion_is_detected(side: Path, monkeypatch: pytest.Monk
         return original([value.upper() if isinstance(value, str) else value for value in values], type=type)
 
     monkeypatch.setattr(pa, "array", lossy)
-    with pytest.raises(SnapshotCorruptError, match="DcimDevice, name"):
+    with pytest.raises(InvalidPlanError, match="DcimDevice, name"):
         write(side, [{"name": "a"}])
 
 
@@ -205,7 +204,7 @@ def test_full_disk_raises_write_error(side: Path, monkeypatch: pytest.MonkeyPatc
         raise OSError(28, "No space left on device")
 
     monkeypatch.setattr(pq.ParquetWriter, "write_batch", full)
-    with pytest.raises(PlanWriteFailedError, match="No space left"):
+    with pytest.raises(ApplyLedgerError, match="No space left"):
         write(side, [{"name": "a"}])
     assert list(side.iterdir()) == []
 
@@ -239,7 +238,7 @@ def test_foreign_types_are_digested_by_their_canonical_form(side: Path) -> None:
 def test_foreign_values_without_canonical_form_are_corrupt(side: Path, rows: list[dict[str, Any]]) -> None:
     pq.write_table(pa.Table.from_pylist(rows), side / "x.parquet")
 
-    with pytest.raises(SnapshotCorruptError, match=r"x\.x"):
+    with pytest.raises(InvalidPlanError, match=r"x\.x"):
         snapshot_digest(side / "x.parquet")
 
 
@@ -253,7 +252,7 @@ def test_flipped_bytes_never_crash(side: Path) -> None:
         path.write_bytes(original[:offset] + bytes([original[offset] ^ 0xFF]) + original[offset + 1 :])
         try:
             snapshot_digest(path)  # Statistics and the extraction time are outside the digest.
-        except SnapshotCorruptError:
+        except InvalidPlanError:
             refused += 1
     assert refused > len(original) // 7 // 4
 

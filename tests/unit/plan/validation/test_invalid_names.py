@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from ledger.core.schema import DestinationSchema, parse_schema
-from ledger.plan.format.errors import ReservedNameError
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.errors import SchemaMismatchError
+from ledger.plan.model import PlannedOperation
 from ledger.plan.validation.validate import validate_operations
 from ledger.plan.validation.values import check_operation_values, find_reserved_names
 from tests.support.plans.lab_schema import attribute, lab_document, node
@@ -44,7 +44,7 @@ def rejected_actions(kind: dict[str, Any]) -> set[str]:
     actions = set()
     for action, operation in operations(name).items():
         problems = check_operation_values(operation, schema.kinds[name], schema=schema)
-        assert all(isinstance(problem, ReservedNameError) for problem in problems)
+        assert all(isinstance(problem, SchemaMismatchError) for problem in problems)
         findings = validate_operations([operation], schema)
         assert [finding.found for finding in findings] == [problem.found for problem in problems]
         if problems:

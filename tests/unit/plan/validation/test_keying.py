@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from ledger.core.schema import Attribute, Relationship
-from ledger.plan.format.errors import UnaccountedIdentityComponentError, UnkeyedCreateRefusedError
+from ledger.plan.errors import UnaccountedIdentityComponentError, UnkeyedCreateRefusedError
 from ledger.plan.validation.keying import check_create_key, check_key_coverage, check_key_values, is_usable
 from tests.support.plans.validation import create, kind, operation, pair, real_schema, ref, update
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from ledger.plan.validation.attribute_values import check_value
 from ledger.plan.validation.collision import CollisionIndex
 from ledger.plan.validation.normal_form import normal_form

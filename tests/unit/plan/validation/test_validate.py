@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from ledger.plan.validation import collision, validate
 from ledger.plan.validation.keying import check_key_coverage, check_key_values
 from ledger.plan.validation.validate import validate_operation, validate_operations

@@ -7,11 +7,7 @@ from typing import Any
 import pytest
 
 from ledger.core.schema import Attribute, Relationship
-from ledger.plan.format.errors import (
-    NullRelationshipValueError,
-    SchemaMismatchError,
-    SecretValueRefusedError,
-)
+from ledger.plan.errors import NullRelationshipValueError, SchemaMismatchError, SecretValueRefusedError
 from ledger.plan.validation.attribute_values import MAX_TEXT_BYTES, check_value
 from ledger.plan.validation.validate import find_unsent_nulls
 from ledger.plan.validation.values import check_operation_values, require_known_kind

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from diffsync.enum import DiffSyncFlags
 
-from ledger.plan.format.canonical import canonical_json_text
+from ledger.plan.canonical import canonical_json_text
 from producers.diff.compare import ObjectDiff, Side, compare
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.model import PlannedOperation
 from producers.config.loader import LoadedConfiguration
 from producers.errors import PlanRefusedError
 from tests.support.fakes.reader import FakeDestination

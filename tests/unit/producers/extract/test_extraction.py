@@ -11,7 +11,7 @@ import pytest
 from ledger.core.errors import ApplyLedgerError
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer
-from ledger.plan.format.errors import UnserializablePayloadValueError
+from ledger.plan.errors import UnserializablePayloadValueError
 from producers.errors import PlanRefusedError, SourceUnreadableError
 from producers.planner.request import PlanOptions, PlanRequest
 from producers.planner.sync import make_plan

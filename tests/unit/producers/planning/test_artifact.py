@@ -8,11 +8,10 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
-from ledger.plan.artifact.coverage import read_coverage
-from ledger.plan.artifact.reader import read_raw_artifact
-from ledger.plan.artifact.verify import verify_plan
-from ledger.plan.format.coverage import CoverageLine
-from ledger.plan.storage.snapshot_digest import snapshot_digest
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.read import load_plan_artifact, read_raw_artifact
+from ledger.plan.snapshots import snapshot_digest
+from ledger.plan.verify import verify_plan
 from producers.planner.run import PlannedRun
 from producers.runs.run_directory import read_run_record
 from tests.support.fakes.reader import FakeDestination
@@ -44,7 +43,7 @@ def _make_destination() -> FakeDestination:
 
 
 def _read_coverage(run: PlannedRun) -> dict[str, CoverageLine]:
-    lines = read_coverage((run.run_dir / "plan" / "coverage.jsonl").read_bytes())
+    lines = load_plan_artifact(run.run_dir).coverage or ()
     return {line.identity["name"]: line for line in lines}
 
 

@@ -11,8 +11,8 @@ from rich.console import Console
 
 from ledger.core.errors import ConfigurationError
 from ledger.infrahub.objects import Protection
-from ledger.plan.artifact.saved_plan import read_saved_plan
-from ledger.plan.format.model import Account
+from ledger.plan.manifest import Account
+from ledger.plan.saved import read_saved_plan
 from ledger.review.document import build_review_document
 from ledger.review.render import render_review
 from producers.planner.run import PlannedRun

@@ -10,10 +10,10 @@ import pytest
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy, commit_id
-from ledger.plan.artifact.checksum import plan_checksum
-from ledger.plan.artifact.reader import read_raw_artifact
-from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.errors import ManifestInvalidError, PlanArtifactAbsentError
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.errors import InvalidPlanError, PlanArtifactError
+from ledger.plan.manifest import plan_checksum
+from ledger.plan.read import read_raw_artifact
 from producers.config.loader import load_configuration
 from producers.errors import ConfigurationChangedError, RunDirectoryError, UnexpectedChecksumError
 from producers.planner.run import PlannedRun
@@ -100,7 +100,7 @@ async def test_invalid_manifest_field_is_reported_without_its_value(tmp_path: Pa
     document = {**json.loads(path.read_bytes()), "source": "planted % name"}
     document["plan_checksum"] = plan_checksum(document, (run.run_dir / "plan" / "operations.jsonl").read_bytes())
     path.write_bytes(canonical_json_bytes(document))
-    with pytest.raises(ManifestInvalidError) as caught:
+    with pytest.raises(InvalidPlanError) as caught:
         build_commit(run.run_dir, actor="a", reason="", policy=Policy(), clock=CLOCK)
     assert "source" in caught.value.found
     assert "planted" not in str(caught.value)
@@ -119,5 +119,5 @@ async def test_missing_plan_or_run_record_is_rejected(tmp_path: Path) -> None:
         )
     empty = tmp_path / "small" / "20260101T0000-00000000"
     empty.mkdir()
-    with pytest.raises(PlanArtifactAbsentError):
+    with pytest.raises(PlanArtifactError):
         build_commit(empty, actor="a", reason="", policy=Policy(), clock=CLOCK)

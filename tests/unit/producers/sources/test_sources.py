@@ -9,11 +9,10 @@ from typing import Any
 import pytest
 
 from ledger.core.errors import ConfigurationError
-from ledger.plan.format.decode import MAX_LINE_BYTES
 from producers import sources
 from producers.errors import SourceUnreadableError, UnsupportedConfigurationKeyError
 from producers.sources import ENTRY_POINT_GROUP, get_location, open_source
-from producers.sources.jsonl import JsonLinesSource
+from producers.sources.jsonl import MAX_LINE_BYTES, JsonLinesSource
 from tests.support.fakes.memory_source import MemorySource
 
 

@@ -18,8 +18,8 @@ from ledger.core.schema import Attribute, DestinationSchema
 from ledger.events.commit import Policy
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from ledger.infrahub.write_surface import PlannedWriteDestination
-from ledger.plan.artifact.checksum import plan_checksum
-from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.manifest import plan_checksum
 from tests.support.fakes.scripted_destination import SCHEMA, TAG
 from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import BINDING, changed_tag, commit_of, in_order, save, tag
@@ -182,7 +182,7 @@ async def test_unknown_action_is_refused_before_any_write(harness: WriterHarness
     other = save(harness.root / "other", "run-1", in_order([tag("a"), tag("b")]))
     document = _manifest(run_dir)
     honest = commit_of(harness.root / "other", other)
-    from ledger.plan.artifact.reader import read_raw_artifact
+    from ledger.plan.read import read_raw_artifact
 
     harness.ledger.commit(
         honest.model_copy(

@@ -8,7 +8,7 @@ import pytest
 
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.canonical import canonical_json_bytes
 from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import CREATED_AT, tag
 

@@ -9,7 +9,7 @@ import pytest
 
 from consumers.writer import recorder as cuts
 from ledger.core.errors import Finding
-from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.canonical import canonical_json_bytes
 from tests.support.fakes.memory_ledger import MemoryLedger
 
 FINDINGS = [

@@ -24,6 +24,7 @@ MAX_NAME_LENGTH = 300
 MAX_PARTS = 1_000
 """The maximum number of identity fields or peers on one line."""
 
+_MAX_REPR_LENGTH = 80
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,299}")
 _SECRET_NAME = re.compile(
     r"passw(?:or)?d|passphrase|passcode|secret|credential"  # These match anywhere in a name.
@@ -55,15 +56,14 @@ class SecretFields:
         """Return whether the value of ``kind.field`` must be masked."""
         definition = self.schema.kinds.get(kind) if self.schema is not None else None
         attribute = definition.attributes.get(field) if definition is not None else None
-        return (
-            attribute.is_secret
-            if attribute is not None
-            else bool(_SECRET_NAME.search(_CAMEL_CASE_BOUNDARY.sub("_", field)))
-        )
+        if attribute is not None:
+            return attribute.is_secret
+        snake_case = _CAMEL_CASE_BOUNDARY.sub("_", field)
+        return _SECRET_NAME.search(snake_case) is not None
 
 
 def is_reference(value: Any) -> TypeGuard[Mapping[str, Any]]:
-    """Return whether a value has the form ``{"identity": ..., "peer_kind": ...}`` (A47)."""
+    """Return whether a value has the form ``{"identity": ..., "peer_kind": ...}``."""
     return (
         isinstance(value, Mapping)
         and set(value) == {"identity", "peer_kind"}
@@ -75,6 +75,14 @@ def is_reference(value: Any) -> TypeGuard[Mapping[str, Any]]:
 def format_name(text: str) -> str:
     """Escape and truncate a name or id."""
     return shorten_text(text, MAX_NAME_LENGTH)
+
+
+def short_repr(value: object) -> str:
+    """Return a short, escaped form of a scalar, or the type of any other value. Never pass a secret."""
+    if not isinstance(value, str | int | float | None):
+        return type(value).__name__
+    text = ascii(value)
+    return text if len(text) <= _MAX_REPR_LENGTH else f"{text[: _MAX_REPR_LENGTH - 3]}..."
 
 
 def quote_name(text: str) -> str:

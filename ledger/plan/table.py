@@ -14,9 +14,9 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from ledger.plan.format.asserted import encode_old_and_new, join_coverage
-from ledger.plan.format.canonical import canonical_json_text
-from ledger.plan.storage.files import DurableFile
+from ledger.plan.canonical import canonical_json_text
+from ledger.plan.files import DurableFile
+from ledger.plan.records import encode_old_and_new, join_coverage
 
 PLAN_TABLE = "plan.parquet"
 PLAN_COLUMNS = pa.schema(

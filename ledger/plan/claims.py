@@ -7,14 +7,23 @@ operation.
 
 from __future__ import annotations
 
+import hashlib
+from collections.abc import Sequence
+from itertools import pairwise
 from typing import Any
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import Field
 
-from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.core.errors import Finding
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.describe import format_name
+from ledger.plan.errors import build_finding
+from ledger.plan.files import CLAIMS_FILE
+from ledger.plan.manifest import ClaimsRecord
+from ledger.plan.model import StrictModel
 
 
-class Claim(BaseModel):
+class Claim(StrictModel):
     """Everything that one source asserts about one object, including values that lost a conflict.
 
     Both ends of a relationship share one record. A link is therefore kept on each end that has cardinality one,
@@ -27,8 +36,6 @@ class Claim(BaseModel):
         links: The peer of each cardinality-one relationship.
         peers: The sorted peers of each cardinality-many relationship.
     """
-
-    model_config = ConfigDict(extra="forbid", strict=True, frozen=True, hide_input_in_errors=True)
 
     identity: dict[str, Any] | None = None
     rows: dict[str, str] = Field(default_factory=dict)
@@ -46,19 +53,15 @@ class Claim(BaseModel):
         return self.values.get(field, self.links.get(field))
 
 
-class OwnedValue(BaseModel):
+class OwnedValue(StrictModel):
     """The owner of a field and the value or peer that it asserts."""
-
-    model_config = ConfigDict(extra="forbid", strict=True, frozen=True, hide_input_in_errors=True)
 
     owner: str
     value: Any
 
 
-class Restoration(BaseModel):
+class Restoration(StrictModel):
     """The parts of an object's ownership that a revert restores besides the claim. See ``ObjectOwnership``."""
-
-    model_config = ConfigDict(extra="forbid", strict=True, frozen=True, hide_input_in_errors=True)
 
     owners: dict[str, str] = Field(default_factory=dict)
     created_by: str | None = None
@@ -66,7 +69,7 @@ class Restoration(BaseModel):
     former_ids: list[str] = Field(default_factory=list)
 
 
-class ClaimChange(BaseModel):
+class ClaimChange(StrictModel):
     """One line of ``plan/claims.jsonl``: the claim that replaces the source's previous one.
 
     Attributes:
@@ -76,8 +79,6 @@ class ClaimChange(BaseModel):
         contested: The claimed fields that another source owned with a different value when the plan was made. The
             writer refuses the plan if it finds other conflicts than these. Every forced field is among them.
     """
-
-    model_config = ConfigDict(extra="forbid", strict=True, frozen=True, hide_input_in_errors=True)
 
     kind: str
     node: str
@@ -89,3 +90,29 @@ class ClaimChange(BaseModel):
     def line(self) -> bytes:
         """Return the canonical line with its newline."""
         return canonical_json_bytes(self.model_dump(exclude_defaults=True)) + b"\n"
+
+
+def summarise_claims(lines: Sequence[bytes]) -> ClaimsRecord:
+    """Return what the manifest records about these lines."""
+    return ClaimsRecord(digest=hashlib.sha256(b"".join(lines)).hexdigest(), count=len(lines))
+
+
+def check_claims(changes: Sequence[ClaimChange]) -> list[Finding]:
+    """Return the findings about claims that are repeated, out of order or ambiguous."""
+    findings = []
+    for previous, change in pairwise(changes):
+        if change.node <= previous.node:
+            findings.append(_report(change, "is repeated or out of order"))
+    for change in changes:
+        if change.claim is not None and change.claim.values.keys() & change.claim.links.keys():
+            findings.append(_report(change, "has a field that is both a value and a link"))
+    return findings
+
+
+def _report(change: ClaimChange, problem: str) -> Finding:
+    return build_finding(
+        f"The claim on {format_name(change.kind)} {format_name(change.node)} {problem}.",
+        checked=CLAIMS_FILE,
+        expected="one valid claim for each object, in the order of their nodes",
+        found=f"a claim that {problem}",
+    )

@@ -12,8 +12,8 @@ from typing import Any
 from pydantic import ValidationError
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.plan.format.canonical import canonical_json_text, operation_id
-from ledger.plan.format.model import NODE_ID, RemovedObject
+from ledger.plan.canonical import canonical_json_text, operation_id
+from ledger.plan.model import NODE_ID, RemovedObject
 
 
 def asserted_fields(record: Mapping[str, Any]) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""Loading a saved plan for review, from its files alone (A85, C49).
+"""Loading a saved plan for review, from its files alone.
 
 A review verifies the files as an apply does. If the plan fails verification but can be parsed, it is still returned,
 with the failures in ``problems``.
@@ -8,30 +8,18 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
 from ledger.core.errors import Finding
-from ledger.plan.artifact.claims import verify_claims
-from ledger.plan.artifact.coverage import compare_coverage, read_coverage
-from ledger.plan.artifact.reader import (
-    PlanArtifact,
-    parse_artifact,
-    read_raw_artifact,
-)
-from ledger.plan.artifact.steps import group_steps
-from ledger.plan.artifact.stored_operations import collect_removed, list_deletes
-from ledger.plan.artifact.verify import verify_plan
-from ledger.plan.format.claims import ClaimChange
-from ledger.plan.format.coverage import (
-    COVERAGE_ACTIONS,
-    DELETE_BLOCKED,
-    CoverageAction,
-    CoverageLine,
-    count_by_action,
-)
-from ledger.plan.format.errors import CoverageInvalidError
-from ledger.plan.format.model import PlanManifest, PlannedOperation, RemovedObject
+from ledger.plan.claims import ClaimChange
+from ledger.plan.coverage import COVERAGE_ACTIONS, DELETE_BLOCKED, CoverageAction, CoverageLine, count_by_action
+from ledger.plan.errors import InvalidPlanError
+from ledger.plan.manifest import PlanManifest
+from ledger.plan.model import PlannedOperation, RemovedObject, collect_removed, group_steps, list_deletes
+from ledger.plan.read import PlanArtifact, load_plan_artifact
+from ledger.plan.verify import check_contents, verify_plan
 
 _COVERAGE_ACTION: dict[str, CoverageAction] = {"create": "create", "update": "update", "delete": "remove"}
 
@@ -65,12 +53,12 @@ class PlanSummary:
 
     @property
     def line(self) -> str:
-        """All five counts, formatted as the last line of a review (H12, H14)."""
+        """All five counts, formatted as the last line of a review."""
         return format_counts(self.counts)
 
     @property
     def in_sync(self) -> bool:
-        """Whether an apply would write nothing (H30)."""
+        """Whether an apply would write nothing."""
         return not (self.counts["create"] or self.counts["update"] or self.deletes)
 
 
@@ -195,27 +183,19 @@ class SavedPlan:
 
 
 def read_saved_plan(run_dir: Path) -> SavedPlan:
-    """Load and verify the plan of a run for review, without writing anything (A85).
+    """Load and verify the plan of a run for review, without writing anything.
 
     Raises:
-        PlanArtifactError: The plan is missing, incomplete, unreadable or in an unknown format (A7 to A13).
+        PlanArtifactError: The plan is missing, incomplete, unreadable or in an unknown format.
     """
-    raw = read_raw_artifact(run_dir)
-    artifact = parse_artifact(raw)
-    failures = verify_plan(artifact=raw, run_id=run_dir.absolute().name, config_version=None)
-    problems = [failure.to_finding() for failure in failures]
-    coverage: tuple[CoverageLine, ...] | None = None
-    if raw.coverage is not None and artifact.manifest.coverage is not None:
-        try:
-            coverage = read_coverage(raw.coverage)
-        except CoverageInvalidError as exc:
-            problems += exc.findings
-    if coverage is not None:
-        problems += compare_coverage(coverage, artifact.operations)
-    claims = artifact.claims
-    if raw.claims is not None and (invalid := verify_claims(raw.claims)):
-        problems += invalid
-        claims = None
+    artifact = load_plan_artifact(run_dir)
+    failures = verify_plan(artifact=artifact.raw, run_id=run_dir.absolute().name, config_version=None)
+    problems = [failure.to_finding() for failure in failures] + check_contents(artifact)
+    coverage, claims = None, None
+    with suppress(InvalidPlanError):  # It is among the problems.
+        coverage = artifact.coverage
+    with suppress(InvalidPlanError):
+        claims = artifact.claims
     return SavedPlan(run_dir=run_dir, artifact=artifact, coverage=coverage, problems=tuple(problems), claims=claims)
 
 

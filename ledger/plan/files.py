@@ -1,32 +1,54 @@
-"""Atomic writes and safe reads of files in a run directory."""
+"""The files of a run directory: their names, atomic writes and reads of untrusted paths."""
 
 from __future__ import annotations
 
 import contextlib
+import io
 import os
+import re
 import secrets
 import stat
 from collections.abc import Iterable, Iterator
 from pathlib import Path, PurePosixPath
-from typing import IO, Final, Self
+from typing import IO, Self
 
-from ledger.plan.format.errors import (
-    PathOutsideRunError,
-    PlanAlreadyWrittenError,
-    PlanArtifactUnreadableError,
-    PlanWriteFailedError,
-)
-from ledger.plan.format.layout import REPLAN, short_repr
+from ledger.core.errors import ApplyLedgerError, ConflictError
+from ledger.plan.describe import short_repr
+from ledger.plan.errors import InvalidPlanError, PlanArtifactError, PlanArtifactUnreadableError
 
-# O_NONBLOCK prevents a hang if the path is a FIFO.
-_READ_FLAGS = os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC
-_CREATE_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
+PLAN_DIRECTORY = "plan"
+OPERATIONS_FILE = "plan/operations.jsonl"
+COVERAGE_FILE = "plan/coverage.jsonl"
+CLAIMS_FILE = "plan/claims.jsonl"
+MANIFEST_FILE = "plan/manifest.json"
+PLAN_FILES = (OPERATIONS_FILE, COVERAGE_FILE, CLAIMS_FILE, MANIFEST_FILE)
+"""The files of a plan in the order in which they are written. The manifest is last, so it marks a complete plan."""
+
+SOURCE_SIDE = "A"
+DESTINATION_SIDE = "B"
+
+MAX_FILE_BYTES = 256 * 1024**2
+"""The maximum size of one file of a plan, which is read into memory. 100,000 creates take about 60 MiB."""
+
+_MAX_PATH_LENGTH = 1_024
+_RUN_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
 
 
-MAX_PATH: Final = 1_024
-"""The maximum length of a path inside a run. Resolving a path takes quadratic time."""
+def require_run_id(run_id: str) -> str:
+    """Validate a run id and return it.
 
-MAX_PATH_PARTS: Final = 16
+    Raises:
+        PlanArtifactError: The id is not a single, plain path segment.
+    """
+    if not _RUN_ID.fullmatch(run_id):
+        raise PlanArtifactError(
+            f"The run id {short_repr(run_id)} is invalid.",
+            checked="the run id",
+            expected="at most 128 letters, digits, '.', '_' and '-', starting with a letter or digit",
+            found=short_repr(run_id),
+            next_action="use the run id that the plan command printed",
+        )
+    return run_id
 
 
 class DurableFile:
@@ -39,7 +61,7 @@ class DurableFile:
         replace: Whether an existing file may be replaced.
 
     Raises:
-        PlanWriteFailedError: The file cannot be created.
+        ApplyLedgerError: The file cannot be created.
     """
 
     def __init__(self, path: Path, *, replace: bool = True) -> None:
@@ -47,7 +69,7 @@ class DurableFile:
         self._replace = replace
         self._temporary = path.with_name(f".{path.name}.{secrets.token_hex(8)}.tmp")
         with translate_write_errors(path):
-            self.file: IO[bytes] = os.fdopen(os.open(self._temporary, _CREATE_FLAGS, 0o666), "wb")
+            self.file: IO[bytes] = self._temporary.open("xb")
 
     def __enter__(self) -> Self:
         return self
@@ -59,8 +81,8 @@ class DurableFile:
         """Sync the content and move it to the final path.
 
         Raises:
-            PlanAlreadyWrittenError: The file exists and may not be replaced.
-            PlanWriteFailedError: The write fails.
+            ConflictError: The file exists and may not be replaced.
+            ApplyLedgerError: The write fails.
         """
         with translate_write_errors(self._path):
             self.file.flush()
@@ -76,7 +98,7 @@ class DurableFile:
             # Unlike a rename, a link fails atomically if the target exists.
             self._path.hardlink_to(self._temporary)
         except FileExistsError:
-            raise already_written_error(self._path) from None
+            raise ConflictError(f"The file {self._path} already exists.", next_action="choose another path") from None
 
     def discard(self) -> None:
         """Close and remove the temporary file. A committed file is kept."""
@@ -90,8 +112,8 @@ def write_durably(path: Path, chunks: bytes | Iterable[bytes], *, replace: bool 
     """Write a whole file atomically.
 
     Raises:
-        PlanAlreadyWrittenError: The file exists and ``replace`` is false.
-        PlanWriteFailedError: The write fails.
+        ConflictError: The file exists and ``replace`` is false.
+        ApplyLedgerError: The write fails.
     """
     with DurableFile(path, replace=replace) as durable:
         for chunk in (chunks,) if isinstance(chunks, bytes) else chunks:
@@ -103,29 +125,14 @@ def write_durably(path: Path, chunks: bytes | Iterable[bytes], *, replace: bool 
 
 @contextlib.contextmanager
 def translate_write_errors(path: Path) -> Iterator[None]:
-    """Convert an ``OSError`` to a ``PlanWriteFailedError`` for ``path``."""
+    """Convert an ``OSError`` to an error that names ``path`` and says what to do."""
     try:
         yield
     except OSError as exc:
-        reason = exc.strerror or type(exc).__name__
-        raise PlanWriteFailedError(
-            f"Cannot write {path}: {reason}.",
-            checked=f"writing {path}",
-            expected="a complete file on disk",
-            found=reason,
+        raise ApplyLedgerError(
+            f"Cannot write {path}: {exc.strerror or type(exc).__name__}.",
             next_action="free disk space or correct the permissions, and run the command again",
         ) from exc
-
-
-def already_written_error(path: Path) -> PlanAlreadyWrittenError:
-    """Return the error for an attempt to overwrite a plan."""
-    return PlanAlreadyWrittenError(
-        f"The path {path} already exists, and a plan is never overwritten.",
-        checked=str(path),
-        expected="a run without a plan",
-        found="an existing plan",
-        next_action="plan again under a new run id",
-    )
 
 
 def sync_directory(directory: Path) -> None:
@@ -141,7 +148,7 @@ def resolve_inside(run_dir: Path, relative: str) -> Path:
     """Join an untrusted POSIX path to ``run_dir`` and check that the result stays inside it.
 
     Raises:
-        PathOutsideRunError: The path is invalid, or a symbolic link points outside the directory.
+        InvalidPlanError: The path is invalid, or a symbolic link points outside the directory.
         PlanArtifactUnreadableError: A symbolic link cannot be resolved.
     """
     path = run_dir / require_inside(relative)
@@ -158,28 +165,27 @@ def require_inside(relative: str) -> PurePosixPath:
     """Validate a relative path without accessing the file system.
 
     Raises:
-        PathOutsideRunError: The path is absolute, empty or too long, or has ``.``, ``..``, a backslash or a zero byte.
+        InvalidPlanError: The path is absolute, empty or too long, or has ``.``, ``..``, a backslash or a zero byte.
     """
-    parts = relative.split("/", MAX_PATH_PARTS)
-    if len(relative) > MAX_PATH or len(parts) > MAX_PATH_PARTS:
-        raise _outside_run_error(relative, f"a path that is too long or too deep ({len(relative):,} characters)")
-    if any(part in ("", ".", "..") or "\\" in part or "\x00" in part for part in parts):
+    if len(relative) > _MAX_PATH_LENGTH:
+        raise _outside_run_error(relative, f"a path of {len(relative):,} characters")
+    has_special_part = any(part in ("", ".", "..") for part in relative.split("/"))
+    if has_special_part or "\\" in relative or "\x00" in relative:
         raise _outside_run_error(relative, "a path with an empty, '.' or '..' part, a backslash or a zero byte")
     return PurePosixPath(relative)
 
 
-def _outside_run_error(relative: str, found: str) -> PathOutsideRunError:
-    return PathOutsideRunError(
+def _outside_run_error(relative: str, found: str) -> InvalidPlanError:
+    return InvalidPlanError(
         f"The path {short_repr(relative)} is invalid or points outside the run directory.",
         checked=f"the recorded path {short_repr(relative)}",
         expected="a path inside the run directory",
         found=found,
-        next_action=REPLAN,
     )
 
 
 def unreadable_error(path: Path, found: str) -> PlanArtifactUnreadableError:
-    """Return the error for a path that cannot be read (A12)."""
+    """Return the error for a path that cannot be read."""
     return PlanArtifactUnreadableError(
         f"Cannot read {path}: {found}.",
         checked=f"reading {path}",
@@ -196,7 +202,7 @@ def open_regular(path: Path) -> IO[bytes] | None:
         PlanArtifactUnreadableError: The path is inaccessible or is not a regular file.
     """
     try:
-        descriptor = os.open(path, _READ_FLAGS)
+        descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)  # Opening a FIFO must not block.
     except FileNotFoundError:
         if path.is_symlink():
             raise unreadable_error(path, "a broken symbolic link") from None
@@ -219,12 +225,30 @@ def read_regular(path: Path, *, max_size: int | None = None) -> bytes | None:
     if file is None:
         return None
     with file:
+        if max_size is not None:
+            require_size(path, os.fstat(file.fileno()).st_size, max_size)
         try:
-            # read(n) allocates n bytes, so pass the limit only if the file exceeds it.
-            size = os.fstat(file.fileno()).st_size
-            data = file.read() if max_size is None or size <= max_size else file.read(max_size + 1)
+            return file.read()
         except OSError as exc:
             raise unreadable_error(path, exc.strerror or type(exc).__name__) from exc
-    if max_size is not None and len(data) > max_size:
-        raise unreadable_error(path, f"more than {max_size} bytes")
-    return data
+
+
+def require_size(path: Path, size: int, max_size: int) -> None:
+    """Check the size of a file in bytes.
+
+    Raises:
+        PlanArtifactUnreadableError: The file is too large.
+    """
+    if size > max_size:
+        raise PlanArtifactUnreadableError(
+            f"The file {path} is larger than the limit of {max_size / 1024**2:g} MiB.",
+            checked=f"the size of {path}",
+            expected=f"at most {max_size:,} bytes",
+            found=f"{size:,} bytes",
+            next_action="split the source into several syncs, or filter its rows, and make a fresh plan",
+        )
+
+
+def split_lines(data: bytes) -> list[bytes]:
+    """Return the lines with their newlines. Unlike in ``splitlines``, only a line feed ends a line."""
+    return io.BytesIO(data).readlines()

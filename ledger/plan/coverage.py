@@ -1,0 +1,333 @@
+"""The coverage report, which lists every resource that a plan considered (document 003).
+
+``plan/coverage.jsonl`` has one canonical line per mapping entry and object. Unchanged and skipped resources appear only
+here. Review and blame read the observed values from it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import pairwise
+from typing import Any, Literal, Self, get_args
+
+from pydantic import Field, ValidationInfo, model_validator
+
+from ledger.core.errors import Finding
+from ledger.plan.canonical import Identity, canonical_identity, canonical_json_bytes, canonical_operation_id, same_bytes
+from ledger.plan.describe import SecretFields, format_field, format_name, format_object
+from ledger.plan.errors import build_finding
+from ledger.plan.files import COVERAGE_FILE
+from ledger.plan.manifest import CoverageRecord
+from ledger.plan.model import (
+    DECODED,
+    OperationId,
+    PlannedOperation,
+    StrictModel,
+    get_step_values,
+    group_steps,
+    merge_steps,
+)
+
+CoverageAction = Literal["create", "update", "remove", "skip", "none"]
+COVERAGE_ACTIONS: tuple[CoverageAction, ...] = get_args(CoverageAction)
+"""All actions, in the order in which summaries list them."""
+
+_OPERATION_ACTION: Mapping[CoverageAction, str] = {"create": "create", "update": "update", "remove": "delete"}
+_LINE_PREFIXES = {action: f'{{"action":"{action}"'.encode() for action in COVERAGE_ACTIONS}
+"""The start of an encoded line. The key "action" sorts first, so lines can be told apart without decoding them."""
+
+DELETE_BLOCKED = "delete blocked: "
+"""The start of the reason of a skipped delete."""
+
+ConflictStatus = Literal["open", "overruled", "prevails", "forced", "changed"]
+OnConflict = Literal["skip", "fail"]
+
+
+class Difference(StrictModel):
+    """The destination's value and the source's value of one field, both normalised."""
+
+    observed: Any
+    desired: Any
+
+
+class ConflictPeer(StrictModel):
+    """The peer at whose end a link is in conflict."""
+
+    peer_kind: str
+    identity: Identity
+
+
+class FieldConflict(StrictModel):
+    """A source's value that differs from that of the field's owner. Peers are given by kind and identity.
+
+    Attributes:
+        status: ``open`` and ``overruled`` (by precedence) leave the value out of the plan. ``prevails`` (by
+            precedence) and ``forced`` take the field over. ``changed`` leaves out a value that a revert would restore:
+            ``owner_value`` is then the current value, and ``owner`` is empty unless another source holds the field.
+        peer: The object that has ``field``, if the conflict is at the other end of a link.
+    """
+
+    field: str
+    value: Any
+    owner: str
+    owner_value: Any
+    status: ConflictStatus
+    peer: ConflictPeer | None = None
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the value is left out of the plan."""
+        return self.status in ("open", "overruled", "changed")
+
+    def locate(self, kind: str, identity: Mapping[str, Any]) -> tuple[str, Mapping[str, Any]]:
+        """Return the kind and identity of the object that has the field, given those of the coverage line."""
+        return (kind, identity) if self.peer is None else (self.peer.peer_kind, self.peer.identity)
+
+    def format_values(self, kind: str, secrets: SecretFields | None = None) -> list[str]:
+        """Format the source's value and the owner's, masking secrets."""
+        return [format_field(kind, self.field, value, secrets=secrets) for value in (self.value, self.owner_value)]
+
+
+class MappingEntry(StrictModel):
+    """The index in ``schema_mapping`` and the source endpoint of a mapping entry."""
+
+    index: int = Field(ge=0)
+    name: str
+
+
+class Providers(StrictModel):
+    """The names of the source and destination adapters."""
+
+    source: str
+    destination: str
+
+
+class CoverageLine(StrictModel):
+    """One resource and its action.
+
+    Attributes:
+        action: ``create``, ``update``, ``remove`` (a recorded delete), ``none`` or ``skip``.
+        tier: The tier of the operation or, without one, of the kind.
+        operation_id: The id of the operation, for ``create``, ``update`` and ``remove``.
+        destination_id: The object's id, if it exists at the destination.
+        differences: The changed fields of an update, or the observed values of a remove.
+        peer_ids: The node ids of the observed peers of each changed relationship that had any.
+        inherited: The changed fields whose observed value was a default or came from a profile.
+        protected: The changed fields that another owner has protected, with the owners' names if known.
+        conflicts: The values that differ from those of their owners.
+        shared_with: The other sources that map the object of an update.
+        orphan_of: The last source that mapped the object of a remove.
+        entry: The mapping entry. A remove has one only if its kind has a single entry.
+        origin: The file, line and operation of the document that describes the object.
+        client_id: The object's name in that document.
+        filters: The filters of the mapping entry.
+        reason: Why the resource was skipped, or a note for the reviewer.
+    """
+
+    kind: str
+    identity: Identity
+    action: CoverageAction
+    tier: int = Field(default=0, ge=0)
+    operation_id: OperationId | None = None
+    destination_id: str | None = None
+    differences: dict[str, Difference] = Field(default_factory=dict)
+    peer_ids: dict[str, list[str]] = Field(default_factory=dict)
+    inherited: list[str] = Field(default_factory=list)
+    protected: dict[str, list[str]] = Field(default_factory=dict)
+    conflicts: list[FieldConflict] = Field(default_factory=list)
+    shared_with: list[str] = Field(default_factory=list)
+    orphan_of: str | None = None
+    origin: str | None = None
+    client_id: str | None = None
+    entry: MappingEntry | None = None
+    filters: list[dict[str, Any]] = Field(default_factory=list)
+    providers: Providers
+    reason: str | None = None
+
+    @model_validator(mode="before")
+    @classmethod
+    def _canonicalise_identity(cls, data: Any, info: ValidationInfo) -> Any:
+        if info.context == DECODED or not isinstance(data, Mapping) or not isinstance(data.get("identity"), Mapping):
+            return data
+        return {**data, "identity": canonical_identity(data["identity"], kind=str(data.get("kind")))}
+
+    @model_validator(mode="after")
+    def _validate(self) -> Self:
+        problems = [*self._check_ids(), *self._check_details()]
+        if problems:
+            raise ValueError("; ".join(problems))
+        return self
+
+    def _check_ids(self) -> Iterator[str]:
+        if not self.identity:
+            yield "identity is empty"
+        if self.operation_id is None and self.action in _OPERATION_ACTION:
+            yield f"action {self.action} requires an operation_id"
+        if self.operation_id is not None and self.operation_id != self._derive_id():
+            yield "operation_id does not match action, kind and identity"
+        if self.action in ("update", "remove", "none") and not (self.destination_id or "").strip():
+            yield f"action {self.action} requires a destination_id"
+        if self.action == "create" and self.destination_id is not None:
+            yield "action create must not have a destination_id"
+
+    def _check_details(self) -> Iterator[str]:
+        if self.action == "skip" and not (self.reason or "").strip():
+            yield "action skip requires a reason"
+        if self.action == "update" and not self.differences:
+            yield "action update requires at least one difference"
+        if self.action == "none" and self.differences:
+            yield "action none must not have differences"
+        if self.entry is None and self.action != "remove" and not (self.reason or "").startswith(DELETE_BLOCKED):
+            yield "the mapping entry is missing"
+
+    def _derive_id(self) -> str | None:
+        action = _OPERATION_ACTION.get(self.action)
+        return None if action is None else canonical_operation_id(action, self.kind, self.identity)
+
+    @property
+    def order(self) -> tuple[int, str, int]:
+        """The sort key: tier, id and entry index. A line without an operation uses a derived id."""
+        line_id = self.operation_id or canonical_operation_id(self.action, self.kind, self.identity)
+        return self.tier, line_id, self.entry_index
+
+    @property
+    def resource(self) -> bytes:
+        """The unique key of the line: mapping entry, kind and identity."""
+        return canonical_json_bytes([self.entry_index, self.kind, self.identity])
+
+    @property
+    def entry_index(self) -> int:
+        """The index of the mapping entry, or -1 if there is none."""
+        return -1 if self.entry is None else self.entry.index
+
+    def record(self) -> dict[str, Any]:
+        """Return the line as a JSON object, without absent or empty fields."""
+        # This is several times faster than model_dump, and a report has a line for every object.
+        record = {name: value for name, value in vars(self).items() if value not in (None, [], {})}
+        record["providers"] = vars(self.providers).copy()
+        if self.entry is not None:
+            record["entry"] = vars(self.entry).copy()
+        if self.differences:
+            record["differences"] = {name: dict(difference) for name, difference in self.differences.items()}
+        if self.conflicts:
+            record["conflicts"] = [conflict.model_dump(exclude_defaults=True) for conflict in self.conflicts]
+        return record
+
+    def line(self) -> bytes:
+        """Return the canonical line with its newline."""
+        return canonical_json_bytes(self.record()) + b"\n"
+
+
+def count_by_action(lines: Iterable[CoverageLine]) -> dict[str, int]:
+    """Return the count of each of the five actions, including zeros."""
+    counts = Counter(line.action for line in lines)
+    return {action: counts[action] for action in COVERAGE_ACTIONS}
+
+
+def select_changed_lines(lines: Iterable[bytes]) -> list[bytes]:
+    """Return the encoded lines that have anything to review. They grow with change, not with the inventory."""
+    return [line for line in lines if not _has_action(line, "none") or b'"conflicts":' in line]
+
+
+def _has_action(line: bytes, action: CoverageAction) -> bool:
+    return line.startswith(_LINE_PREFIXES[action])
+
+
+def summarise_coverage(lines: Sequence[bytes]) -> CoverageRecord:
+    """Return what the manifest records about these encoded lines."""
+    counts: dict[str, int] = {action: sum(_has_action(line, action) for line in lines) for action in COVERAGE_ACTIONS}
+    return CoverageRecord(
+        digest=hashlib.sha256(b"".join(lines)).hexdigest(),
+        changes_digest=hashlib.sha256(b"".join(select_changed_lines(lines))).hexdigest(),
+        counts=counts,
+    )
+
+
+def read_observed_values(lines: Iterable[bytes]) -> dict[str, dict[str, Any]]:
+    """Return the previous values of the changed fields of each updated node, by node id, from verified lines."""
+    observed: dict[str, dict[str, Any]] = {}
+    for line in lines:
+        if _has_action(line, "update"):
+            record = json.loads(line)
+            values = {name: difference["observed"] for name, difference in record["differences"].items()}
+            observed.setdefault(record["destination_id"], {}).update(values)
+    return observed
+
+
+def check_coverage_order(lines: Sequence[CoverageLine]) -> list[Finding]:
+    """Return a finding if the lines are not in stored order."""
+    if all(left <= right for left, right in pairwise(line.order for line in lines)):
+        return []
+    message = f"The lines of {COVERAGE_FILE} are out of order."
+    return [build_finding(message, checked=COVERAGE_FILE, expected="order by tier and id", found="another order")]
+
+
+def check_unique_resources(lines: Iterable[CoverageLine]) -> list[Finding]:
+    """Return a finding for each resource that has two lines."""
+    findings = []
+    seen: dict[bytes, CoverageLine] = {}
+    for line in lines:
+        first = seen.setdefault(line.resource, line)
+        if first is not line:
+            name = format_object(line.kind, line.identity)
+            message = f"The coverage report lists {name} twice."
+            found = f"{first.action} and {line.action}"
+            findings.append(build_finding(message, checked=name, expected="exactly one action", found=found))
+    return findings
+
+
+def compare_coverage(lines: Iterable[CoverageLine], operations: Sequence[PlannedOperation]) -> list[Finding]:
+    """Return the contradictions between a coverage report and the operations.
+
+    Reviewers see the report, but the writer applies the operations. The two must agree, or an update could be
+    displayed with one value and written with another. Steps have no line of their own.
+    """
+    steps = group_steps(operations)
+    unmatched = {operation.order: operation for operation in operations if operation.step is None}
+    findings = []
+    for line in lines:
+        if line.operation_id is None:
+            continue
+        operation = unmatched.pop((line.tier, line.operation_id), None)
+        if operation is None:
+            findings.append(_report(line.operation_id, "one line per operation, in its tier", "an unexpected line"))
+        else:
+            findings += _compare_line(line, operation, steps.get(operation.target, []))
+    for operation in unmatched.values():
+        findings.append(_report(operation.operation_id, "one line per operation, in its tier", "no line"))
+    return findings
+
+
+def _compare_line(line: CoverageLine, operation: PlannedOperation, steps: list[PlannedOperation]) -> Iterator[Finding]:
+    """Yield the differences without their values, which may be secret (G12)."""
+    if operation.destination_id not in (None, line.destination_id):
+        yield _report(operation.operation_id, "the operation's destination_id", "the wrong destination_id")
+    if operation.action == "delete":
+        return
+    if operation.action == "update":
+        for step in steps:
+            for name in sorted(get_step_values(step, operation).keys() - line.differences.keys()):
+                yield _report(step.operation_id, "an observed value", f"no observed value of {format_name(name)}")
+    final = merge_steps(operation, steps)
+    for name, difference in line.differences.items():
+        if not _writes_value(final, name, difference.desired):
+            yield _report(operation.operation_id, "the operation's value", f"the wrong value of {format_name(name)}")
+
+
+def _writes_value(operation: PlannedOperation, name: str, desired: Any) -> bool:
+    values = operation.field_values
+    if name not in values:
+        return False
+    is_peer_list = name not in (operation.payload or {}) and isinstance(values[name], list)
+    if is_peer_list and isinstance(desired, list):
+        # Peers are a set, so the coverage line may list them in any order.
+        return set(map(canonical_json_bytes, desired)) == set(map(canonical_json_bytes, values[name]))
+    return same_bytes(values[name], desired)
+
+
+def _report(operation_id: str, expected: str, found: str) -> Finding:
+    message = f"The coverage report has {found} for operation {operation_id}."
+    return build_finding(message, checked=f"coverage of operation {operation_id}", expected=expected, found=found)

@@ -1,0 +1,98 @@
+"""The refusals of a plan. Each says what was checked, expected and found (G11)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from ledger.core.errors import Finding, RefusalError, Remedy
+from ledger.core.text import format_count
+
+REPLAN = "make a fresh plan"
+
+
+class PlanArtifactError(RefusalError):
+    """The plan cannot be used."""
+
+
+class InvalidPlanError(PlanArtifactError):
+    """The files of the plan are incomplete or malformed, or they contradict each other."""
+
+    remedy = Remedy.REPLAN
+
+    def __init__(self, message: str, *, checked: str, expected: str, found: str, next_action: str = REPLAN) -> None:
+        super().__init__(message, checked=checked, expected=expected, found=found, next_action=next_action)
+
+    @classmethod
+    def from_findings(cls, findings: Sequence[Finding]) -> InvalidPlanError:
+        """Return one error that is worded like the first finding and carries all of them."""
+        first, *others = findings
+        message = first.message
+        if others:
+            message += f" The plan has {format_count(len(others), 'other problem')}."
+        error = cls(
+            message, checked=first.checked, expected=first.expected, found=first.found, next_action=first.next_action
+        )
+        error.findings = tuple(findings)
+        return error
+
+
+def build_finding(message: str, *, checked: str, expected: str, found: str) -> Finding:
+    """Return the finding of an :class:`InvalidPlanError`, for checks that collect problems instead of raising them."""
+    return InvalidPlanError(message, checked=checked, expected=expected, found=found).findings[0]
+
+
+class PlanArtifactUnreadableError(PlanArtifactError):
+    """A file of the run cannot be read."""
+
+
+class PlanFormatApplyUnsupportedError(PlanArtifactError):
+    """The plan has an old format that can be reviewed but not applied."""
+
+    remedy = Remedy.REPLAN
+
+
+class DeletesNotAllowedError(PlanArtifactError):
+    """The plan deletes objects, which needs --allow-deletes."""
+
+    def __init__(self, run_id: str, count: int) -> None:
+        super().__init__(
+            f"The plan deletes {format_count(count, 'object')}, which needs --allow-deletes.",
+            checked=f"the deletes of run {run_id}",
+            expected="allow_deletes in the policy",
+            found=f"{count:,} to delete without it",
+            next_action=f"review them with `apply-ledger show {run_id}`, then repeat with --allow-deletes",
+        )
+
+
+class UnserializablePayloadValueError(PlanArtifactError):
+    """A value cannot be stored in a plan."""
+
+
+class DestinationIdentityCollisionError(PlanArtifactError):
+    """Several objects have the same key at the destination.
+
+    ``objects`` lists their kinds and identities, so that a caller can skip them.
+    """
+
+    objects: tuple[tuple[str, Mapping[str, Any]], ...] = ()
+
+
+class UnkeyedCreateRefusedError(PlanArtifactError):
+    """An object cannot be created because it has no complete key."""
+
+
+class UnaccountedIdentityComponentError(PlanArtifactError):
+    """A key field of a new object has no usable value."""
+
+
+class NullRelationshipValueError(PlanArtifactError):
+    """A mandatory relationship is null."""
+
+
+class SchemaMismatchError(PlanArtifactError):
+    """A kind, field or value does not match the destination's schema."""
+
+
+class SecretValueRefusedError(PlanArtifactError):
+    """A plan cannot contain the value of a password attribute."""

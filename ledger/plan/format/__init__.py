@@ -1,1 +1,0 @@
-"""Plan records and their encoding."""

@@ -1,0 +1,253 @@
+"""The manifest of a plan, ``plan/manifest.json``, with the format versions and checksums (document 001)."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+from datetime import datetime, timedelta
+from typing import Annotated, Any, Literal, Self
+from urllib.parse import urlsplit
+
+from pydantic import AfterValidator, ConfigDict, Field, ValidationError, model_validator
+
+from ledger.core.binding import QUERY_FINGERPRINT, DestinationBinding
+from ledger.core.errors import ConfigurationError, Remedy
+from ledger.plan.canonical import canonical_json_bytes, parse_json
+from ledger.plan.describe import short_repr
+from ledger.plan.errors import InvalidPlanError, PlanArtifactError
+from ledger.plan.files import MANIFEST_FILE
+from ledger.plan.model import NonEmptyText, Sha256Hex, StrictModel, format_validation_error
+
+FORMAT_VERSION = 3
+"""The format that infrahub-sync writes and reads."""
+
+EXTENDED_FORMAT_VERSION = 100
+"""Our format with clears, steps and executed deletes. It is written only when needed (ADR 0022).
+
+The number is far from those of infrahub-sync, whose format 4 means something else.
+"""
+
+APPLICABLE_FORMATS = (FORMAT_VERSION, EXTENDED_FORMAT_VERSION)
+READABLE_FORMATS = (2, *APPLICABLE_FORMATS)
+
+PruneMode = Literal["created", "adopted"]
+ConfigVersion = Annotated[str, Field(pattern=r"^[\x20-\x7e]+$")]
+
+_CHECKSUM_EXCLUDED = ("plan_checksum", "run_id", "created_at")
+_REGISTRY_KEYS = ("config_id", "registry_version", "package_checksum")
+"""Manifest keys that only infrahub-sync writes. They are validated when present."""
+
+
+class SourceSnapshotRecord(StrictModel):
+    """The path, digest and row count of one source snapshot."""
+
+    path: NonEmptyText
+    digest: Sha256Hex
+    row_count: int = Field(ge=0)
+
+
+class CoverageRecord(StrictModel):
+    """The summary of ``plan/coverage.jsonl``.
+
+    Attributes:
+        digest: The SHA-256 of the file.
+        changes_digest: The SHA-256 of its changed lines, which are the only ones that the ledger stores.
+        counts: The number of lines of each action.
+    """
+
+    digest: Sha256Hex
+    changes_digest: Sha256Hex
+    counts: dict[str, Annotated[int, Field(ge=0)]]
+
+
+class Account(StrictModel):
+    """An account or account group at the destination. The id is written, and the name is displayed."""
+
+    id: NonEmptyText
+    name: NonEmptyText
+
+
+class ClaimsRecord(StrictModel):
+    """The digest of ``plan/claims.jsonl`` and its number of lines."""
+
+    digest: Sha256Hex
+    count: int = Field(ge=0)
+
+
+class Lineage(StrictModel):
+    """The source and the owner that a plan records on the values that it writes (ADR 0024)."""
+
+    source: Account | None = None
+    owner: Account | None = None
+
+
+def _require_utc(value: str) -> str:
+    try:
+        timestamp = datetime.fromisoformat(value)
+    except ValueError:
+        raise ValueError("must be an ISO 8601 timestamp") from None
+    if timestamp.utcoffset() != timedelta(0):
+        raise ValueError("must be in UTC")
+    return value
+
+
+def _require_no_credentials(binding: DestinationBinding) -> DestinationBinding:
+    """Reject a URL that may contain credentials, because manifests are stored and displayed."""
+    try:
+        binding.normalised()
+        parts = urlsplit(binding.url)
+    except (ConfigurationError, ValueError):
+        raise ValueError("url is not an absolute http or https URL") from None
+    if parts.username is not None or parts.password is not None or parts.fragment:
+        raise ValueError("url contains user information or a fragment")
+    if parts.query and not QUERY_FINGERPRINT.fullmatch(parts.query):
+        raise ValueError("url contains a query that is not a fingerprint")
+    return binding
+
+
+class PlanHeader(StrictModel):
+    """The part of a manifest that the planner decides. It must be equal for equal inputs.
+
+    Attributes:
+        config_version: The digest of the configuration or document that the plan was made from.
+        source_snapshot: One record per source snapshot.
+        delete_operations_computed: False if the destination was not read completely.
+        source: The name of the sync. Plans from other tools have none.
+        partial_updates: An identity field of an update changes only if the coverage report says so.
+        rebind_rows: Rows were matched by key in spite of their tracked ids.
+        prune: The objects that the plan was allowed to prune.
+        source_view: The fingerprints of the settings that decide which rows the source returns.
+        reverts: The id of the run that the plan undoes.
+    """
+
+    config_version: ConfigVersion
+    source_snapshot: list[SourceSnapshotRecord]
+    delete_operations_computed: bool
+    destination_binding: Annotated[DestinationBinding, AfterValidator(_require_no_credentials)] | None = None
+    source: str | None = None
+    lineage: Lineage | None = None
+    partial_updates: bool = False
+    rebind_rows: bool = False
+    prune: PruneMode | None = None
+    source_view: dict[str, str] | None = None
+    reverts: NonEmptyText | None = None
+
+
+class PlanManifest(PlanHeader):
+    """The whole manifest of a plan. Unknown keys are kept and covered by the checksum."""
+
+    model_config = ConfigDict(extra="allow")
+
+    format_version: int
+    run_id: str
+    created_at: Annotated[str, AfterValidator(_require_utc)]
+    operations_count: int = Field(ge=0)
+    plan_checksum: Sha256Hex
+    coverage: CoverageRecord | None = None
+    claims: ClaimsRecord | None = None
+    config_id: NonEmptyText | None = None
+    registry_version: int | None = Field(default=None, ge=0)
+    package_checksum: NonEmptyText | None = None
+    schema_fingerprint: Sha256Hex | None = None
+
+    @model_validator(mode="after")
+    def _validate_snapshot_order(self) -> Self:
+        paths = [record.path for record in self.source_snapshot]
+        if paths != sorted(set(paths)):
+            raise ValueError("source_snapshot must be sorted by path, without duplicates")
+        return self
+
+    @model_validator(mode="after")
+    def _validate_registry_keys(self) -> Self:
+        present = [name for name in _REGISTRY_KEYS if getattr(self, name) is not None]
+        if present and len(present) < len(_REGISTRY_KEYS):
+            missing = sorted(set(_REGISTRY_KEYS) - set(present))
+            raise ValueError(f"{', '.join(missing)} must be given with {', '.join(present)}")
+        if present and self.schema_fingerprint is None:
+            raise ValueError(f"schema_fingerprint must be given with {', '.join(present)}")
+        return self
+
+
+def decode_manifest(manifest_bytes: bytes) -> dict[str, Any]:
+    """Decode a manifest and check its format version, but none of its other fields.
+
+    Raises:
+        InvalidPlanError: The bytes are not a JSON object with a format version.
+        PlanArtifactError: The format version is unknown.
+    """
+    try:
+        document = parse_json(manifest_bytes)
+    except ValueError as exc:
+        raise _damaged_error(str(exc) if manifest_bytes else "a missing or empty file") from None
+    if not isinstance(document, dict) or "format_version" not in document:
+        raise _damaged_error("no format_version")
+    version = document["format_version"]
+    if type(version) is not int or version not in READABLE_FORMATS:
+        raise PlanArtifactError(
+            f"Plan format {short_repr(version)} is not supported: another tool or a newer version wrote this plan.",
+            checked=f"format_version of {MANIFEST_FILE}",
+            expected=f"one of the formats {', '.join(map(str, READABLE_FORMATS))}",
+            found=short_repr(version),
+            next_action="apply it with the tool that wrote it, or make a fresh plan",
+            remedy=Remedy.REPLAN,
+        )
+    return document
+
+
+def _damaged_error(found: str) -> InvalidPlanError:
+    return InvalidPlanError(
+        f"The plan is incomplete or damaged: {MANIFEST_FILE} is not a manifest.",
+        checked=MANIFEST_FILE,
+        expected="a JSON object with a format_version",
+        found=found,
+    )
+
+
+def parse_manifest(document: Mapping[str, Any]) -> PlanManifest:
+    """Validate a decoded manifest.
+
+    Raises:
+        InvalidPlanError: Fields are missing or invalid. The error names them without their values.
+    """
+    try:
+        return PlanManifest.model_validate(document)
+    except ValidationError as exc:
+        problems = format_validation_error(exc)
+        message = f"The manifest is invalid: {problems}."
+        raise InvalidPlanError(message, checked=MANIFEST_FILE, expected="valid fields", found=problems) from None
+
+
+def require_canonical_manifest(manifest_bytes: bytes, document: Mapping[str, Any]) -> None:
+    """Check that the bytes of a manifest are the canonical encoding of its decoded ``document`` (G1).
+
+    The plan checksum covers decoded values, so it cannot detect reformatting or a repeated key.
+
+    Raises:
+        InvalidPlanError: The manifest was reformatted.
+    """
+    if manifest_bytes != canonical_json_bytes(document):
+        raise InvalidPlanError(
+            f"The file {MANIFEST_FILE} was reformatted after the plan was saved.",
+            checked=MANIFEST_FILE,
+            expected="canonical JSON without a trailing newline",
+            found="different whitespace, key order, escapes or number format",
+            next_action="restore the original file, or make a fresh plan",
+        )
+
+
+def encode_checksum_body(document: Mapping[str, Any]) -> bytes:
+    """Return the canonical manifest without ``plan_checksum``, ``run_id`` and ``created_at``.
+
+    Two plans of unchanged data have the same body, so the ledger stores it once.
+    """
+    return canonical_json_bytes({key: value for key, value in document.items() if key not in _CHECKSUM_EXCLUDED})
+
+
+def plan_checksum(document: Mapping[str, Any], operations_bytes: bytes) -> str:
+    """Return the SHA-256 hex digest of a manifest's checksum body followed by the raw operations."""
+    return hashlib.sha256(encode_checksum_body(document) + operations_bytes).hexdigest()
+
+
+def artifact_digest(manifest_bytes: bytes, operations_bytes: bytes) -> str:
+    """Return the SHA-256 hex digest of the raw manifest followed by the raw operations, which a commit records."""
+    return hashlib.sha256(manifest_bytes + operations_bytes).hexdigest()

@@ -1,0 +1,248 @@
+"""Parquet snapshots of the source and the destination, and the digest that binds one to its plan (document 001).
+
+Each column has one type, and a value that the type would alter is rejected. Nested and mixed values are stored as
+canonical JSON. Absent and null values are both stored as null.
+
+The digest is the SHA-256 of the canonical rows in file order, joined by line feeds. ``_extract_ts`` is excluded because
+it differs between runs. The writer digests the rows that it is given, and verification digests those in the file, so a
+plan whose snapshot lost a value is never applied.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime
+from enum import Enum
+from pathlib import Path
+from typing import IO, Any, Self
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from ledger.core.schema import Attribute
+from ledger.plan.canonical import canonical_identity, canonical_json_bytes, canonical_json_text, canonical_value
+from ledger.plan.describe import short_repr
+from ledger.plan.errors import InvalidPlanError, SchemaMismatchError, UnserializablePayloadValueError
+from ledger.plan.files import DurableFile, open_regular, translate_write_errors
+from ledger.plan.manifest import SourceSnapshotRecord
+
+SOURCE_ID_COLUMN = "_source_id"
+TOMBSTONE_COLUMN = "_tombstone"
+EXTRACT_COLUMN = "_extract_ts"
+
+BATCH_ROWS = 10_000
+"""The number of rows per read or write. It does not affect the digest."""
+
+MAX_ROWS = 2_000_000
+"""The maximum number of rows that verification reads. A tiny Parquet file can declare any number."""
+
+
+class ColumnType(Enum):
+    """The type of a snapshot column. ``JSON`` is stored as canonical JSON text."""
+
+    TEXT = "text"
+    INTEGER = "integer"
+    NUMBER = "number"
+    BOOLEAN = "boolean"
+    JSON = "json"
+
+
+_COLUMN_TYPES = {
+    **dict.fromkeys(("Number", "NumberPool", "Bandwidth", "Integer"), ColumnType.INTEGER),
+    **dict.fromkeys(("Boolean", "Checkbox"), ColumnType.BOOLEAN),
+    **dict.fromkeys(("ID", "Text", "TextArea", "String", "Dropdown", "Color", "DateTime"), ColumnType.TEXT),
+    **dict.fromkeys(("Email", "URL", "File", "MacAddress", "IPHost", "IPNetwork", "IPAddress"), ColumnType.TEXT),
+}
+_ARROW_TYPES = {
+    ColumnType.TEXT: pa.string(),
+    ColumnType.INTEGER: pa.int64(),
+    ColumnType.NUMBER: pa.float64(),
+    ColumnType.BOOLEAN: pa.bool_(),
+    ColumnType.JSON: pa.string(),
+}
+_PYTHON_TYPES = {ColumnType.TEXT: str, ColumnType.INTEGER: int, ColumnType.NUMBER: float, ColumnType.BOOLEAN: bool}
+_INT64 = range(-(2**63), 2**63)
+
+
+def get_column_type(attribute: Attribute | None) -> ColumnType:
+    """Return the column type of an attribute. Lists, unknown kinds and relationships (None) are stored as JSON."""
+    if attribute is None:
+        return ColumnType.JSON
+    return _COLUMN_TYPES.get(attribute.kind, ColumnType.JSON)
+
+
+class _RowDigest:
+    """The running digest and count of canonical rows."""
+
+    def __init__(self) -> None:
+        self.sha256 = hashlib.sha256()
+        self.count = 0
+
+    def add(self, row: Mapping[str, Any]) -> None:
+        if self.count:
+            self.sha256.update(b"\n")
+        self.sha256.update(canonical_json_bytes(row))
+        self.count += 1
+
+
+class SnapshotWriter:
+    """A batching writer for the snapshot of one kind. The file appears only when :meth:`close` succeeds.
+
+    Args:
+        path: The path of the file. Its directory must exist.
+        kind: The kind, for error messages.
+        columns: The type of each field. Rows may not have other fields.
+        extracted_at: When the rows were read. Defaults to now.
+    """
+
+    def __init__(
+        self, path: Path, *, kind: str, columns: Mapping[str, ColumnType], extracted_at: datetime | None = None
+    ) -> None:
+        reserved = {SOURCE_ID_COLUMN, TOMBSTONE_COLUMN, EXTRACT_COLUMN} & columns.keys()
+        if reserved:
+            raise _value_error(kind, ", ".join(sorted(reserved)), "another field name", "a reserved name")
+        self._path = path
+        self._kind = kind
+        self._columns = dict(columns)
+        self._extracted_at = extracted_at or datetime.now(UTC)
+        self._schema = _build_schema(columns)
+        self._rows: list[dict[str, Any]] = []
+        self._digest = _RowDigest()
+        self._durable = DurableFile(path)
+        self._parquet = pq.ParquetWriter(self._durable.file, self._schema)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """Discard an unfinished file. A closed file is kept."""
+        with contextlib.suppress(OSError, ValueError):  # Do not hide the original error.
+            self._parquet.close()
+        self._durable.discard()
+
+    def write(self, source_id: str, row: Mapping[str, Any], *, tombstone: bool = False) -> None:
+        """Add one row.
+
+        Args:
+            source_id: The row's id in the system that it came from.
+            row: Values by field. Missing fields are stored as null.
+            tombstone: Whether the row marks a deleted object.
+
+        Raises:
+            SchemaMismatchError: A field has no column, or its column cannot store the value.
+            UnserializablePayloadValueError: A value has no canonical form.
+        """
+        unknown = row.keys() - self._columns.keys()
+        if unknown:
+            names = ", ".join(sorted(map(short_repr, unknown)))
+            raise _value_error(self._kind, names, "a field of the model", "a field without a column")
+        stored = {name: self._encode_cell(name, type_, row.get(name)) for name, type_ in self._columns.items()}
+        stored[SOURCE_ID_COLUMN] = self._encode_cell(SOURCE_ID_COLUMN, ColumnType.TEXT, source_id)
+        stored[TOMBSTONE_COLUMN] = tombstone
+        self._digest.add(stored)
+        self._rows.append(stored)
+        if len(self._rows) >= BATCH_ROWS:
+            self._flush()
+
+    def _encode_cell(self, name: str, type_: ColumnType, value: Any) -> Any:
+        if value is None:
+            return None
+        canonical = canonical_value(value, kind=self._kind, field=name)
+        if type_ is ColumnType.JSON:
+            return canonical_json_text(canonical)
+        if type(canonical) is not _PYTHON_TYPES[type_]:
+            raise _value_error(self._kind, name, f"a value of type {type_.value}", type(value).__name__)
+        if type_ is ColumnType.INTEGER and canonical not in _INT64:
+            raise _value_error(self._kind, name, "a 64-bit integer", "a larger integer")
+        return canonical
+
+    def _flush(self) -> None:
+        columns = []
+        for column in self._schema:
+            if column.name == EXTRACT_COLUMN:
+                columns.append(pa.repeat(pa.scalar(self._extracted_at, type=column.type), len(self._rows)))
+            else:
+                columns.append(pa.array([row[column.name] for row in self._rows], type=column.type))
+        with translate_write_errors(self._path):
+            self._parquet.write_batch(pa.record_batch(columns, schema=self._schema))
+        self._rows.clear()
+
+    def close(self) -> SourceSnapshotRecord:
+        """Finish the file and return its record for the manifest.
+
+        Raises:
+            ApplyLedgerError: The write fails.
+        """
+        if self._rows:
+            self._flush()
+        with translate_write_errors(self._path):
+            self._parquet.close()
+        self._durable.commit()
+        self._durable.discard()
+        relative = f"{self._path.parent.name}/{self._path.name}"
+        return SourceSnapshotRecord(path=relative, digest=self._digest.sha256.hexdigest(), row_count=self._digest.count)
+
+
+def _build_schema(columns: Mapping[str, ColumnType]) -> pa.Schema:
+    fields = [pa.field(name, _ARROW_TYPES[type_]) for name, type_ in columns.items()]
+    fields += [
+        pa.field(SOURCE_ID_COLUMN, pa.string()),
+        pa.field(TOMBSTONE_COLUMN, pa.bool_()),
+        pa.field(EXTRACT_COLUMN, pa.timestamp("us", tz="UTC")),
+    ]
+    return pa.schema(fields)
+
+
+def _value_error(kind: str, field: str, expected: str, found: str) -> SchemaMismatchError:
+    return SchemaMismatchError(
+        f"The field {kind}.{field} cannot be stored in a snapshot: expected {expected}, found {found}.",
+        checked=f"the value of {kind}.{field}",
+        expected=expected,
+        found=found,
+        next_action="correct the source or the mapping",
+    )
+
+
+def snapshot_digest(path: Path) -> tuple[str, int]:
+    """Return the digest and the row count of a snapshot, which any tool may have written.
+
+    Raises:
+        PlanArtifactUnreadableError: The file exists but cannot be read.
+        InvalidPlanError: The file is missing or is not a Parquet table, or a value has no canonical form.
+    """
+    file = open_regular(path)
+    if file is None:
+        raise _invalid_error(path, "no such file (keep the whole run directory, not only plan/)")
+    digest = _RowDigest()
+    with file:
+        try:
+            for row in _read_rows(file, path):
+                digest.add(row)
+        except UnserializablePayloadValueError as exc:
+            raise _invalid_error(path, f"{exc.found} in {exc.checked}") from exc
+        except (pa.ArrowException, OSError, ValueError, TypeError, OverflowError) as exc:
+            raise _invalid_error(path, f"bytes that are not a Parquet table ({type(exc).__name__})") from exc
+    return digest.sha256.hexdigest(), digest.count
+
+
+def _read_rows(file: IO[bytes], path: Path) -> Iterator[dict[str, Any]]:
+    """Yield the canonical rows without ``_extract_ts``."""
+    table = pq.ParquetFile(file)
+    names = table.schema_arrow.names
+    if table.metadata.num_rows > MAX_ROWS:
+        raise _invalid_error(path, f"{table.metadata.num_rows:,} rows (the limit is {MAX_ROWS:,})")
+    if len(set(names)) != len(names):
+        raise _invalid_error(path, "duplicate column names")
+    columns = [name for name in names if name != EXTRACT_COLUMN]
+    # Other tools may store timestamps, decimals or nested values. Converting is slow, so it is done only for those.
+    is_canonical = all(table.schema_arrow.field(name).type in _ARROW_TYPES.values() for name in columns)
+    for batch in table.iter_batches(batch_size=BATCH_ROWS, use_threads=False):
+        for row in batch.select(columns).to_pylist():
+            yield row if is_canonical else canonical_identity(row, kind=path.stem)
+
+
+def _invalid_error(path: Path, found: str) -> InvalidPlanError:
+    name = f"the snapshot {path.parent.name}/{path.name}"
+    return InvalidPlanError(f"Cannot use {name}: {found}.", checked=name, expected="a Parquet table", found=found)

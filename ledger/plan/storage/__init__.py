@@ -1,1 +1,0 @@
-"""Durable files and Parquet snapshots."""
