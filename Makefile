@@ -13,7 +13,7 @@ CLEAN = env -u PYTHONDONTWRITEBYTECODE $$(env | grep -v '^APPLY_LEDGER_TEST_' | 
 	XDG_STATE_HOME="$(CURDIR)/$(STATE)/state" XDG_CACHE_HOME="$(CURDIR)/$(STATE)/cache"
 STATE = .state/$@
 
-.PHONY: help demo dashboard docs demo-kafka test test-heavy test-full live live-crash live-sources live-start live-stop lint generate fuzz mutants bench bench-live faults soak soak-schedules tamper streams screenshots release-check lock clean
+.PHONY: help demo dashboard docs demo-kafka test test-heavy test-full live live-crash live-sources live-start live-stop lint generate fuzz mutants bench bench-live faults soak soak-schedules tamper screenshots release-check lock clean
 
 help: ## list the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
@@ -188,12 +188,9 @@ soak-schedules: $(BIN)/.installed ## kill workers during scheduled syncs, then r
 tamper: $(BIN)/.installed ## edit a ledger at random and check that verify finds each edit (N=1000 SEED=1)
 	@$(CLEAN) $(BIN)/python -m tests.security.tampering_campaign --count $(if $(filter command,$(origin N)),$(N),1000) --seed $(SEED)
 
-streams: $(BIN)/.installed ## load-test the event stream with 50 readers
-	@$(CLEAN) $(BIN)/python -m benchmarks.streams $(STREAMS_ARGS)
-
 screenshots: $(BIN)/.installed ## save a screenshot of every dashboard page in .state/screenshots
 	@bash scripts/require_chromium.sh
-	@$(CLEAN) $(BIN)/python -m tests.e2e.browser.screenshots --to $(STATE)
+	@$(CLEAN) $(BIN)/python -m tests.web.screenshots --to $(STATE)
 
 PYTHONS = 3.11 3.13
 release-check: $(BIN)/.installed ## build the wheel and use it in clean environments (needs uv; PYTHONS="3.11 3.13")

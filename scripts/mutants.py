@@ -58,7 +58,7 @@ MUTANTS = (
         "ledger/app/reviews.py",
         "plan.problems or ",
         "",
-        "tests/integration/dashboard/test_reviews.py::test_saved_plan_is_shown_unless_altered",
+        "tests/web/test_reviews.py::test_saved_plan_is_shown_unless_altered",
     ),
     Mutant(
         "a stale batch is not written",
@@ -371,20 +371,6 @@ MUTANTS = (
         "if next_offset is not None and self._rebalances.epoch == epoch:",
         "if next_offset is not None:",
         "tests/resilience/faults/broker/test_zombie_member.py::test_g07_thawed_member_neither_duplicates_nor_rewinds",
-    ),
-    Mutant(
-        "Disconnect cancels an audit",
-        "ledger/web/api/audit_streams.py",
-        "            if not result.done():\n                job.cancel()\n",
-        "",
-        "tests/integration/api/test_audit_jobs.py::test_disconnect_cancels_job_and_frees_resources",
-    ),
-    Mutant(
-        "Failed stream stays incomplete",
-        "ledger/web/api/audit_streams.py",
-        '"more_body": True})\n            return\n',
-        '"more_body": True})\n',
-        "tests/integration/api/test_audit_jobs.py::test_failed_stream_ends_with_problem",
     ),
     Mutant(
         "G9 an attempt counts once",

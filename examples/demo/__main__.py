@@ -21,7 +21,7 @@ from examples.demo.environment import (
 )
 from ledger.app import Application, ApplyLedgerError, Policy
 from ledger.app.plans import Plan
-from ledger.app.tokens import Role
+from ledger.app.tokens import Role, create_token
 
 NETBOX = CONFIGS / "netbox-demo.config.yml"
 LIBRARY = CONFIGS / "overlap-devicetype-library.config.yml"
@@ -96,7 +96,7 @@ async def apply_with_approval(app: Application, plan: Plan, sandbox: Sandbox) ->
     require(sandbox.count_writes() == writes_before, "the waiting plan wrote to Infrahub.")
     print_line("Committed by ada: waiting for approval, nothing written", "yellow")
 
-    token = await app.tokens.create("grace", Role.APPROVER)
+    token = await create_token(app.context, "grace", Role.APPROVER)
     await app.approvals.decide("approve", plan.run, reason="These AS numbers are retired", token=SecretStr(token.text))
     run = await app.runs.wait(plan.run)
     require(run.state == "applied", f"run {run.run_id} is {run.state}: {run.failure or run.findings}")

@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from ledger.app.schedules import Schedules
     from ledger.app.service import ServiceRunner
     from ledger.app.sync import Syncs
-    from ledger.app.tokens import Tokens
 
 
 class Application:
@@ -104,13 +103,6 @@ class Application:
         from ledger.app.audit.service import Audit
 
         return Audit(self.context)
-
-    @cached_property
-    def tokens(self) -> Tokens:
-        """Manage the tokens of the HTTP API."""
-        from ledger.app.tokens import Tokens
-
-        return Tokens(self.context)
 
     @cached_property
     def doctor(self) -> Doctor:

@@ -18,8 +18,7 @@ from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.app.context import Context, ProgressCallback, Reporter, build_infrahub_settings, get_schema_cache
 from ledger.app.planning.replan import SourceReplanner
-from ledger.app.queries.run_models import Run, SummaryView
-from ledger.app.queries.runs import build_open_command
+from ledger.app.queries.runs import Run, SummaryView, build_open_command
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import shorten_text

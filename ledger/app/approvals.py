@@ -10,11 +10,10 @@ from pydantic import SecretStr
 from ledger.app.commands import MAX_DECISION_REASON, validate_command
 from ledger.app.context import Context
 from ledger.app.lookup import parse_run_id
-from ledger.app.queries.errors import build_not_found_error
 from ledger.app.submit import Submitter, parse_checksum
 from ledger.app.tokens import parse_token_id
 from ledger.approvals.model import Approval
-from ledger.core.errors import UsageError
+from ledger.core.errors import NotFoundError, UsageError
 from ledger.store.errors import DecisionForbiddenError
 
 Action = Literal["approve", "reject", "reopen"]
@@ -67,7 +66,9 @@ class Approvals:
             await ledger.decide_plan(row.id, run_id, _EVENT_KINDS[action], checksum, reason=reason, token=secret)
         if approval := await ledger.get_approval(row.id, run_id):
             return approval
-        raise build_not_found_error(f"run '{run_id}' on {row.binding}", "list the runs with `apply-ledger runs`")
+        raise NotFoundError(
+            f"Run '{run_id}' on {row.binding} does not exist.", next_action="list the runs with `apply-ledger runs`"
+        )
 
 
 def _read_token(token: SecretStr | None) -> str:

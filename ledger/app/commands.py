@@ -18,7 +18,7 @@ from pydantic import BaseModel, ConfigDict, Field, SecretStr
 from ledger.app.context import get_embedded_server
 from ledger.app.settings import Settings
 from ledger.app.tokens import TOKEN_PATTERN
-from ledger.core.errors import ApplyLedgerError, SecretInTextError, UsageError
+from ledger.core.errors import ApplyLedgerError, ConflictError, SecretInTextError, UsageError
 from ledger.events.commit import NAMESPACE, Policy, PolicyChanges
 from ledger.plan.canonical import canonical_json_bytes
 from producers.config.loader import load_configuration
@@ -81,6 +81,10 @@ class DecisionRequest(_Request):
 
 class PauseRequest(_Request):
     """Stop scheduling a sync. The reason is kept until it is unpaused."""
+
+
+class IdempotencyConflictError(ConflictError):
+    """The idempotency key was already used for a different request."""
 
 
 def derive_command_id(token_id: str | None, key: str | None) -> uuid.UUID | None:

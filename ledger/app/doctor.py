@@ -21,11 +21,10 @@ from ledger.app.context import (
     require_ledger,
 )
 from ledger.app.notifications import create_client
-from ledger.app.queries.errors import build_not_found_error
 from ledger.app.settings import DestinationSettings, SyncSettings
 from ledger.approvals.rules import validate_approval_kinds
 from ledger.core.diagnostics import Check, CheckResult, Diagnosis, failure, good, run_checks, skipped, warning
-from ledger.core.errors import ApplyLedgerError, UsageError
+from ledger.core.errors import ApplyLedgerError, NotFoundError, UsageError
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count
 from ledger.events.approval_policy import ApprovalRules
@@ -70,7 +69,9 @@ class Doctor:
             NotFoundError: The settings have no such ``sync``.
         """
         if sync is not None and all(entry.name != sync for entry in self._settings.sync):
-            raise build_not_found_error(f"sync '{sync}'", "use the name of a [[sync]] in apply-ledger.toml")
+            raise NotFoundError(
+                f"Sync '{sync}' does not exist.", next_action="use the name of a [[sync]] in apply-ledger.toml"
+            )
         loaded = None if config_file is None else load_configuration(config_file)
         try:
             destinations = self._select_destinations(loaded, branch)

@@ -16,13 +16,11 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.app.lookup import get_run_name, read_plan_origin
 from ledger.app.plans import find_staleness
-from ledger.app.queries.errors import build_not_found_error
-from ledger.app.queries.models import View
-from ledger.app.queries.run_models import RunDetail
-from ledger.app.queries.views import get_outcome
+from ledger.app.queries.models import View, get_outcome
+from ledger.app.queries.runs import RunDetail
 from ledger.app.settings import Settings
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ApplyLedgerError
+from ledger.core.errors import ApplyLedgerError, NotFoundError
 from ledger.plan import read_saved_plan
 from ledger.plan.errors import REPLAN, PlanArtifactError
 from ledger.plan.files import MANIFEST_FILE
@@ -165,7 +163,9 @@ def _read_manifest(run_dir: Path) -> PlanManifest:
     try:
         return parse_manifest(decode_manifest((run_dir / MANIFEST_FILE).read_bytes()))
     except OSError:
-        raise build_not_found_error(f"saved plan {get_run_name(run_dir)}", "check this server's cache_dir") from None
+        raise NotFoundError(
+            f"Saved plan {get_run_name(run_dir)} does not exist.", next_action="check this server's cache_dir"
+        ) from None
 
 
 def _has_content(run_dir: Path) -> bool:

@@ -10,14 +10,11 @@ from pathlib import Path
 
 from ledger.app.commands import validate_command
 from ledger.app.lookup import RunNotFoundError, find_run_binding, parse_run_id
-from ledger.app.queries.errors import build_not_found_error
-from ledger.app.queries.models import BindingHead, Receipt
-from ledger.app.queries.run_models import Run, RunView
-from ledger.app.queries.runs import add_operation_ids, is_served, load_run_detail, load_run_views
-from ledger.app.queries.views import build_binding_head
+from ledger.app.queries.models import BindingHead, Receipt, build_binding_head
+from ledger.app.queries.runs import Run, RunView, add_operation_ids, is_served, load_run_detail, load_run_views
 from ledger.app.submit import Submitter, get_current_user
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ApplyLedgerError, ConfigurationError
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.store.embedded.server import Dsns
@@ -50,7 +47,9 @@ async def load_run(dsns: Dsns, ledger: ApiLedger, binding: DestinationBinding, r
     row = await ledger.get_binding(binding)
     committed = None if row is None else await ledger.get_committed_run(row.id, run_id)
     if row is None or committed is None:
-        raise build_not_found_error(f"run '{run_id}' on {binding}", "list the runs with `apply-ledger runs`")
+        raise NotFoundError(
+            f"Run '{run_id}' on {binding} does not exist.", next_action="list the runs with `apply-ledger runs`"
+        )
     return await add_operation_ids(ledger, await load_run_detail(ledger, row, committed, from_log=lag > 0))
 
 

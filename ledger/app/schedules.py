@@ -13,11 +13,10 @@ from pathlib import Path
 from ledger.app.commands import validate_command
 from ledger.app.context import Context
 from ledger.app.documents import DocumentSource
-from ledger.app.queries.errors import build_not_found_error
 from ledger.app.settings import SyncSettings
 from ledger.app.submit import Submitter, get_current_user
 from ledger.app.tracking import PassTracker, describe_error, mark_disposable, resolve_target
-from ledger.core.errors import ApplyLedgerError, ConfigurationError
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError
 from ledger.events.commit import Policy
 from ledger.store.syncs import SyncAction, SyncStatus, SyncTarget
 from producers.errors import SyncBusyError
@@ -163,7 +162,9 @@ class Schedules:
         similar = difflib.get_close_matches(name, [status.name for status in statuses], n=1)
         similar = [status.name for status in statuses if status.source == name] or similar
         advice = f"try '{similar[0]}', or list" if similar else "list"
-        raise build_not_found_error(f"sync '{name}'", f"{advice} the syncs with `apply-ledger syncs`")
+        raise NotFoundError(
+            f"Sync '{name}' does not exist.", next_action=f"{advice} the syncs with `apply-ledger syncs`"
+        )
 
     def _build_tracker(self, status: SyncStatus) -> PassTracker:
         return PassTracker(self._context, SyncTarget(status.source, status.url, status.branch))

@@ -41,7 +41,6 @@ from ledger.events.catalog import DEFAULT_MAX_DELETES
 from ledger.events.commit import SourceName
 from ledger.events.precedence import Precedence
 from ledger.plan.remote import ObjectStore
-from ledger.settings.api import ApiLimits
 from ledger.settings.kafka import KafkaSettings
 
 _ALIASES = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
@@ -202,6 +201,17 @@ def _build_token_error(found: str, next_action: str) -> ConfigurationError:
     )
 
 
+class ApiSettings(BaseModel):
+    """The ``[api]`` table of the settings file."""
+
+    model_config = ConfigDict(extra="forbid", frozen=True)
+
+    session_hours: float = Field(default=8.0, gt=0, le=24 * 30, description="Lifetime of a dashboard session.")
+    secure_cookies: bool = Field(default=False, description="Mark cookies as Secure. Use this behind a TLS proxy.")
+    hsts_seconds: int = Field(default=0, ge=0, le=2 * 366 * 86_400, description="HSTS max-age; 0 disables HSTS.")
+    host_names: tuple[str, ...] = Field(default=(), description="Accepted values of the Host header; any if empty.")
+
+
 class Settings(BaseSettings):
     """The settings of an installation. Use :func:`load_settings` to include the settings file.
 
@@ -229,7 +239,7 @@ class Settings(BaseSettings):
     checkpoint_seconds: float | None = Field(default=None, gt=0, allow_inf_nan=False)
     writer: WriterTimes = WriterTimes()
     kafka: KafkaSettings = KafkaSettings()
-    api: ApiLimits = ApiLimits()
+    api: ApiSettings = ApiSettings()
     replan_configs: tuple[Path, ...] = ()
     require_reason: bool = False
     log_level: LogLevel = "warning"
@@ -345,7 +355,7 @@ class Settings(BaseSettings):
 _TABLES: Mapping[str, type[BaseModel]] = {
     "writer": WriterTimes,
     "kafka": KafkaSettings,
-    "api": ApiLimits,
+    "api": ApiSettings,
     "destination": DestinationSettings,
     "sync": SyncSettings,
     "notification": NotificationSettings,

@@ -16,7 +16,7 @@ from uuid import UUID
 
 from consumers.writer.errors import AliasRecordedError, DestinationBindingMismatchError
 from consumers.writer.history import read_history
-from ledger.app.commands import validate_command
+from ledger.app.commands import IdempotencyConflictError, validate_command
 from ledger.app.context import Context, LogReporter, ledger_exists
 from ledger.app.lookup import (
     RunNotFoundError,
@@ -26,13 +26,12 @@ from ledger.app.lookup import (
     parse_run_id,
     parse_url_option,
 )
-from ledger.app.queries.errors import IdempotencyConflictError, build_not_found_error
 from ledger.app.queries.models import Receipt
 from ledger.app.queries.runs import build_open_command, is_served
 from ledger.app.settings import DestinationSettings
 from ledger.core import spans
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ConfigurationError, UsageError
+from ledger.core.errors import ConfigurationError, NotFoundError, UsageError
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
 from ledger.plan.errors import DeletesNotAllowedError
 from ledger.store import records
@@ -206,8 +205,9 @@ class Submitter:
         except RunNotFoundError:
             if not self._remote:
                 raise
-        raise build_not_found_error(
-            f"saved plan {run}", "name it as SOURCE/RUN, and check that it was saved in this server's cache_dir"
+        raise NotFoundError(
+            f"Saved plan {run} does not exist.",
+            next_action="name it as SOURCE/RUN, and check that it was saved in this server's cache_dir",
         )
 
     def _get_address(self) -> str | None:
@@ -262,7 +262,9 @@ class Submitter:
         ledger = await self._context.get_ledger()
         row = await ledger.get_binding_by_id(binding_id)
         if row is None:
-            raise build_not_found_error(f"binding {binding_id}", "list the bindings: GET /api/v1/bindings")
+            raise NotFoundError(
+                f"Binding {binding_id} does not exist.", next_action="list the bindings: GET /api/v1/bindings"
+            )
         return row
 
     async def find_binding(

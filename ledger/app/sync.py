@@ -15,7 +15,7 @@ from ledger.app.context import Context
 from ledger.app.documents import DocumentSource
 from ledger.app.ownership import OwnershipService
 from ledger.app.plans import Plan, PlanArguments, Plans, Review
-from ledger.app.queries.run_models import Run
+from ledger.app.queries.runs import Run
 from ledger.app.runs import Runs
 from ledger.app.tracking import mark_disposable, resolve_target, track_pass
 from ledger.approvals.fingerprint import fingerprint_plan

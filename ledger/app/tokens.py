@@ -10,10 +10,10 @@ import hashlib
 import hmac
 import re
 import secrets
-from contextlib import nullcontext, suppress
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
-from enum import StrEnum
+from enum import Enum, StrEnum
 from typing import TYPE_CHECKING, Literal
 
 from pydantic import SecretStr
@@ -43,6 +43,17 @@ class Role(StrEnum):
     """Can only ask for a pass of a scheduled sync, as a webhook does."""
 
 
+class Permission(Enum):
+    """Something that a caller may do. The value lists the roles that may do it."""
+
+    READ = (Role.READER, Role.AUDITOR, Role.OPERATOR, Role.APPROVER)
+    AUDIT = (Role.AUDITOR, Role.OPERATOR, Role.APPROVER)
+    """Read events and history, which include the destination's error messages."""
+    OPERATE = (Role.OPERATOR,)
+    APPROVE = (Role.APPROVER,)
+    TRIGGER = (Role.OPERATOR, Role.TRIGGER)
+
+
 @dataclass(frozen=True, slots=True)
 class NewToken:
     """A newly generated token. ``text`` is the full token, which is never stored."""
@@ -62,6 +73,10 @@ class Caller:
     token_id: str | None
     secret: SecretStr | None = None
 
+    def has(self, permission: Permission) -> bool:
+        """Return whether the caller's role has a permission."""
+        return self.role in permission.value
+
     def can_decide(self, commit: PlanCommit) -> bool:
         """Return whether to offer this caller the approval of a commit. The database enforces the rule."""
         return self.role is Role.APPROVER and commit.actor.partition(" (token ")[0].lower() != self.name.lower()
@@ -69,7 +84,7 @@ class Caller:
     @property
     def can_read_events(self) -> bool:
         """Whether the role may read events, which include the destination's error messages."""
-        return self.role not in (Role.READER, Role.TRIGGER)
+        return self.has(Permission.AUDIT)
 
     @property
     def actor(self) -> str:
@@ -100,12 +115,6 @@ def parse_token_id(text: str) -> str | None:
     return match[1] if match else None
 
 
-def is_valid_token(text: str, stored: StoredToken | None) -> bool:
-    """Return whether ``text`` matches an active stored token. The comparison takes constant time."""
-    expected = bytes(32) if stored is None else stored.digest
-    return hmac.compare_digest(hash_token(text), expected) and stored is not None and stored.active
-
-
 class TokenVerifier:
     """Resolves tokens to callers. Nothing is cached, so revoking a token takes effect immediately."""
 
@@ -116,20 +125,22 @@ class TokenVerifier:
         """Return the owner of a token, or None if it is invalid, expired or revoked."""
         token_id = parse_token_id(token)
         stored = None if token_id is None else await self._store.get_token(token_id)
-        if stored is None or not is_valid_token(token, stored):
+        if stored is None or not stored.active or not hmac.compare_digest(hash_token(token), stored.digest):
             return None
-        caller = _build_caller(stored)
-        return replace(caller, secret=SecretStr(token)) if caller.role == Role.APPROVER else caller
+        caller = await self._admit(stored)
+        return replace(caller, secret=SecretStr(token)) if caller.role is Role.APPROVER else caller
 
-    async def get_caller(self, token_id: str | None) -> Caller | None:
+    async def get_caller(self, token_id: str) -> Caller | None:
         """Return the owner of a previously verified token, or None if it is no longer active."""
-        stored = None if token_id is None else await self._store.get_token(token_id)
-        return _build_caller(stored) if stored is not None and stored.active else None
+        stored = await self._store.get_token(token_id)
+        if stored is None or not stored.active:
+            return None
+        return await self._admit(stored)
 
-    async def record_use(self, token_id: str) -> None:
-        """Update a token's last-used time, unless the database login is read-only."""
-        with suppress(LedgerPermissionError):
-            await self._store.record_token_use(token_id)
+    async def _admit(self, token: StoredToken) -> Caller:
+        with suppress(LedgerPermissionError):  # The server's database login may be read-only.
+            await self._store.record_token_use(token.token_id)
+        return Caller(token.name, Role(token.role), token.token_id)
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,73 +157,65 @@ class TokenInfo:
     last_used_at: datetime | None
 
 
-class Tokens:
-    """Creates, lists and revokes API tokens."""
+async def create_token(context: Context, name: str, role: Role, *, days: float | None = None) -> NewToken:
+    """Create a token that expires after ``days``, or never. Its text cannot be retrieved later.
 
-    def __init__(self, context: Context) -> None:
-        self._context = context
-
-    async def create(self, name: str, role: Role, *, days: float | None = None) -> NewToken:
-        """Create a token that expires after ``days``, or never. Its text cannot be retrieved later.
-
-        Raises:
-            UsageError: The name is invalid.
-            TokenNameTakenError: An active token has this name.
-            LedgerPermissionError: The role is approver, and the login is not the database administrator's.
-        """
-        if not name.strip() or not name.isprintable() or len(name.encode()) > 128:
-            raise UsageError(
-                "A token name must be 1 to 128 bytes of printable text.",
-                checked="the token name",
-                expected="1 to 128 bytes of printable text",
-                found="a blank, unprintable or longer name",
-                next_action="choose a different name",
-            )
-        token, seconds = generate_token(), None if days is None else days * 86400
-        admin = role is Role.APPROVER and (await self._context.get_dsns()).admin
-        async with await ApiLedger.open(admin) if admin else nullcontext(await self._context.get_ledger()) as ledger:
-            expires_at = await ledger.create_token(
-                token.token_id, name=name, role=role.value, digest=token.digest, seconds=seconds
-            )
-        return replace(token, expires_at=expires_at)
-
-    async def revoke(self, id_or_name: str) -> TokenInfo:
-        """Revoke a token, or raise ``NotFoundError``. A name refers to all of its active tokens."""
-        matches = [token for token in await self.list() if id_or_name in (token.token_id, token.name)]
-        if not matches:
-            # The argument is not quoted, because it may be the token itself.
-            raise NotFoundError(
-                "No token has this ID or name.",
-                checked="the token",
-                expected="the ID or name of an existing token",
-                found="no match",
-                next_action="list the tokens with `apply-ledger token list`",
-            )
-        *others, token = [token for token in matches if token.state == "active"] or matches[-1:]
-        ledger = await self._context.get_ledger()
-        for other in others:
-            await ledger.revoke_token(other.token_id)
-            self._context.reporter.info(f"Revoked token {other.token_id} ({other.name}).")
-        await ledger.revoke_token(token.token_id)
-        return replace(token, state="revoked")
-
-    async def list(self) -> list[TokenInfo]:
-        """Return all tokens, including revoked and expired ones, oldest first."""
-        ledger = await self._context.get_existing_ledger()
-        return [
-            TokenInfo(
-                token_id=token.token_id,
-                name=token.name,
-                role=token.role,
-                state="active" if token.active else "revoked" if token.revoked_at else "expired",
-                created_by=token.created_by,
-                created_at=token.created_at,
-                expires_at=token.expires_at,
-                last_used_at=token.last_used_at,
-            )
-            for token in await ledger.list_tokens()
-        ]
+    Raises:
+        UsageError: The name is invalid.
+        ApplyLedgerError: An active token has this name, or the role is approver and the database login is not the
+            administrator's.
+    """
+    if not name.strip() or not name.isprintable() or len(name.encode()) > 128:
+        raise UsageError("A token name must be 1 to 128 bytes of printable text.", next_action="choose another name")
+    token = generate_token()
+    seconds = None if days is None else days * 86400
+    admin_dsn = (await context.get_dsns()).admin if role is Role.APPROVER else None
+    async with AsyncExitStack() as stack:
+        if admin_dsn:
+            ledger = await stack.enter_async_context(await ApiLedger.open(admin_dsn))
+        else:
+            ledger = await context.get_ledger()
+        expires_at = await ledger.create_token(
+            token.token_id, name=name, role=role.value, digest=token.digest, seconds=seconds
+        )
+    return replace(token, expires_at=expires_at)
 
 
-def _build_caller(token: StoredToken) -> Caller:
-    return Caller(token.name, Role(token.role), token.token_id)
+async def revoke_token(context: Context, id_or_name: str) -> TokenInfo:
+    """Revoke a token, or raise ``NotFoundError``. A name refers to all of its active tokens."""
+    matches = [token for token in await list_tokens(context) if id_or_name in (token.token_id, token.name)]
+    if not matches:
+        # The argument is not quoted, because it may be the token itself.
+        raise NotFoundError("No token has this ID or name.", next_action="list the tokens: `apply-ledger token list`")
+    active = [token for token in matches if token.state == "active"]
+    *others, newest = active or matches[-1:]
+    ledger = await context.get_ledger()
+    for other in others:
+        await ledger.revoke_token(other.token_id)
+        context.reporter.info(f"Revoked token {other.token_id} ({other.name}).")
+    await ledger.revoke_token(newest.token_id)
+    return replace(newest, state="revoked")
+
+
+async def list_tokens(context: Context) -> list[TokenInfo]:
+    """Return all tokens, including revoked and expired ones, oldest first."""
+    ledger = await context.get_existing_ledger()
+    return [
+        TokenInfo(
+            token_id=token.token_id,
+            name=token.name,
+            role=token.role,
+            state=_get_state(token),
+            created_by=token.created_by,
+            created_at=token.created_at,
+            expires_at=token.expires_at,
+            last_used_at=token.last_used_at,
+        )
+        for token in await ledger.list_tokens()
+    ]
+
+
+def _get_state(token: StoredToken) -> Literal["active", "revoked", "expired"]:
+    if token.active:
+        return "active"
+    return "revoked" if token.revoked_at else "expired"

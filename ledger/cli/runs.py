@@ -13,7 +13,7 @@ from ledger.app.application import Application
 from ledger.app.context import describe_ledger
 from ledger.app.lookup import get_replan_command
 from ledger.app.queries.models import BindingHead
-from ledger.app.queries.run_models import RunView
+from ledger.app.queries.runs import RunView
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import OutputOption, RunArgument
 from ledger.cli.output import (
@@ -110,7 +110,7 @@ def _build_table_row(run: RunView) -> dict[str, Any]:
 
 if TYPE_CHECKING:
     from ledger.app.queries.models import BindingHead
-    from ledger.app.queries.run_models import Run
+    from ledger.app.queries.runs import Run
     from ledger.approvals.model import Approval
 
 STATUS_STYLES = {
@@ -177,9 +177,8 @@ def _format_activity(run: Run) -> Iterator[Text]:
     if run.running and run.writer is not None:
         line = f"  writer: {shorten_text(run.writer.host or '?')}, since {_format_time(run.writer.since)}"
         if run.progress is not None:
-            line += (
-                f" · {format_rate(run.progress.operations_per_second)}/s, about {run.progress.seconds_to_go:,} s to go"
-            )
+            line += f" · {format_rate(run.progress.operations_per_second)}/s,"
+            line += f" about {run.progress.remaining_seconds:,} s to go"
         yield Text(line)
     elif run.running:
         yield Text("  no active writer; the next writer will continue this run", style="yellow")
@@ -194,13 +193,13 @@ def _format_activity(run: Run) -> Iterator[Text]:
 
 
 def _format_timeline(run: Run) -> Iterator[Text]:
-    steps = run.happened[-MAX_ITEMS:]
-    yield from _format_omitted(len(run.happened))
+    steps = run.timeline[-MAX_ITEMS:]
+    yield from _format_omitted(len(run.timeline))
     width = max((len(f"{step.position:,}") for step in steps), default=0)
     for step in steps:
-        details = ", ".join(text for text in (step.detail, step.by and f"by {step.by}") if text)
+        details = ", ".join(text for text in (step.detail, step.actor and f"by {step.actor}") if text)
         details += f": {step.reason}" if step.reason else ""
-        line = f"  {step.what:<11}  {_format_time(step.at)}  event {step.position:>{width},}  {details}"
+        line = f"  {step.name:<11}  {_format_time(step.at)}  event {step.position:>{width},}  {details}"
         yield Text(shorten_text(line).rstrip())
 
 
@@ -301,7 +300,7 @@ def suggest_commands(run: Run, name: str, plan_command: str) -> list[str]:
     if run.exit_code == ExitCode.STALE:
         return [f"{plan_command}   (to create a new plan)"]
     commands = [f"{resume}   (if the cause was fixed outside the plan)", f"{plan_command}   (if the plan is the cause)"]
-    return commands[::-1] if run.new_plan_advice else commands
+    return commands[::-1] if run.needs_new_plan else commands
 
 
 def format_binding(binding: BindingHead, open_commands: int = 0) -> Text:

@@ -12,6 +12,7 @@ from typing import Annotated
 
 import typer
 
+from ledger.app import tokens
 from ledger.app.application import Application
 from ledger.app.tokens import Role
 from ledger.cli.invocation import call_app, create_stop_event
@@ -77,24 +78,16 @@ async def run_server(
 ) -> None:
     """Print the address and how to log in, then serve the dashboard and the API until ``stop`` is set."""
     # Imported here so that the token commands do not load the web framework.
-    from ledger.app.queries.connections import Connections
     from ledger.app.submit import Submitter
-    from ledger.audit.checkpoints.keys import KeyFolder
-    from ledger.core.http_server import Certificate, get_listener_url, is_loopback
-    from ledger.web.dashboard.application import Dashboard
-    from ledger.web.server import open_api, serve_until
+    from ledger.core.http_server import Certificate, get_listener_url, is_loopback, serve_until
+    from ledger.web.application import Connections, open_app
 
-    settings, reporter = app.settings, app.context.reporter
+    settings = app.settings
+    reporter = app.context.reporter
     dsns = await app.context.get_dsns()
-    async with open_api(
-        Connections(reader=dsns.reader, writer=dsns.writer, projector=dsns.projector),
-        limits=settings.api,
-        submitter=None if read_only else Submitter(app.context, remote=True),
-        local=local,
-        keys=KeyFolder(settings.checkpoint_keys),
-        settings=settings,
-        pages=Dashboard,
-    ) as (api, service):
+    connections = Connections(reader=dsns.reader, writer=dsns.writer, projector=dsns.projector)
+    submitter = None if read_only else Submitter(app.context, remote=True)
+    async with open_app(connections, settings, submitter=submitter, local=local) as web_app:
         url = get_listener_url(listener, tls=tls is not None)
         stderr.print(f"API: {url}/api/v1")
         stderr.print(f"Dashboard: {url}/")
@@ -110,7 +103,8 @@ async def run_server(
             stderr.print("Log in with a token. To create one, run this in another terminal:")
             stderr.print("  apply-ledger token create NAME --role operator  # or reader, or approver")
         stderr.print("Press Ctrl-C to stop.")
-        await serve_until(stop, api, service, listener, certificate=tls and Certificate(*tls))
+        certificate = Certificate(*tls) if tls else None
+        await serve_until(stop, web_app, listener, name="api", shutdown_timeout=5, certificate=certificate)
 
 
 @token_commands.command("create", short_help="Create a token and print it once.")
@@ -131,7 +125,7 @@ def create_token(
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Create a token for the HTTP API and print it. Only its digest is stored."""
-    token = call_app(context, lambda app: app.tokens.create(name, role, days=days))
+    token = call_app(context, lambda app: tokens.create_token(app.context, name, role, days=days))
     expires_at = _format_value(token.expires_at)
     record = {
         "token_id": token.token_id,
@@ -154,7 +148,7 @@ def create_token(
 @token_commands.command("list", short_help="List tokens.")
 def list_tokens(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> int:
     """List tokens, including revoked and expired ones. Their secrets are not stored and cannot be shown."""
-    tokens = call_app(context, lambda app: app.tokens.list())
+    tokens = call_app(context, lambda app: tokens.list_tokens(app.context))
     rows = [{name: _format_value(value) for name, value in asdict(token).items()} for token in tokens]
     write_rows(rows, form=output, stream="tokens", columns=COLUMNS, total=len(rows), spare=("created_by", "created_at"))
     if not rows:
@@ -168,7 +162,7 @@ def revoke_token(
     context: typer.Context, id_or_name: Annotated[str, typer.Argument(help="The token's ID or name.", metavar="TOKEN")]
 ) -> int:
     """Revoke a token immediately. It stays in the list, because events refer to it."""
-    token = call_app(context, lambda app: app.tokens.revoke(id_or_name))
+    token = call_app(context, lambda app: tokens.revoke_token(app.context, id_or_name))
     stderr.print(f"Revoked token {token.token_id} ({token.name}).")
     return ExitCode.DONE
 

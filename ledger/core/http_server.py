@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import ipaddress
 import socket
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -94,7 +94,6 @@ async def serve_until(
     name: str,
     shutdown_timeout: int,
     certificate: Certificate | None = None,
-    before_shutdown: Callable[[], Awaitable[None]] | None = None,
 ) -> None:
     """Serve until ``stop`` is set or the server exits.
 
@@ -105,7 +104,6 @@ async def serve_until(
         name: The name of the server task.
         shutdown_timeout: Seconds to wait for running requests.
         certificate: Enables TLS.
-        before_shutdown: Awaited before shutdown, for example to close event streams.
     """
     server = _Server(
         uvicorn.Config(
@@ -125,8 +123,6 @@ async def serve_until(
     stop_task = asyncio.create_task(stop.wait(), name=f"{name}: stop")
     await asyncio.wait([server_task, stop_task], return_when=asyncio.FIRST_COMPLETED)
     stop_task.cancel()
-    if before_shutdown is not None:
-        await before_shutdown()
     server.should_exit = True
     await server_task
 

@@ -1,194 +1,178 @@
-"""Assembles the routes, error handlers, middleware and OpenAPI document."""
+"""Assembles the API and the dashboard into one ASGI application."""
 
 from __future__ import annotations
 
-import json
-from collections.abc import Callable
+import time
+import traceback
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from functools import partial
 from importlib.metadata import version
-from typing import Any
 
-from fastapi import APIRouter, Depends, FastAPI, Request
+import structlog
+from fastapi import Depends, FastAPI, Request
 from fastapi.exceptions import RequestValidationError
-from fastapi.openapi.utils import get_openapi
-from fastapi.routing import APIRoute
-from fastapi.telemetry import TelemetryConfig
-from starlette.middleware.cors import CORSMiddleware
+from starlette.exceptions import HTTPException
+from starlette.middleware.base import BaseHTTPMiddleware, RequestResponseEndpoint
+from starlette.middleware.body_limit import RequestBodyLimitMiddleware
+from starlette.middleware.trustedhost import TrustedHostMiddleware
 from starlette.responses import Response
+from starlette.staticfiles import StaticFiles
 
-from ledger.app.tokens import TokenVerifier
-from ledger.web.api import audit as audit_routes
-from ledger.web.api import commands as command_routes
-from ledger.web.api import conflicts as conflict_routes
-from ledger.web.api import events as event_routes
-from ledger.web.api import objects as object_routes
-from ledger.web.api import runs as run_routes
-from ledger.web.api import status as status_routes
-from ledger.web.api import syncs as sync_routes
-from ledger.web.auth import Authenticator
-from ledger.web.limits import RateLimiter
-from ledger.web.middleware import Pages, SecurityMiddleware
-from ledger.web.permissions import BASE, PERMISSIONS, PUBLIC_PATHS, Endpoint
-from ledger.web.problems import MEDIA_TYPE, Problem, install_error_handlers, render_problem
-from ledger.web.request_bodies import reject_duplicates
-from ledger.web.service import ApiService, authorize, respond_with_bytes
-from ledger.web.sessions import Sessions
+from ledger.app.queries.follower import ProjectionFollower
+from ledger.app.queries.reader import LedgerReader
+from ledger.app.reports import DriftChecker
+from ledger.app.reviews import Reviews
+from ledger.app.settings import ApiSettings, Settings
+from ledger.app.submit import Submitter
+from ledger.app.tokens import TokenVerifier, redact_tokens
+from ledger.core.errors import ApplyLedgerError
+from ledger.store.ledger import ApiLedger
+from ledger.store.projections import ProjectionStore
+from ledger.web import api, dashboard
+from ledger.web.auth import Authenticator, get_authenticator, reject_cross_site_writes
+from ledger.web.dashboard.rendering import render_error_page
+from ledger.web.parameters import reject_repeated_input
+from ledger.web.problems import build_problem, render_problem
+from ledger.web.service import WebService
 
-_PROBLEMS = {
-    400: "Invalid cursor, identity, position, checkpoint or key",
-    401: "Missing or invalid token",
-    403: "Permission denied",
-    404: "Not found",
-    405: "Method not allowed",
-    409: "Conflict with the state of the ledger; see `code`",
-    413: "Request body too large",
-    415: "Request body is not JSON",
-    422: "Invalid parameter or body",
-    429: "Rate or concurrency limit exceeded; see Retry-After",
-    500: "Internal error",
-    503: "The ledger is unavailable (see Retry-After), or an audit timed out",
+MAX_BODY_BYTES = 512 * 1024
+RETRY_SECONDS = 3.0
+"""How long a query is retried. It is short, so that a client learns of an outage quickly."""
+LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "[::1]")
+
+CONTENT_SECURITY_POLICY = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; "
+    "base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
+)
+SECURITY_HEADERS = {
+    "Content-Security-Policy": CONTENT_SECURITY_POLICY,
+    "X-Content-Type-Options": "nosniff",
+    "X-Frame-Options": "DENY",
+    # With "no-referrer", browsers would submit our own forms with "Origin: null", which looks cross-site.
+    "Referrer-Policy": "same-origin",
+    "Cross-Origin-Resource-Policy": "same-origin",
+    "Cross-Origin-Opener-Policy": "same-origin",
 }
 
-
-NO_TELEMETRY: TelemetryConfig = {"tracing": False, "metrics": False, "logs": False, "auto_configure": False}
-"""FastAPI's own telemetry is disabled because it would export request data and exception texts (G12)."""
-
-PagesFactory = Callable[[ApiService, Authenticator], Pages]
-"""Creates the dashboard, which shares the API's service and authenticator."""
+_log = structlog.get_logger(__name__)
 
 
-def create_app(
-    service: ApiService, tokens: TokenVerifier | None, pages: PagesFactory | None = None
-) -> SecurityMiddleware:
-    """Create the ASGI application.
+@dataclass(frozen=True, slots=True, repr=False)
+class Connections:
+    """Connection strings for queries (``reader``), tokens (``writer``) and projection updates (``projector``)."""
+
+    reader: str
+    writer: str
+    projector: str
+    allow_unsafe_fsync: bool = False
+
+
+@asynccontextmanager
+async def open_app(
+    connections: Connections, settings: Settings, *, submitter: Submitter | None, local: bool
+) -> AsyncIterator[FastAPI]:
+    """Connect to the ledger and yield the application.
 
     Args:
-        service: The dependencies of the routes.
-        tokens: Verifies tokens. None selects local mode, which has no authentication.
-        pages: Creates the dashboard. None serves only the API.
+        connections: The connection string of each database role.
+        settings: The installation's settings.
+        submitter: Accepts commands. None makes the server read-only.
+        local: Disable authentication. The caller must listen on a loopback address.
     """
-    limits = service.limits
-    authenticator = Authenticator(
-        tokens=tokens,
-        rates=RateLimiter(limits.requests_per_second, limits.burst),
-        failures=RateLimiter(limits.failed_logins_per_minute / 60, max(10.0, limits.failed_logins_per_minute / 3)),
-        metrics=service.metrics,
-        sessions=Sessions(limits.session_hours * 3600),
-        behind_tls_proxy=limits.secure_cookies,
+    open_ledger = partial(
+        ApiLedger.open,
+        application_name="apply-ledger serve",
+        retry_for=RETRY_SECONDS,
+        allow_unsafe_fsync=connections.allow_unsafe_fsync,
     )
-    return SecurityMiddleware(
-        _create_api(service),
-        pages=None if pages is None else pages(service, authenticator),
-        authenticator=authenticator,
-        limits=limits,
-        metrics=service.metrics,
-    )
+    open_projections = partial(ProjectionStore.open, allow_unsafe_fsync=connections.allow_unsafe_fsync)
+    async with (
+        await open_ledger(connections.reader, connections=8) as ledger,
+        await open_ledger(connections.writer, connections=2) as token_store,
+        await open_projections(connections.reader) as projections,
+        ProjectionFollower(partial(open_projections, connections.projector)) as follower,
+    ):
+        reader = LedgerReader(ledger, projections, follower)
+        app = create_app(settings.api, None if local else TokenVerifier(token_store))
+        app.state.service = WebService(
+            settings=settings,
+            reader=reader,
+            reviews=Reviews(reader.ledger, settings),
+            drift=DriftChecker(settings),
+            submitter=submitter,
+        )
+        yield app
 
 
-def _create_api(service: ApiService) -> FastAPI:
+def create_app(settings: ApiSettings, tokens: TokenVerifier | None) -> FastAPI:
+    """Create the application, which needs ``state.service`` to serve requests. Without ``tokens``, it is local."""
     app = FastAPI(
         title="apply-ledger",
         version=version("apply-ledger"),
         summary="Read the ledger of applied changes, and commit, resume or stop runs.",
-        openapi_url=None,
-        docs_url=None,
-        redoc_url=None,
-        dependencies=[Depends(authorize), Depends(_validate_query)],
+        openapi_url=None,  # The API serves the document itself, to callers with a token.
+        dependencies=[Depends(reject_cross_site_writes), Depends(reject_repeated_input)],
         redirect_slashes=False,
-        telemetry=NO_TELEMETRY,
+        # FastAPI's own telemetry would export request data and exception texts (G12).
+        telemetry={"tracing": False, "metrics": False, "logs": False, "auto_configure": False},
     )
-    app.state.service = service
-    install_error_handlers(app, lambda request, error: render_problem(error, request.url.path))
-    routers = (
-        run_routes.router,
-        object_routes.router,
-        conflict_routes.router,
-        event_routes.router,
-        audit_routes.router,
-        command_routes.router,
-        sync_routes.router,
-        status_routes.router,
-        _create_openapi_router(app),
-    )
-    for router in routers:
-        app.include_router(router)
-    app.state.routers = routers
-    app.openapi = lambda: _get_openapi_document(app)  # type: ignore[method-assign] # FastAPI's documented extension point
-    limits = service.limits
-    if limits.cors_origins:
-        app.add_middleware(
-            CORSMiddleware,
-            allow_origins=list(limits.cors_origins),
-            allow_methods=["GET"],
-            allow_headers=["Authorization", "If-None-Match", "Last-Event-ID"],
-            expose_headers=["ETag", "Retry-After"],
-        )
+    app.state.settings = settings
+    app.state.authenticator = Authenticator(tokens, settings)
+
+    app.include_router(api.router)
+    app.include_router(dashboard.router, include_in_schema=False)
+    app.mount("/static", StaticFiles(packages=[("ledger.web.dashboard", "static")]))
+    for exception_class in (ApplyLedgerError, RequestValidationError, HTTPException):
+        app.add_exception_handler(exception_class, _render_error)
+
+    # Local mode has no tokens, so only the host check keeps other sites from reading it through DNS rebinding.
+    default_hosts = LOOPBACK_HOSTS if tokens is None else ("*",)
+    app.add_middleware(RequestBodyLimitMiddleware, max_body_size=MAX_BODY_BYTES)
+    app.add_middleware(TrustedHostMiddleware, allowed_hosts=settings.host_names or default_hosts, www_redirect=False)
+    app.add_middleware(BaseHTTPMiddleware, dispatch=_handle_request)  # Added last, so it sees every response.
     return app
 
 
-def _create_openapi_router(app: FastAPI) -> APIRouter:
-    router = APIRouter(prefix=BASE, tags=["status"])
+async def _handle_request(request: Request, call_next: RequestResponseEndpoint) -> Response:
+    """Log the request, and add the security headers to its response."""
+    started = time.monotonic()
+    try:
+        response = await call_next(request)
+    except Exception as exc:  # noqa: BLE001 - even a bug gets an error response with these headers
+        response = await _render_error(request, exc)
 
-    @router.get("/openapi.json", response_model=dict[str, Any], summary="Get the OpenAPI document")
-    async def openapi(request: Request) -> Response:
-        """Describe every endpoint with its parameters, responses and roles."""
-        return respond_with_bytes(request, json.dumps(app.openapi()).encode())
+    path = request.scope["path"]
+    response.headers.update(SECURITY_HEADERS)
+    response.headers["Cache-Control"] = "no-cache" if path.startswith("/static/") else "no-store"
+    hsts_seconds = request.app.state.settings.hsts_seconds
+    if hsts_seconds and get_authenticator(request).is_secure(request):
+        response.headers["Strict-Transport-Security"] = f"max-age={hsts_seconds}"
 
-    return router
-
-
-def _validate_query(request: Request) -> None:
-    """Reject unknown and repeated query parameters, which would otherwise be silently ignored."""
-    path = request.scope["route"].path
-    if not request.query_params or not path.startswith(BASE):
-        return
-    parameters = _get_openapi_document(request.app)["paths"][path][request.method.lower()].get("parameters", ())
-    types = {item["name"]: item["schema"].get("type") for item in parameters if item["in"] == "query"}
-    unknown = [name for name in request.query_params if name not in types]
-    if unknown:
-        raise RequestValidationError([{"loc": ("query", name), "msg": "no such parameter"} for name in unknown])
-    single_valued = [item for item in request.query_params.multi_items() if types[item[0]] != "array"]
-    reject_duplicates(single_valued, "query parameter")
-
-
-def list_endpoints(app: FastAPI) -> list[Endpoint]:
-    """Return the method and path of every route."""
-    routes = [route for router in app.state.routers for route in router.routes]
-    return [(method, route.path) for route in routes if isinstance(route, APIRoute) for method in route.methods or ()]
+    caller = getattr(request.state, "caller", None)
+    _log.info(
+        "request completed",
+        method=request.method,
+        path=redact_tokens(path),
+        status=response.status_code,
+        seconds=round(time.monotonic() - started, 4),
+        token=caller.token_id if caller else None,
+    )
+    return response
 
 
-def _get_openapi_document(app: FastAPI) -> dict[str, Any]:
-    """Return FastAPI's OpenAPI document, extended with error responses and roles."""
-    if app.openapi_schema is None:
-        document = get_openapi(
-            title=app.title, version=app.version, summary=app.summary, routes=app.routes, tags=app.openapi_tags
-        )
-        schemas = document["components"]["schemas"]
-        problem = Problem.model_json_schema(ref_template="#/components/schemas/{model}")
-        schemas.update(problem.pop("$defs", {}))
-        schemas["Problem"] = problem
-        for unused in ("HTTPValidationError", "ValidationError"):
-            schemas.pop(unused, None)
-        document["components"]["securitySchemes"] = {"token": {"type": "http", "scheme": "bearer"}}
-        for method, path in list_endpoints(app):
-            _describe_operation(document["paths"][path][method.lower()], (method, path))
-        app.openapi_schema = document
-    return app.openapi_schema
+async def _render_error(request: Request, exception: Exception) -> Response:
+    problem = build_problem(exception)
+    path = redact_tokens(request.scope["path"])
+    if problem.status >= 500:
+        if isinstance(exception, ApplyLedgerError):
+            _log.warning("request failed", path=path, error=str(exception))
+        else:
+            frames = "".join(traceback.format_tb(exception.__traceback__))  # The exception's text may be secret (G12).
+            _log.error("unexpected error", path=path, error=type(exception).__name__, traceback=frames)
 
-
-def _describe_operation(operation: dict[str, Any], endpoint: Endpoint) -> None:
-    for parameter in operation.get("parameters", ()):
-        # An optional parameter is not nullable: a client would send the text "null".
-        kinds = parameter["schema"].pop("anyOf", [])
-        parameter["schema"] |= next((kind for kind in kinds if kind.get("type") != "null"), {})
-    problem = {MEDIA_TYPE: {"schema": {"$ref": "#/components/schemas/Problem"}}}
-    for status, description in _PROBLEMS.items():
-        if str(status) not in operation["responses"] or status == 422:
-            operation["responses"][str(status)] = {"description": description, "content": problem}
-    if endpoint[0] == "GET" and endpoint[1] not in PUBLIC_PATHS:
-        operation["responses"]["304"] = {"description": "Not modified (If-None-Match)"}
-    roles = sorted(PERMISSIONS.get(endpoint, ()))
-    if endpoint[1] in PUBLIC_PATHS:
-        operation["security"] = []
-    else:
-        operation["security"] = [{"token": []}]
-        operation["x-roles"] = roles
+    response = render_problem(problem) if path.startswith("/api/") else render_error_page(request, problem)
+    if isinstance(exception, HTTPException):
+        response.headers.update(exception.headers or {})
+    return response

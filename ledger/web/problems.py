@@ -1,157 +1,124 @@
-"""Converts errors to problem documents (RFC 9457)."""
+"""Converts exceptions to problem documents (RFC 9457), which the API returns and the dashboard displays."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable
+from collections.abc import Iterable, Mapping
 from http import HTTPStatus
+from typing import Any
 
-import structlog
-from fastapi import FastAPI, Request
 from fastapi.exceptions import RequestValidationError
 from pydantic import BaseModel, Field
 from starlette.exceptions import HTTPException
+from starlette.requests import ClientDisconnect
 from starlette.responses import Response
 
-from ledger.app.queries.errors import (
-    ErrorKind,
-    build_not_found_error,
-    classify_error,
-)
 from ledger.app.tokens import redact_tokens
-from ledger.core.errors import MAX_LISTED_FINDINGS, ApplyLedgerError, Finding, format_sentence
-from ledger.web.errors import ApiError, InternalError, InvalidRequestError, MethodNotAllowedError
+from ledger.core.errors import (
+    MAX_LISTED_FINDINGS,
+    ApplyLedgerError,
+    ConfigurationError,
+    ConflictError,
+    ErrorGroup,
+    Finding,
+    ForbiddenError,
+    NotFoundError,
+    RefusalError,
+    UnavailableError,
+    UsageError,
+)
+from ledger.core.exit_codes import ExitCode
 
 MEDIA_TYPE = "application/problem+json"
 
-_STATUSES = {
-    ErrorKind.MALFORMED: 400,
-    ErrorKind.FORBIDDEN: 403,
-    ErrorKind.NOT_FOUND: 404,
-    ErrorKind.CONFLICT: 409,
-    ErrorKind.TOO_LARGE: 413,
-    ErrorKind.INVALID: 422,
-    ErrorKind.INTERNAL: 500,
-    ErrorKind.UNAVAILABLE: 503,
+
+class UnauthenticatedError(ApplyLedgerError):
+    """The request has no valid token or session."""
+
+
+_STATUSES: Mapping[type[ApplyLedgerError], int] = {
+    UnauthenticatedError: 401,
+    ForbiddenError: 403,
+    NotFoundError: 404,
+    ConflictError: 409,
+    ConfigurationError: 409,
+    RefusalError: 409,
+    ErrorGroup: 409,
+    UsageError: 422,
+    UnavailableError: 503,
 }
-_log = structlog.get_logger(__name__)
+_HEADERS: Mapping[int, Mapping[str, str]] = {
+    401: {"WWW-Authenticate": 'Bearer realm="apply-ledger"'},
+    429: {"Retry-After": "60"},
+    503: {"Retry-After": "5"},
+}
+_HTTP_ERRORS: Mapping[int, tuple[str, str]] = {
+    400: ("The request body is incomplete or cannot be parsed.", "send the request again"),
+    404: ("This URL does not exist.", "check the URL; /api/v1/openapi.json lists the endpoints of the API"),
+    405: ("This URL does not support the method.", "use a method from the Allow header"),
+    429: ("Too many logins from this address have failed.", "check the token, and try again in a minute"),
+}
+"""The message and next action for each status that is raised as an ``HTTPException``."""
 
 
 class Problem(BaseModel):
     """An error response."""
 
-    type: str = Field(description="A stable URN for this kind of problem.")
     title: str = Field(description="The HTTP status phrase.")
     status: int = Field(ge=400, le=599)
-    detail: str = Field(description="The message followed by the next action.")
-    instance: str = Field(description="The requested path.")
     code: str = Field(description="The error code, as listed in the error reference.", examples=["NotFoundError"])
     message: str = Field(examples=["Binding 9 does not exist."])
-    checked: str
-    expected: str
-    found: str
     next_action: str
-    findings: list[Finding] = Field(description="Up to 100 individual problems, if the error is a group.")
+    findings: list[Finding] = Field(description="For a refusal, up to 100 checks that failed.")
 
 
 def get_http_status(error: ApplyLedgerError) -> int:
     """Return the HTTP status for an error."""
-    return error.status if isinstance(error, ApiError) else _STATUSES[classify_error(error)]
+    for error_class, status in _STATUSES.items():
+        if isinstance(error, error_class):
+            return status
+    if error.exit_code is ExitCode.BUSY:
+        return 503
+    if error.exit_code in (ExitCode.ERROR, ExitCode.TAMPERED):
+        return 500
+    return 409
 
 
-def get_error_headers(error: ApplyLedgerError) -> dict[str, str]:
-    """Return the headers that accompany an error, such as ``Retry-After``."""
-    if isinstance(error, ApiError):
-        return dict(error.headers)
-    return {"Retry-After": "5"} if get_http_status(error) == 503 else {}
+def build_problem(exception: Exception) -> Problem:
+    """Describe any exception. Input values and the text of an unexpected one may be secret, so neither is quoted."""
+    if isinstance(exception, RequestValidationError):
+        exception = build_validation_error(exception.errors())
+    elif isinstance(exception, ClientDisconnect):
+        exception = HTTPException(400)
+
+    findings: list[Finding] = []
+    if isinstance(exception, ApplyLedgerError):
+        status, code = get_http_status(exception), exception.code
+        message, next_action = exception.message, exception.next_action
+        if isinstance(exception, RefusalError | ErrorGroup):
+            findings = list(exception.findings[:MAX_LISTED_FINDINGS])
+    elif isinstance(exception, HTTPException):
+        status = exception.status_code
+        code = HTTPStatus(status).phrase.replace(" ", "") + "Error"
+        message, next_action = _HTTP_ERRORS.get(status, ("The request is invalid.", "correct the request"))
+    else:
+        status, code = 500, "InternalError"
+        message, next_action = "The server encountered an unexpected error.", "report it with the server's log"
+
+    title = HTTPStatus(status).phrase
+    return Problem(title=title, status=status, code=code, message=message, next_action=next_action, findings=findings)
 
 
-def build_problem(error: ApplyLedgerError, path: str) -> Problem:
-    """Build the problem document for an error."""
-    status, findings = get_http_status(error), error.findings
-    is_group = [finding.code for finding in findings] != [error.code]
-    message = error.message or findings[0].message
-    slug = re.sub(r"(?<!^)(?=[A-Z])", "-", error.code.removesuffix("Error")).lower()
-    return Problem(
-        type=f"urn:apply-ledger:problem:{slug}",
-        title=HTTPStatus(status).phrase,
-        status=status,
-        detail=f"{message} {format_sentence(error.next_action)}",
-        instance=path,
-        code=error.code,
-        message=message,
-        checked=error.checked,
-        expected=error.expected,
-        found=error.found,
-        next_action=error.next_action,
-        findings=list(findings[:MAX_LISTED_FINDINGS]) if is_group else [],
-    )
+def build_validation_error(errors: Iterable[Mapping[str, Any]]) -> UsageError:
+    """Convert pydantic's errors to one that names the invalid fields, but not their values."""
+    problems = set()
+    for error in errors:
+        field = ".".join(str(part)[:64] for part in error["loc"])
+        problems.add(f"{field}: {error['msg']}")
+    listed = "; ".join(sorted(problems)[:20])
+    return UsageError(f"The request is invalid ({listed}).", next_action="correct these fields and send it again")
 
 
-def render_problem(error: ApplyLedgerError, path: str) -> Response:
-    """Return the error response, without any token that the client put in a path or name (G12)."""
-    problem = build_problem(error, path)
+def render_problem(problem: Problem) -> Response:
+    """Return the JSON response, without any token that the client put in a path or a name (G12)."""
     content = redact_tokens(problem.model_dump_json())
-    return Response(content, status_code=problem.status, media_type=MEDIA_TYPE, headers=get_error_headers(error))
-
-
-def install_error_handlers(app: FastAPI, render: Callable[[Request, ApplyLedgerError], Response]) -> None:
-    """Make ``app`` respond to every exception by calling ``render``."""
-
-    async def handle(request: Request, exception: Exception) -> Response:
-        error = _convert_exception(request, exception)
-        path = redact_tokens(request.url.path)
-        if isinstance(error, InternalError):
-            _log.error("unexpected error", path=path, error=type(exception).__name__)
-        elif get_http_status(error) >= 500:
-            _log.warning("request failed", path=path, error=str(error))
-        response = render(request, error)
-        if isinstance(exception, HTTPException):
-            response.headers.update(exception.headers or {})
-        return response
-
-    for exception_class in (ApplyLedgerError, RequestValidationError, HTTPException, Exception):
-        app.add_exception_handler(exception_class, handle)
-
-
-def _convert_exception(request: Request, exception: Exception) -> ApplyLedgerError:
-    """Describe any exception without quoting input values or exception texts, which may be secret (G12)."""
-    match exception:
-        case ApplyLedgerError():
-            return exception
-        case RequestValidationError():
-            problems = {
-                f"{'.'.join(str(part)[:64] for part in error['loc'])}: {error['msg']}" for error in exception.errors()
-            }
-            return _build_invalid_request_error("; ".join(sorted(problems)[:20]))
-        case HTTPException(status_code=404) if not request.url.path.startswith("/api"):
-            return build_not_found_error("this page", "check the URL, or start from the list of syncs")
-        case HTTPException(status_code=404):
-            return build_not_found_error("this URL", "check the URL; /api/v1/openapi.json lists the API endpoints")
-        case HTTPException(status_code=405):
-            return MethodNotAllowedError(
-                f"This URL does not support {request.method[:16]} requests.",
-                checked="the request method",
-                expected="a supported method",
-                found=request.method[:16],
-                next_action="use a method from the Allow header",
-            )
-        case HTTPException():
-            return _build_invalid_request_error("body: cannot be parsed")
-    return InternalError(
-        "The server encountered an unexpected error.",
-        checked="the request",
-        expected="a response",
-        found="an internal error",
-        next_action="report the error with the details from the server log",
-    )
-
-
-def _build_invalid_request_error(problems: str) -> InvalidRequestError:
-    return InvalidRequestError(
-        f"The request is invalid ({problems}).",
-        checked="the request parameters and body",
-        expected="documented names and values",
-        found=problems,
-        next_action="correct the request and send it again",
-    )
+    return Response(content, problem.status, headers=_HEADERS.get(problem.status), media_type=MEDIA_TYPE)

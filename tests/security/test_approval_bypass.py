@@ -21,7 +21,7 @@ from ledger.app.approvals import Approvals
 from ledger.app.context import Context
 from ledger.app.settings import Settings
 from ledger.app.submit import Submitter
-from ledger.app.tokens import Role, Tokens, generate_token, hash_token
+from ledger.app.tokens import Role, generate_token, hash_token, revoke_token
 from ledger.core.errors import UsageError
 from ledger.events.catalog import PlanDecided
 from ledger.events.commit import PlanCommit, Policy
@@ -162,7 +162,7 @@ async def test_writer_cannot_forge_a_decision_or_an_approver(site: Site) -> None
 async def test_only_the_secret_of_an_active_approver_decides(site: Site) -> None:
     commit = await site.request()
     revoked = [await site.create_token("gone", role) for role in ("operator", "approver")]
-    await Tokens(site.build_context(dsn=site.dsns["admin"])).revoke("gone")
+    await revoke_token(site.build_context(dsn=site.dsns["admin"]), "gone")
     others = [await site.create_token("grace", "operator"), await site.create_token("expired", seconds=1e-6)]
     for token in (*revoked, *others, hash_token(site.token).hex(), site.token[:21] + "A" * 43):
         for state in ("approved", "rejected"):
@@ -278,7 +278,7 @@ async def test_api_needs_a_second_person(site: Site) -> None:
     second = {"Authorization": f"Bearer {await site.create_token('ada')}"}
     submitter = Submitter(site.build_context(kafka={"brokers": "127.0.0.1:1"}), remote=True)
     async with (
-        served(site.dsns, submitter=submitter, tokens=tokens, pages=None) as api,
+        served(site.dsns, submitter=submitter, tokens=tokens) as api,
         api.client(Role.OPERATOR) as operator,
         api.client(Role.APPROVER) as approver,
     ):

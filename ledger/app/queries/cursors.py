@@ -16,7 +16,7 @@ from typing import Annotated, Any
 
 from pydantic import AfterValidator, AwareDatetime
 
-from ledger.app.queries.errors import InvalidCursorError
+from ledger.core.errors import UsageError
 
 
 def to_utc(value: datetime) -> datetime:
@@ -61,7 +61,7 @@ def decode_cursor(cursor: str, scope: Sequence[Any], kinds: Sequence[type[Part]]
     """Return the key in a cursor. ``kinds`` are the types of its parts.
 
     Raises:
-        InvalidCursorError: The cursor is malformed or was created for a different ``scope``.
+        UsageError: The cursor is malformed or was created for a different ``scope``.
     """
     try:
         if len(cursor) > MAX_LENGTH:
@@ -75,11 +75,8 @@ def decode_cursor(cursor: str, scope: Sequence[Any], kinds: Sequence[type[Part]]
             raise ValueError(cursor)
         return tuple(_decode_part(value, kind) for value, kind in zip(values, kinds, strict=True))
     except (ValueError, TypeError, RecursionError, binascii.Error):
-        raise InvalidCursorError(
+        raise UsageError(
             "The cursor is malformed, or belongs to a different list or different filters.",
-            checked="the cursor parameter",
-            expected="the `next` value of the previous page",
-            found="a different value",
             next_action="start again without a cursor",
         ) from None
 

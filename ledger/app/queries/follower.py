@@ -90,10 +90,10 @@ class ProjectionFollower:
                 await store.catch_up()
                 self.last_success, self.last_error = time.monotonic(), None
             except ApplyLedgerError as exc:
-                self.last_error = f"{exc.code}: {exc.checked}"
+                self.last_error = exc.code
                 _log.warning("projection update failed", error=str(exc))
             except Exception as exc:  # noqa: BLE001 - if the thread died, the projections would never advance again
-                self.last_error = f"{type(exc).__name__}: internal error"
+                self.last_error = type(exc).__name__
                 _log.error("projection update failed", exc_info=exc)
             if self._loop is not None:
                 with suppress(RuntimeError):  # The event loop is closed during shutdown.

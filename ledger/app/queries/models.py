@@ -1,17 +1,30 @@
-"""Read models. Timestamps are UTC by the database's clock, durations are seconds, and positions start at 1."""
+"""Read models of bindings, operations, events and commands, and their conversion from stored rows.
+
+Timestamps are UTC by the database's clock, durations are seconds, and positions start at 1.
+"""
 
 from __future__ import annotations
 
-from datetime import datetime
+import json
+from collections.abc import Mapping
+from dataclasses import asdict
+from datetime import UTC, datetime
 from typing import Annotated, Any, Generic, Literal, TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field
 from pydantic.json_schema import SkipJsonSchema
 
+from ledger.audit.model.records import try_parse_object
 from ledger.core.binding import DestinationBinding
+from ledger.events.catalog import StoredEvent
+from ledger.events.commit import format_utc
 from ledger.plan.model import RemovedObject
-from ledger.projections.binding_status import LifecycleEvent
+from ledger.plan.records import parse_cascade
+from ledger.projections.binding_status import BindingStatus, LifecycleEvent
 from ledger.projections.runs import Attempt
+from ledger.store.pages import CommandBacklog, CommandRow, OperationRow, RefusedMessage
+from ledger.store.records import BindingRow
+from ledger.store.timeline import WriterOpenedEvent
 
 Sha256 = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$", examples=["c0ffee" * 10 + "c0ff"])]
 Position = Annotated[int, Field(ge=0, description="A position in the log of one binding.", examples=[42])]
@@ -131,6 +144,14 @@ class EventView(View):
     body: dict[str, Any]
 
 
+class EventCheck(View):
+    """Whether an event matches its hash, links to its predecessor and has a canonical body."""
+
+    hash_matches: bool
+    link_matches: bool
+    canonical: bool
+
+
 class CommandView(View):
     """A command in the inbox of a binding."""
 
@@ -180,3 +201,125 @@ class Receipt(View):
     message: str | None = Field(description="topic/partition/offset, if the command was published to Kafka.")
     message_body: SkipJsonSchema[bytes | None] = Field(default=None, exclude=True, repr=False)
     served: bool | None = Field(description="Whether a worker serves the destination. null for a published commit.")
+
+
+def build_binding_head(row: BindingRow) -> BindingHead:
+    """Build the view of a binding row. It omits the lease owner, which together with the epoch authorizes writes."""
+    return BindingHead(
+        id=row.id,
+        url=row.url,
+        branch=row.branch,
+        destination=str(row.binding),
+        head_position=row.head_position,
+        head_hash=row.head_hash.hex(),
+        writer=WriterView(
+            epoch=row.writer_epoch,
+            host=row.lease_host,
+            taken_at=row.lease_taken_at,
+            lease_expires_in=row.lease_expires_in,
+            live=row.has_live_lease,
+        ),
+        in_flight=InFlightView.model_validate(row.in_flight) if row.in_flight else None,
+        settle_for=row.settle_for,
+    )
+
+
+def build_binding_view(
+    row: BindingRow, status: BindingStatus | None, projected: int, backlog: CommandBacklog | None
+) -> BindingView:
+    """Build the full view of a binding."""
+    return BindingView(
+        **dict(build_binding_head(row)),
+        projected_position=projected,
+        open_commands=backlog.commands if backlog else 0,
+        oldest_open_command_at=backlog.since if backlog else None,
+        last_commit=status.last_commit if status else None,
+        last_start=status.last_start if status else None,
+        last_end=status.last_end if status else None,
+        last_applied=status.last_applied if status else None,
+    )
+
+
+def get_outcome(row: OperationRow) -> OutcomeName:
+    """Return the outcome of an operation over all attempts."""
+    return "not_attempted" if row.state is None else row.state.outcome
+
+
+def build_operation_view(row: OperationRow) -> OperationView:
+    """Build the list entry of an operation."""
+    return OperationView(**_get_operation_fields(row, try_parse_object(row.line) or {}))
+
+
+def build_operation_detail(row: OperationRow, observed: Mapping[str, Any]) -> OperationDetail:
+    """Build the full view of an operation."""
+    record = try_parse_object(row.line) or {}
+    return OperationDetail(
+        **_get_operation_fields(row, record),
+        destination_id=record.get("destination_id"),
+        payload=record.get("payload"),
+        observed=dict(observed),
+        cascade=parse_cascade(record),
+        line=row.line.decode(),
+    )
+
+
+def _get_operation_fields(row: OperationRow, record: Mapping[str, Any]) -> dict[str, Any]:
+    return {
+        "ordinal": row.ordinal,
+        "operation_id": row.operation_id,
+        "tier": record.get("tier"),
+        "step": record.get("step"),
+        "action": record.get("action"),
+        "kind": record.get("kind"),
+        "identity": record.get("identity") or {},
+        "removes": len(parse_cascade(record)),
+        "outcome": get_outcome(row),
+        "attempts": list(row.state.attempts) if row.state else [],
+    }
+
+
+def serialize_event(event: StoredEvent) -> str:
+    """Return an event as JSON in the shape of ``EventView``.
+
+    The body is inserted verbatim, because parsing and serializing it could change the format of numbers.
+    """
+    head = {
+        "position": event.position,
+        "event_id": str(event.event_id),
+        "kind": event.kind,
+        "schema_version": event.schema_version,
+        "run_id": event.run_id,
+        "operation_id": event.operation_id,
+        "ordinal": event.ordinal,
+        "attempt": event.attempt,
+        "writer_epoch": event.writer_epoch,
+        "recorded_at": format_utc(event.recorded_at.astimezone(UTC)),
+        "prev_hash": event.prev_hash.hex(),
+        "hash": event.hash.hex(),
+    }
+    text = json.dumps(head, ensure_ascii=False, separators=(",", ":"))
+    return text.removesuffix("}") + ',"body":' + event.body.decode() + "}"
+
+
+def build_command_view(row: CommandRow) -> CommandView:
+    """Build the view of an inbox row."""
+    fields = asdict(row.command) | {"command_id": str(row.command.command_id)}
+    return CommandView(**fields, closed_at=row.closed_at)
+
+
+def build_refused_message_view(row: RefusedMessage) -> RefusedMessageView:
+    """Build the view of a refused Kafka message."""
+    return RefusedMessageView(**asdict(row) | {"digest": row.digest.hex()})
+
+
+def build_writer_process(event: WriterOpenedEvent) -> WriterProcess:
+    """Build the view of a ``writer.opened`` event, tolerating a malformed body."""
+    body = try_parse_object(event.body) or {}
+    return WriterProcess(
+        binding_id=event.binding_id,
+        epoch=event.epoch,
+        position=event.position,
+        opened_at=event.recorded_at,
+        host=str(body.get("host") or "?"),
+        process_id=str(body.get("process_id") or "?"),
+    )

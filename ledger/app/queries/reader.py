@@ -7,16 +7,19 @@ and its cursor continues where the scan ended.
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from dataclasses import astuple
+from dataclasses import astuple, dataclass
 from datetime import datetime
-from typing import Any, TypeVar
+from typing import Any, Literal, TypeVar
 
-from ledger.app.queries import models, run_models, views
+from ledger.app.queries import models
 from ledger.app.queries.cursors import decode_cursor, encode_cursor
-from ledger.app.queries.errors import build_not_found_error
-from ledger.app.queries.filters import OperationFilter, RunFilter
 from ledger.app.queries.follower import ProjectionFollower
 from ledger.app.queries.runs import (
+    PlanRefusalView,
+    Run,
+    RunDetail,
+    RunStateName,
+    RunView,
     add_operation_ids,
     get_status,
     list_attempted_operations,
@@ -24,15 +27,16 @@ from ledger.app.queries.runs import (
     load_run_views,
 )
 from ledger.audit.history.before_images import find_coverage
-from ledger.audit.model.records import try_parse_object
+from ledger.audit.model.records import is_canonical, try_parse_object
+from ledger.core.errors import NotFoundError
 from ledger.events.catalog import BODIES, StoredEvent
-from ledger.metrics.ledger_state import LedgerStateMetrics
+from ledger.events.chain import event_hash
 from ledger.plan.records import observed_values
 from ledger.store.ledger import ApiLedger
-from ledger.store.pages import CommittedRun, PageKey
+from ledger.store.pages import CommittedRun, OperationRow, PageKey, RunRow
 from ledger.store.projections import ProjectionStore
 from ledger.store.records import BindingRow
-from ledger.store.timeline import UNINDEXED_KINDS
+from ledger.store.timeline import UNINDEXED_KINDS, RefusalEvent
 
 SCAN = 1000
 
@@ -42,11 +46,92 @@ SEARCHABLE_KINDS = tuple(kind for kind in BODIES if kind not in UNINDEXED_KINDS)
 T = TypeVar("T")
 
 
+@dataclass(frozen=True, slots=True)
+class RunFilter:
+    """Selects runs. A field that is None matches everything.
+
+    ``since`` (inclusive) and ``until`` (exclusive) apply to the time at which the commit was received. ``text`` is a
+    case-insensitive search in the run ID, source, actor and the start of the reason.
+    """
+
+    binding_id: int | None = None
+    source: str | None = None
+    state: RunStateName | None = None
+    since: datetime | None = None
+    until: datetime | None = None
+    text: str | None = None
+
+    def matches(self, row: RunRow) -> bool:
+        """Return whether the run passes the filter."""
+        state = row.line.state if row.line else "open"
+        return (
+            self.binding_id in (None, row.binding_id)
+            and self.source in (None, row.source)
+            and self.state in (None, state)
+            and not self.is_too_old(row)
+            and (self.until is None or row.received_at < self.until)
+            and (
+                self.text is None or any(self.text.casefold() in field.casefold() for field in _get_search_fields(row))
+            )
+        )
+
+    def is_too_old(self, row: RunRow) -> bool:
+        """Return whether the run was received before ``since``."""
+        return self.since is not None and row.received_at < self.since
+
+    @property
+    def uses_time_index(self) -> bool:
+        """Whether to read the index of all runs by time instead of the inbox of one binding."""
+        return self.binding_id is None or self.until is not None
+
+    @property
+    def matches_all(self) -> bool:
+        """Whether every row read from the index passes the filter."""
+        any_binding = self.binding_id is None or not self.uses_time_index
+        return any_binding and self.source is None and self.state is None and self.text is None
+
+
+def _get_search_fields(row: RunRow) -> tuple[str, ...]:
+    actor = row.line.commitment.actor if row.line and row.line.commitment else ""
+    return (row.run_id, row.source, actor, row.reason or "")
+
+
+@dataclass(frozen=True, slots=True)
+class OperationFilter:
+    """Selects operations of a run.
+
+    ``outcome`` is the outcome over all attempts. ``attempt_outcome`` matches any single attempt, even if a later one
+    succeeded.
+    """
+
+    outcome: models.OutcomeName | None = None
+    kind: str | None = None
+    attempt_outcome: Literal["failed", "unknown"] | None = None
+    excluded_outcome: models.OutcomeName | None = None
+
+    def matches(self, row: OperationRow) -> bool:
+        """Return whether the operation passes the filter."""
+        outcome = models.get_outcome(row)
+        if self.outcome not in (None, outcome) or outcome == self.excluded_outcome:
+            return False
+        return self.kind is None or (try_parse_object(row.line) or {}).get("kind") == self.kind
+
+    @property
+    def matches_all(self) -> bool:
+        """Whether the filter is empty."""
+        return (
+            self.outcome is None
+            and self.kind is None
+            and self.attempt_outcome is None
+            and self.excluded_outcome is None
+        )
+
+
 class LedgerReader:
     """Reads the ledger with the reader role. Safe for concurrent use.
 
-    Methods raise ``NotFoundError`` for an unknown binding, run, operation or event, ``InvalidCursorError`` for a bad
-    cursor, and ``StoreError`` if the database fails.
+    Methods raise ``NotFoundError`` for an unknown binding, run, operation or event, ``UsageError`` for a bad
+    cursor, and ``UnavailableError`` if the database fails.
     """
 
     def __init__(self, ledger: ApiLedger, projections: ProjectionStore, follower: ProjectionFollower) -> None:
@@ -55,29 +140,21 @@ class LedgerReader:
         self._projections = projections
 
     async def check_connection(self) -> None:
-        """Raise ``StoreError`` if the ledger cannot be read."""
+        """Raise ``UnavailableError`` if the ledger cannot be read."""
         await self.ledger.projections_are_behind()
-
-    async def refresh_metrics(self, metrics: LedgerStateMetrics) -> None:
-        """Update the gauges that describe the ledger."""
-        await metrics.refresh(self.ledger)
 
     async def list_heads(self) -> list[models.BindingHead]:
         """Return all bindings, oldest first, without reading the projections."""
-        return [views.build_binding_head(row) for row in await self.ledger.list_bindings()]
+        return [models.build_binding_head(row) for row in await self.ledger.list_bindings()]
 
     async def get_head(self, binding_id: int) -> models.BindingHead:
         """Return one binding without reading the projections."""
-        return views.build_binding_head(await self.get_binding_row(binding_id))
+        return models.build_binding_head(await self.get_binding_row(binding_id))
 
-    async def get_head_positions(self, binding_ids: Sequence[int]) -> dict[int, int]:
-        """Return the position of each binding's last event."""
-        return await self.ledger.get_head_positions(binding_ids)
-
-    async def list_bindings(self, *, after: int = 0, limit: int | None = None) -> list[models.BindingView]:
-        """Return the bindings whose ID is greater than ``after``, oldest first."""
+    async def list_bindings(self) -> list[models.BindingView]:
+        """Return all bindings, oldest first."""
         await self._wait_for_projections()
-        return await self._load_bindings([row for row in await self.ledger.list_bindings() if row.id > after][:limit])
+        return await self._load_bindings(await self.ledger.list_bindings())
 
     async def get_binding(self, binding_id: int) -> models.BindingView:
         """Return one binding."""
@@ -88,10 +165,12 @@ class LedgerReader:
         """Return the stored row of a binding, for use within the application layer."""
         row = await self.ledger.get_binding_by_id(binding_id)
         if row is None:
-            raise build_not_found_error(f"binding {binding_id}", "list the bindings with GET /api/v1/bindings")
+            raise NotFoundError(
+                f"Binding {binding_id} does not exist.", next_action="list the bindings with GET /api/v1/bindings"
+            )
         return row
 
-    async def list_runs(self, filters: RunFilter, *, cursor: str | None, limit: int) -> models.Page[run_models.RunView]:
+    async def list_runs(self, filters: RunFilter, *, cursor: str | None, limit: int) -> models.Page[RunView]:
         """Return a page of runs, newest first."""
         await self._wait_for_projections()
         scope = ["runs", filters.binding_id, filters.source, filters.state, filters.since, filters.until, filters.text]
@@ -114,13 +193,13 @@ class LedgerReader:
         next_key = last.page_key if filters.uses_time_index else (last.inbox_id,)
         return models.Page(items=items, next=encode_cursor(scope, next_key))
 
-    async def get_run_detail(self, binding_id: int, run_id: str, *, messages: bool = False) -> run_models.RunDetail:
+    async def get_run_detail(self, binding_id: int, run_id: str, *, messages: bool = False) -> RunDetail:
         """Return a run without its operation IDs. ``messages`` includes the destination's error message."""
         await self._wait_for_projections()
         run = await self._get_committed_run(binding_id, run_id)
         return await load_run_detail(self.ledger, await self.get_binding_row(binding_id), run, messages=messages)
 
-    async def get_run(self, binding_id: int, run_id: str, *, messages: bool = False) -> run_models.Run:
+    async def get_run(self, binding_id: int, run_id: str, *, messages: bool = False) -> Run:
         """Return a complete run. ``messages`` includes the destination's error message."""
         return await add_operation_ids(self.ledger, await self.get_run_detail(binding_id, run_id, messages=messages))
 
@@ -155,7 +234,7 @@ class LedgerReader:
         matches = [row for row in rows if filters.matches(row)][:limit]
         last = _find_cursor_row(rows, matches, limit, scan)
         return models.Page(
-            items=[views.build_operation_view(row) for row in matches],
+            items=[models.build_operation_view(row) for row in matches],
             next=encode_cursor(scope, (last.ordinal,)) if last else None,
         )
 
@@ -165,11 +244,12 @@ class LedgerReader:
         checksum = (await self._get_committed_run(binding_id, run_id)).commit.plan_checksum
         rows = await self.ledger.get_operations_at(binding_id, run_id, checksum, [ordinal])
         if not rows:
-            raise build_not_found_error(
-                f"operation {ordinal} of run '{run_id}'", "list the operations once a writer has verified the plan"
+            raise NotFoundError(
+                f"Operation {ordinal} of run '{run_id}' does not exist.",
+                next_action="list the operations once a writer has verified the plan",
             )
         coverage = await find_coverage(self.ledger, checksum, try_parse_object(rows[0].line) or {}, ordinal=ordinal)
-        return views.build_operation_detail(rows[0], observed_values(coverage))
+        return models.build_operation_detail(rows[0], observed_values(coverage))
 
     async def list_events(
         self,
@@ -218,10 +298,27 @@ class LedgerReader:
         row = await self.get_binding_row(binding_id)
         events = await self.list_event_range(binding_id, after=position - 1, until=position, limit=1)
         if not events:
-            raise build_not_found_error(
-                f"event {position} of binding {binding_id}", f"check the position; the log ends at {row.head_position}"
+            raise NotFoundError(
+                f"Event {position} of binding {binding_id} does not exist.",
+                next_action=f"check the position; the log ends at {row.head_position}",
             )
         return events[0]
+
+    async def check_event(self, binding_id: int, event: StoredEvent) -> models.EventCheck:
+        """Recompute an event's hash, and compare its link with the previous event, which may have been deleted (G8)."""
+        try:
+            hash_matches = event_hash(event) == event.hash
+        except ValueError:  # A column was edited to a value that cannot be encoded.
+            hash_matches = False
+        previous_hash: bytes | None = bytes(32)
+        if event.position > 1:
+            previous = await self.list_event_range(
+                binding_id, after=event.position - 2, until=event.position - 1, limit=1
+            )
+            previous_hash = previous[0].hash if previous else None
+        return models.EventCheck(
+            hash_matches=hash_matches, link_matches=event.prev_hash == previous_hash, canonical=is_canonical(event.body)
+        )
 
     async def list_commands(
         self, binding_id: int, *, cursor: str | None, limit: int
@@ -232,14 +329,14 @@ class LedgerReader:
         before = None if cursor is None else decode_cursor(cursor, scope, (int,))[0]
         rows = await self.ledger.list_commands(binding_id, before=before, limit=limit + 1)
         return models.Page(
-            items=[views.build_command_view(row) for row in rows[:limit]],
+            items=[models.build_command_view(row) for row in rows[:limit]],
             next=encode_cursor(scope, (rows[limit - 1].command.inbox_id,)) if len(rows) > limit else None,
         )
 
     async def list_run_commands(self, binding_id: int, run_id: str, *, limit: int) -> list[models.CommandView]:
         """Return the latest commands of a run, newest first."""
         rows = await self.ledger.list_run_commands(binding_id, run_id, limit=limit)
-        return [views.build_command_view(row) for row in rows]
+        return [models.build_command_view(row) for row in rows]
 
     async def list_refused_messages(self, *, cursor: str | None, limit: int) -> models.Page[models.RefusedMessageView]:
         """Return a page of refused Kafka messages, newest first."""
@@ -247,11 +344,11 @@ class LedgerReader:
         key: Any = None if cursor is None else decode_cursor(cursor, scope, (datetime, str, int, int))
         rows = await self.ledger.list_refused_messages(before=key, limit=limit + 1)
         return models.Page(
-            items=[views.build_refused_message_view(row) for row in rows[:limit]],
+            items=[models.build_refused_message_view(row) for row in rows[:limit]],
             next=encode_cursor(scope, rows[limit - 1].page_key) if len(rows) > limit else None,
         )
 
-    async def list_plan_refusals(self, *, cursor: str | None, limit: int) -> models.Page[run_models.PlanRefusalView]:
+    async def list_plan_refusals(self, *, cursor: str | None, limit: int) -> models.Page[PlanRefusalView]:
         """Return a page of the ``plan.refused`` events of all bindings, newest first."""
         await self._wait_for_projections()
         scope = ["plan-refusals"]
@@ -262,7 +359,7 @@ class LedgerReader:
         run_views = await load_run_views(self.ledger, [run.row for run in committed if run])
         runs = {(run.binding_id, run.run_id): run for run in run_views}
         return models.Page(
-            items=[views.build_plan_refusal_view(event, runs.get((event.binding_id, event.run_id))) for event in page],
+            items=[_build_plan_refusal_view(event, runs.get((event.binding_id, event.run_id))) for event in page],
             next=encode_cursor(scope, page[-1].page_key) if len(events) > limit else None,
         )
 
@@ -272,7 +369,7 @@ class LedgerReader:
 
     async def list_writers(self, epochs: Collection[tuple[int, int]]) -> list[models.WriterProcess]:
         """Return the process for each pair of binding ID and epoch, highest epoch first."""
-        writers = [views.build_writer_process(event) for event in await self.ledger.list_writer_openings(list(epochs))]
+        writers = [models.build_writer_process(event) for event in await self.ledger.list_writer_openings(list(epochs))]
         return sorted(writers, key=lambda writer: writer.epoch, reverse=True)
 
     async def _wait_for_projections(self) -> None:
@@ -283,17 +380,29 @@ class LedgerReader:
         projected, backlogs = await self.ledger.get_projected_positions(), await self.ledger.get_command_backlogs()
         statuses = await self._projections.get_binding_statuses([row.id for row in rows])
         return [
-            views.build_binding_view(row, statuses.get(row.id), projected.get(row.id, 0), backlogs.get(row.id))
+            models.build_binding_view(row, statuses.get(row.id), projected.get(row.id, 0), backlogs.get(row.id))
             for row in rows
         ]
 
     async def _get_committed_run(self, binding_id: int, run_id: str) -> CommittedRun:
         run = await self.ledger.get_committed_run(binding_id, run_id)
         if run is None:
-            raise build_not_found_error(
-                f"run '{run_id}' on binding {binding_id}", "list the runs with GET /api/v1/runs"
+            raise NotFoundError(
+                f"Run '{run_id}' on binding {binding_id} does not exist.",
+                next_action="list the runs with GET /api/v1/runs",
             )
         return run
+
+
+def _build_plan_refusal_view(event: RefusalEvent, run: RunView | None) -> PlanRefusalView:
+    return PlanRefusalView(
+        binding_id=event.binding_id,
+        run_id=event.run_id,
+        position=event.position,
+        recorded_at=event.recorded_at,
+        body=try_parse_object(event.body) or {},
+        run=run,
+    )
 
 
 def _find_cursor_row(scanned: Sequence[T], page: Sequence[T], limit: int, scan: int) -> T | None:

@@ -1,1 +1,36 @@
-"""The routes of the JSON API."""
+"""The JSON API. Every route under ``/api/v1`` needs a token, and names the permission that it requires."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from fastapi import APIRouter, Depends, Request
+
+from ledger.web.api import audit, commands, health, objects, runs
+from ledger.web.auth import CAN_READ, authenticate_api
+from ledger.web.problems import MEDIA_TYPE, Problem
+
+_PROBLEM_CONTENT = {MEDIA_TYPE: {"schema": {"$ref": "#/components/schemas/Problem"}}}
+
+_v1 = APIRouter(
+    prefix="/api/v1",
+    dependencies=[Depends(authenticate_api)],
+    responses={"default": {"model": Problem, "description": "An error", "content": _PROBLEM_CONTENT}},
+)
+
+
+@_v1.get("/openapi.json", dependencies=[CAN_READ], tags=["status"])
+async def get_openapi_document(request: Request) -> dict[str, Any]:
+    """Describe every endpoint with its parameters and responses."""
+    document: dict[str, Any] = request.app.openapi()
+    return document
+
+
+_v1.include_router(runs.router)
+_v1.include_router(objects.router)
+_v1.include_router(audit.router)
+_v1.include_router(commands.router)
+
+router = APIRouter()
+router.include_router(_v1)
+router.include_router(health.router)

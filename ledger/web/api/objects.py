@@ -1,98 +1,135 @@
-"""Routes for object search, history and blame."""
+"""Routes for object search, history, blame, conflicts and drift."""
 
 from __future__ import annotations
 
 import json
-from typing import Annotated, Any
+from collections.abc import Sequence
+from typing import Annotated, Any, TypeVar
 
-from fastapi import APIRouter, Path, Query, Request
-from pydantic import BaseModel, ConfigDict, Field
-from starlette.responses import Response
+from fastapi import APIRouter, Query
+from pydantic import Field
 
-from ledger.app.queries import object_models as models
-from ledger.web.api.runs import KindName
-from ledger.web.errors import InvalidIdentityError
-from ledger.web.permissions import BASE
-from ledger.web.request_bodies import reject_duplicate_keys
-from ledger.web.service import BindingId, Page, Service, respond, respond_with_bytes
+from ledger.app.drift import ConflictView, DriftView, WriteView, list_conflicts, list_not_converging
+from ledger.app.queries.cursors import decode_cursor, encode_cursor
+from ledger.app.queries.models import Page
+from ledger.app.queries.objects import BlameView, ObjectHistoryView, ObjectView
+from ledger.core.errors import UsageError
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.errors import UnserializablePayloadValueError
+from ledger.web.auth import CAN_AUDIT, CAN_READ
+from ledger.web.parameters import (
+    MAX_IDENTITY_LENGTH,
+    ApiQuery,
+    BindingFilter,
+    BindingId,
+    KindName,
+    ObjectKey,
+    Pagination,
+    reject_repeated_keys,
+)
+from ledger.web.service import Service
 
-router = APIRouter(prefix=BASE, tags=["objects"])
+router = APIRouter(tags=["objects"])
 
-MAX_IDENTITY = 16_384
-"""Maximum length of an identity in a URL. An object with a longer identity can be addressed by its key."""
-
-ObjectKey = Annotated[
-    str,
-    Path(
-        pattern=r"^[A-Za-z0-9][A-Za-z0-9_-]{0,127}$",
-        description="A node ID, or the SHA-256 digest of the canonical JSON of [kind, identity]. A digest selects the"
-        " node that last had this identity.",
-        examples=["c0ffee" * 10 + "c0ff"],
-    ),
-]
+T = TypeVar("T")
 
 
-class ObjectQuery(BaseModel):
-    """Query parameters of the object search."""
-
-    model_config = ConfigDict(extra="forbid")
+class ObjectQuery(ApiQuery):
+    """The terms of an object search."""
 
     kind: KindName | None = None
     identity: str = Field(
-        max_length=MAX_IDENTITY,
+        max_length=MAX_IDENTITY_LENGTH,
         description='The identity as a JSON object. A reference has the form {"identity": …, "peer_kind": …}.'
         ' A node ID has the form {"id": …} and needs no kind.',
         examples=['{"name":"red"}'],
     )
-    binding: int | None = Field(default=None, ge=1, le=2**63 - 1, description="Search only this destination.")
+    binding: BindingFilter = None
 
 
-@router.get("/objects", response_model=list[models.ObjectView], summary="Find an object")
-async def find_objects(request: Request, service: Service, query: Annotated[ObjectQuery, Query()]) -> Response:
+class ConflictQuery(Pagination):
+    """Filters for the list of conflicts."""
+
+    resolved: bool = Field(default=False, description="Include the conflicts that precedence decides.")
+
+
+class DriftQuery(ApiQuery):
+    """Filters for the comparison with the destination."""
+
+    kind: KindName | None = None
+
+
+@router.get("/objects", dependencies=[CAN_READ])
+async def find_objects(service: Service, query: Annotated[ObjectQuery, Query()]) -> list[ObjectView]:
     """Return each node that has had this identity. On each destination, the one that has it now comes first."""
-    return respond(request, await service.objects.find(query.kind, [_parse_identity(query.identity)], query.binding))
+    return await service.objects.find(query.kind, [_parse_identity(query.identity)], query.binding)
 
 
+# History and blame omit an unknown value instead of sending null, which is a valid value of an attribute.
 @router.get(
-    "/bindings/{binding_id}/objects/{object_key}/history",
-    response_model=models.ObjectHistoryView,
-    summary="Get the history of an object",
+    "/bindings/{binding_id}/objects/{object_key}/history", dependencies=[CAN_AUDIT], response_model_exclude_unset=True
 )
 async def get_history(
-    request: Request, service: Service, binding_id: BindingId, object_key: ObjectKey, query: Page
-) -> Response:
+    service: Service, binding_id: BindingId, object_key: ObjectKey, query: Annotated[Pagination, Query()]
+) -> ObjectHistoryView:
     """Return every outcome for the object, newest first. The destination is not contacted."""
-    page = await service.objects.get_history(binding_id, object_key, cursor=query.cursor, limit=query.limit)
-    return _respond_without_unset(request, page)
+    return await service.objects.get_history(binding_id, object_key, cursor=query.cursor, limit=query.limit)
 
 
 @router.get(
-    "/bindings/{binding_id}/objects/{object_key}/blame",
-    response_model=models.BlameView,
-    summary="Get the origin of an object's values",
+    "/bindings/{binding_id}/objects/{object_key}/blame", dependencies=[CAN_AUDIT], response_model_exclude_unset=True
 )
-async def get_blame(request: Request, service: Service, binding_id: BindingId, object_key: ObjectKey) -> Response:
+async def get_blame(service: Service, binding_id: BindingId, object_key: ObjectKey) -> BlameView:
     """Return each attribute with the event, run, source and actor that set it, and any later unconfirmed writes."""
-    return _respond_without_unset(request, await service.objects.get_blame(binding_id, object_key))
+    return await service.objects.get_blame(binding_id, object_key)
 
 
-def _respond_without_unset(request: Request, document: BaseModel) -> Response:
-    """Omit unknown fields instead of sending null, which is a valid attribute value."""
-    return respond_with_bytes(request, document.model_dump_json(exclude_unset=True).encode())
+@router.get("/bindings/{binding_id}/conflicts", dependencies=[CAN_READ])
+async def get_conflicts(
+    service: Service, binding_id: BindingId, query: Annotated[ConflictQuery, Query()]
+) -> Page[ConflictView]:
+    """Return the fields on which a source disagrees with the owner. The destination is not contacted."""
+    row = await service.reader.get_binding_row(binding_id)
+    conflicts = await list_conflicts(service.reader.ledger, row, resolved=query.resolved)
+    return _paginate(conflicts, query, scope=["conflicts", binding_id, query.resolved])
+
+
+@router.get("/bindings/{binding_id}/not-converging", dependencies=[CAN_READ])
+async def get_not_converging(
+    service: Service, binding_id: BindingId, query: Annotated[Pagination, Query()]
+) -> Page[WriteView]:
+    """Return the fields to which the last three or more runs of a source wrote the same value."""
+    row = await service.reader.get_binding_row(binding_id)
+    writes = await list_not_converging(service.reader.ledger, row)
+    return _paginate(writes, query, scope=["not-converging", binding_id])
+
+
+@router.get("/bindings/{binding_id}/drift", dependencies=[CAN_AUDIT])
+async def get_drift(service: Service, binding_id: BindingId, query: Annotated[DriftQuery, Query()]) -> list[DriftView]:
+    """Compare every written object with the destination, which the server's settings must declare."""
+    row = await service.reader.get_binding_row(binding_id)
+    return await service.drift.check(service.reader.ledger, row, query.kind)
 
 
 def _parse_identity(text: str) -> dict[str, Any]:
-    reject_duplicate_keys(text)
+    reject_repeated_keys(text)
     try:
         identity = json.loads(text)
-    except (ValueError, RecursionError):
+        canonical_json_bytes(identity)  # Rejects values that no plan can contain, such as NaN.
+    except (ValueError, RecursionError, UnserializablePayloadValueError):
         identity = None
     if not isinstance(identity, dict) or not identity:
-        raise InvalidIdentityError(
-            "The identity must be a JSON object with at least one field.",
-            checked="the identity parameter",
-            expected="a non-empty JSON object",
-            found="invalid JSON or a different value",
+        raise UsageError(
+            "The identity must be a valid JSON object with at least one field.",
             next_action='pass an identity such as {"name":"red"}, as shown in the operations of a run',
         )
     return identity
+
+
+def _paginate(items: Sequence[T], query: Pagination, scope: Sequence[Any]) -> Page[T]:
+    start = 0
+    if query.cursor is not None:
+        (start,) = decode_cursor(query.cursor, scope, (int,))
+    end = start + query.limit
+    next_cursor = encode_cursor(scope, (end,)) if end < len(items) else None
+    return Page(items=list(items[start:end]), next=next_cursor)

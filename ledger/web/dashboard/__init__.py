@@ -1,15 +1,26 @@
-"""The web dashboard, served by ``apply-ledger serve`` next to the API.
+"""The dashboard, which ``apply-ledger serve`` serves next to the API.
 
-Pages are rendered with Jinja2 from the same read models as the API. They work without JavaScript, which only adds live
-updates, charts and keyboard shortcuts.
+Pages are rendered with Jinja2 from the same read models as the API. They work without JavaScript, which only adds
+periodic refreshes and keyboard shortcuts.
 
 To add a page:
 
-1. Write a route in ``pages/`` that returns ``renderer.render(request, "name.html", title=...)``. Keep filters in
-   query parameters so that links can be shared. Pass ``fragment`` if htmx reloads part of the page.
-2. Add it to ``ROUTERS``, ``PAGE_PERMISSIONS`` and, if needed, ``NAVIGATION``.
-3. Extend ``base.html``. Display untrusted text with the ``name`` or ``prose`` macro, and never mark it safe.
-4. Protect each form with ``CsrfCheck``.
+1. Write a route that names its permission, such as ``CAN_READ``, and returns ``render(request, "name.html", ...)``.
+   Keep filters in query parameters so that links can be shared.
+2. Extend ``base.html``. Display untrusted text with the ``name`` or ``prose`` macro, and never mark it safe.
+3. Protect each form with ``CSRF_CHECK``.
 
 Any ``ApplyLedgerError`` that a route raises is rendered as an error page.
 """
+
+from __future__ import annotations
+
+from fastapi import APIRouter, Depends
+
+from ledger.web.auth import authenticate_page
+from ledger.web.dashboard import audit, commands, login, objects, overview, reviews, runs
+
+router = APIRouter()
+router.include_router(login.router)
+for _pages in (overview, runs, reviews, commands, objects, audit):
+    router.include_router(_pages.router, dependencies=[Depends(authenticate_page)])

@@ -14,18 +14,25 @@ from fastapi import APIRouter, Form, Request
 from pydantic import BaseModel, Field, ValidationError
 from starlette.responses import RedirectResponse, Response
 
-from ledger.app.commands import CommitRequest, ResumeRequest, StopRequest, derive_command_id
-from ledger.app.queries.errors import IdempotencyConflictError
-from ledger.app.queries.run_models import RunDetail
-from ledger.core.errors import ApplyLedgerError, SecretInTextError
+from ledger.app.commands import CommitRequest, IdempotencyConflictError, ResumeRequest, StopRequest, derive_command_id
+from ledger.app.queries.runs import RunDetail
+from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import Policy
-from ledger.web.dashboard.rendering import CsrfCheck, PageRenderer, Renderer
+from ledger.web.auth import (
+    CAN_OPERATE,
+    CSRF_CHECK,
+    get_caller,
+)
+from ledger.web.dashboard.rendering import render
 from ledger.web.dashboard.templating import href
-from ledger.web.errors import InvalidRequestError, UnauthenticatedError
-from ledger.web.problems import build_problem, get_error_headers, get_http_status
-from ledger.web.service import BindingId, RunIdPath, get_caller
+from ledger.web.parameters import (
+    BindingId,
+    RunId,
+)
+from ledger.web.problems import build_problem, build_validation_error, get_http_status
+from ledger.web.service import Service, WebService
 
-router = APIRouter()
+router = APIRouter(dependencies=[CAN_OPERATE])
 
 _RUN = "/bindings/{binding_id}/runs/{run_id}"
 _MAX_REASON_LENGTH = 70_000
@@ -45,7 +52,13 @@ class PolicyForm(BaseModel):
     @classmethod
     def from_policy(cls, policy: Policy) -> PolicyForm:
         """Return a form with this policy selected."""
-        return cls(**{name: "yes" if value is True else value or "" for name, value in policy.model_dump().items()})
+        fields = {}
+        for name, value in policy.model_dump().items():
+            if value is True:
+                fields[name] = "yes"
+            elif value:
+                fields[name] = value
+        return cls(**fields)
 
     def to_policy_fields(self) -> dict[str, Any]:
         """Return the fields of a ``Policy``. Browsers omit unchecked boxes."""
@@ -63,7 +76,6 @@ class CommitForm(PolicyForm):
     url: Annotated[str, Field(max_length=300)] = ""
     branch: Annotated[str, Field(max_length=300)] = ""
     reason: Annotated[str, Field(max_length=_MAX_REASON_LENGTH)] = ""
-    form_key: str = ""
 
 
 class ResumeForm(PolicyForm):
@@ -71,7 +83,6 @@ class ResumeForm(PolicyForm):
 
     reason: Annotated[str, Field(max_length=_MAX_REASON_LENGTH)] = ""
     command_key: Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{1,64}$")]
-    form_key: str = ""
 
 
 class StopForm(BaseModel):
@@ -79,11 +90,10 @@ class StopForm(BaseModel):
 
     reason: Annotated[str, Field(max_length=_MAX_REASON_LENGTH)] = ""
     command_key: Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{1,64}$")]
-    form_key: str = ""
 
 
-@router.post("/commit", dependencies=[CsrfCheck])
-async def commit(request: Request, renderer: Renderer, form: Annotated[CommitForm, Form()]) -> Response:
+@router.post("/commit", dependencies=[CSRF_CHECK])
+async def commit(request: Request, service: Service, form: Annotated[CommitForm, Form()]) -> Response:
     """Commit a reviewed plan. Submitting the form again has no effect."""
     try:
         body = _validate(
@@ -96,12 +106,11 @@ async def commit(request: Request, renderer: Renderer, form: Annotated[CommitFor
             policy=form.to_policy_fields(),
         )
         caller = get_caller(request)
-        receipt = await renderer.service.require_submitter().commit(
+        receipt = await service.require_submitter().commit(
             **dict(body), actor=caller.actor, authenticated=caller.token_id is not None
         )
     except ApplyLedgerError as exc:
         return render_form(
-            renderer,
             request,
             "commit.html",
             title="Commit a plan",
@@ -115,21 +124,21 @@ async def commit(request: Request, renderer: Renderer, form: Annotated[CommitFor
 
 
 @router.get(_RUN + "/resume")
-async def resume_page(request: Request, renderer: Renderer, binding_id: BindingId, run_id: RunIdPath) -> Response:
+async def resume_page(request: Request, service: Service, binding_id: BindingId, run_id: RunId) -> Response:
     """Show the resume form, with the policy of the run's commit selected."""
-    committed = (await renderer.service.reader.get_run_detail(binding_id, run_id)).commit.policy
+    committed = (await service.reader.get_run_detail(binding_id, run_id)).commit.policy
     form = ResumeForm(command_key=_generate_key(), **PolicyForm.from_policy(committed).model_dump())
-    return await _render_run_form(renderer, request, "resume", binding_id, run_id, form.model_dump())
+    return await _render_run_form(service, request, binding_id, run_id, form)
 
 
-@router.post(_RUN + "/resume", dependencies=[CsrfCheck])
+@router.post(_RUN + "/resume", dependencies=[CSRF_CHECK])
 async def resume(
-    request: Request, renderer: Renderer, binding_id: BindingId, run_id: RunIdPath, form: Annotated[ResumeForm, Form()]
+    request: Request, service: Service, binding_id: BindingId, run_id: RunId, form: Annotated[ResumeForm, Form()]
 ) -> Response:
     """Resume a run from the first operation that has not succeeded."""
     caller = get_caller(request)
     try:
-        await renderer.service.require_submitter().resume(
+        await service.require_submitter().resume(
             run_id,
             **dict(_validate(ResumeRequest, reason=form.reason, policy=form.to_policy_fields())),
             binding_id=binding_id,
@@ -137,28 +146,24 @@ async def resume(
             command_id=derive_command_id(caller.token_id, form.command_key),
         )
     except ApplyLedgerError as exc:
-        return await _render_run_form(
-            renderer, request, "resume", binding_id, run_id, _get_retry_values(form, exc), exc
-        )
+        return await _render_run_form(service, request, binding_id, run_id, form, exc)
     return _redirect_to_run(binding_id, run_id, "resume")
 
 
 @router.get(_RUN + "/stop")
-async def stop_page(request: Request, renderer: Renderer, binding_id: BindingId, run_id: RunIdPath) -> Response:
+async def stop_page(request: Request, service: Service, binding_id: BindingId, run_id: RunId) -> Response:
     """Show the stop form."""
-    return await _render_run_form(
-        renderer, request, "stop", binding_id, run_id, StopForm(command_key=_generate_key()).model_dump()
-    )
+    return await _render_run_form(service, request, binding_id, run_id, StopForm(command_key=_generate_key()))
 
 
-@router.post(_RUN + "/stop", dependencies=[CsrfCheck])
+@router.post(_RUN + "/stop", dependencies=[CSRF_CHECK])
 async def stop(
-    request: Request, renderer: Renderer, binding_id: BindingId, run_id: RunIdPath, form: Annotated[StopForm, Form()]
+    request: Request, service: Service, binding_id: BindingId, run_id: RunId, form: Annotated[StopForm, Form()]
 ) -> Response:
     """Stop a run after the operation in flight."""
     caller = get_caller(request)
     try:
-        await renderer.service.require_submitter().stop(
+        await service.require_submitter().stop(
             run_id,
             **dict(_validate(StopRequest, reason=form.reason)),
             binding_id=binding_id,
@@ -166,40 +171,42 @@ async def stop(
             command_id=derive_command_id(caller.token_id, form.command_key),
         )
     except ApplyLedgerError as exc:
-        return await _render_run_form(renderer, request, "stop", binding_id, run_id, _get_retry_values(form, exc), exc)
+        return await _render_run_form(service, request, binding_id, run_id, form, exc)
     return _redirect_to_run(binding_id, run_id, "stop")
 
 
 async def _render_run_form(
-    renderer: PageRenderer,
+    service: WebService,
     request: Request,
-    kind: str,
     binding_id: int,
     run_id: str,
-    entered: Mapping[str, Any],
+    form: ResumeForm | StopForm,
     error: ApplyLedgerError | None = None,
 ) -> Response:
-    renderer.service.require_submitter()
+    service.require_submitter()
+    command = "resume" if isinstance(form, ResumeForm) else "stop"
+    if isinstance(error, IdempotencyConflictError):
+        # A retry normally keeps its key (G7), but this one belongs to another command.
+        form.command_key = _generate_key()
     return render_form(
-        renderer,
         request,
-        f"{kind}.html",
-        title=f"{kind.capitalize()} {run_id}",
+        f"{command}.html",
+        title=f"{command.capitalize()} {run_id}",
         current="/runs",
         error=error,
-        entered=entered,
+        entered=form.model_dump(),
         binding_id=binding_id,
         run_id=run_id,
-        run=await _load_run(renderer, binding_id, run_id, error),
+        run=await _load_run(service, binding_id, run_id, error),
     )
 
 
 async def _load_run(
-    renderer: PageRenderer, binding_id: int, run_id: str, error: ApplyLedgerError | None
+    service: WebService, binding_id: int, run_id: str, error: ApplyLedgerError | None
 ) -> RunDetail | None:
     """Load the run of a form. Return None during an outage, so that a submitted form keeps its key."""
     try:
-        return await renderer.service.reader.get_run_detail(binding_id, run_id)
+        return await service.reader.get_run_detail(binding_id, run_id)
     except ApplyLedgerError as exc:
         if error is None or get_http_status(exc) < 500:
             raise
@@ -207,7 +214,6 @@ async def _load_run(
 
 
 def render_form(
-    renderer: PageRenderer,
     request: Request,
     template: str,
     *,
@@ -218,49 +224,34 @@ def render_form(
     **values: Any,
 ) -> Response:
     """Render a form, preceded by the error of its last submission."""
-    if isinstance(error, UnauthenticatedError):
-        raise error
-    return renderer.render(
+    return render(
         request,
         template,
         title=title,
         current=current,
         status=200 if error is None else get_http_status(error),
-        headers={} if error is None else get_error_headers(error),
-        problem=error and build_problem(error, request.url.path),
+        problem=error and build_problem(error),
         error_title=error and _get_error_title(error),
-        entered={**entered, "reason": ""} if isinstance(error, SecretInTextError) else entered,
+        entered=entered,
         **values,
     )
 
 
 def _validate(kind: type[RequestT], **fields: Any) -> RequestT:
-    """Build a request from form fields, or raise an ``InvalidRequestError`` that quotes no values."""
+    """Build a request from form fields, or raise a ``UsageError`` that quotes no values."""
     try:
         return kind.model_validate(fields)
     except ValidationError as exc:
-        problems = sorted({f"{error['loc'][0]}: {error['msg']}" for error in exc.errors()})
-        raise InvalidRequestError(
-            f"The form is invalid ({'; '.join(problems)}).",
-            checked="the form",
-            expected="values in the format described below each field",
-            found="; ".join(problems),
-            next_action="correct these fields and submit the form again",
-        ) from None
+        raise build_validation_error(exc.errors()) from None
 
 
 def _get_error_title(error: ApplyLedgerError) -> str:
-    """Return the heading of a form error. A server error may occur after the command was stored (FF33)."""
+    """Return the heading of a form error. A server error may occur after the command was stored."""
     if isinstance(error, IdempotencyConflictError):
         return "This form was already submitted with different values, and that command remains valid"
     if get_http_status(error) >= 500:
         return "The command may have been stored: it is safe to submit this form again"
     return "The command was not submitted"
-
-
-def _get_retry_values(form: ResumeForm | StopForm, error: ApplyLedgerError) -> dict[str, Any]:
-    """Return the values for a retry. The idempotency key is kept (G7) unless it belongs to another command."""
-    return form.model_dump() | ({"command_key": _generate_key()} if isinstance(error, IdempotencyConflictError) else {})
 
 
 def _generate_key() -> str:

@@ -4,105 +4,76 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from fastapi import APIRouter, Form, Request
-from fastapi import Query as Parameters
-from pydantic import Field
+from fastapi import APIRouter, Depends, Form, Query, Request
 from starlette.responses import RedirectResponse, Response
 
-from ledger.app.tokens import Role
-from ledger.web.auth import get_client_address
-from ledger.web.dashboard.rendering import MAX_URL_LENGTH, CsrfCheck, PageRenderer, Query, Renderer, sanitize_local_url
-from ledger.web.errors import UnauthenticatedError
-from ledger.web.sessions import get_cookie_name, parse_session_cookie
+from ledger.app.tokens import Permission
+from ledger.web.auth import CSRF_CHECK, authenticate_page, get_authenticator
+from ledger.web.dashboard.rendering import render, sanitize_local_url
+from ledger.web.problems import UnauthenticatedError
 
 router = APIRouter()
 
 
-class LoginQuery(Query):
-    """The URL to return to after logging in."""
-
-    next: Annotated[str, Field(max_length=MAX_URL_LENGTH)] = "/"
-
-
 @router.get("/login")
-async def login_page(request: Request, renderer: Renderer, query: Annotated[LoginQuery, Parameters()]) -> Response:
-    """Show the login form."""
-    next_url = sanitize_local_url(query.next)
-    if renderer.authenticator.tokens is None or await _is_logged_in(renderer, request):
+async def show_login(request: Request, next_url: Annotated[str, Query(alias="next")] = "/") -> Response:
+    """Show the login form, unless the user is already logged in."""
+    next_url = sanitize_local_url(next_url)
+    if await get_authenticator(request).find_login(request) is not None:
         return RedirectResponse(next_url, status_code=303)
-    return _render_form(renderer, request, next_url=next_url)
+    return _render_form(request, next_url, invalid_token=False)
 
 
 @router.post("/login")
-async def login(
-    request: Request,
-    renderer: Renderer,
-    token: Annotated[str, Form(max_length=1024)] = "",
-    next_url: Annotated[str, Form(alias="next", max_length=MAX_URL_LENGTH)] = "/",
+async def log_in(
+    request: Request, token: Annotated[str, Form()] = "", next_url: Annotated[str, Form(alias="next")] = "/"
 ) -> Response:
     """Exchange a token for a session. The cookie does not contain the token."""
+    authenticator = get_authenticator(request)
     next_url = sanitize_local_url(next_url)
-    if renderer.authenticator.tokens is None:
-        return RedirectResponse(next_url, status_code=303)
     try:
-        caller = await renderer.authenticator.authenticate_token(token.strip(), get_client_address(request.scope))
+        caller = await authenticator.check_token(request, token.strip())
     except UnauthenticatedError:
-        return _render_form(renderer, request, next_url=next_url, invalid_token=True)
-    if caller.role is Role.TRIGGER:
-        return _render_form(renderer, request, next_url=next_url, invalid_token=True)
-    _end_session(renderer, request)
-    cookie, _ = renderer.authenticator.sessions.begin(caller.token_id or "", caller.secret)
+        return _render_form(request, next_url, invalid_token=True)
+    if not caller.has(Permission.READ):
+        return _render_form(request, next_url, invalid_token=True)
+
+    sessions = authenticator.sessions
+    sessions.end(authenticator.get_cookie(request))
     response = RedirectResponse(next_url, status_code=303)
-    _set_cookie(renderer, request, response, cookie, int(renderer.authenticator.sessions.seconds))
+    _set_cookie(request, response, sessions.begin(caller), max_age=int(sessions.lifetime))
     return response
 
 
-@router.post("/logout", dependencies=[CsrfCheck])
-async def logout(request: Request, renderer: Renderer) -> Response:
+@router.post("/logout", dependencies=[Depends(authenticate_page), CSRF_CHECK])
+async def log_out(request: Request) -> Response:
     """End the session."""
-    _end_session(renderer, request)
+    authenticator = get_authenticator(request)
+    authenticator.sessions.end(authenticator.get_cookie(request))
     response = RedirectResponse("/login", status_code=303)
-    _set_cookie(renderer, request, response, "", 0)
+    _set_cookie(request, response, "", max_age=0)
     return response
 
 
-def _render_form(renderer: PageRenderer, request: Request, *, next_url: str, invalid_token: bool = False) -> Response:
-    return renderer.render(
+def _render_form(request: Request, next_url: str, *, invalid_token: bool) -> Response:
+    return render(
         request,
         "login.html",
         title="Log in",
         status=401 if invalid_token else 200,
         next_url=next_url,
         invalid_token=invalid_token,
-        seconds=renderer.authenticator.sessions.seconds,
+        seconds=get_authenticator(request).sessions.lifetime,
     )
 
 
-async def _is_logged_in(renderer: PageRenderer, request: Request) -> bool:
-    """Return whether the request has a session. A link from another site arrives without the Strict cookie."""
-    try:
-        await renderer.authenticator.authenticate_page(request.scope, request.headers)
-    except UnauthenticatedError:
-        return False
-    return True
-
-
-def _end_session(renderer: PageRenderer, request: Request) -> None:
-    cookie = parse_session_cookie(
-        request.headers.get("cookie", ""), secure=renderer.authenticator.is_secure(request.scope)
-    )
-    if cookie is not None:
-        renderer.authenticator.sessions.end(cookie)
-
-
-def _set_cookie(renderer: PageRenderer, request: Request, response: Response, value: str, seconds: int) -> None:
-    secure = renderer.authenticator.is_secure(request.scope)
+def _set_cookie(request: Request, response: Response, value: str, *, max_age: int) -> None:
+    authenticator = get_authenticator(request)
     response.set_cookie(
-        get_cookie_name(secure=secure),
+        authenticator.get_cookie_name(request),
         value,
-        max_age=seconds,
-        path="/",
-        secure=secure,
+        max_age=max_age,
+        secure=authenticator.is_secure(request),
         httponly=True,
         samesite="strict",
     )

@@ -1,65 +1,76 @@
-"""Object search, blame and history pages."""
+"""The pages of objects: search, blame and history, and conflicts between sources."""
 
 from __future__ import annotations
 
 from typing import Annotated, Any, NamedTuple
 
-from fastapi import APIRouter, Request
-from fastapi import Query as Parameters
+from fastapi import APIRouter, Query, Request
 from pydantic import BeforeValidator, Field
 from starlette.responses import Response
 
-from ledger.app.queries.object_models import ObjectView
+from ledger.app.drift import list_conflicts, list_not_converging
+from ledger.app.queries.objects import BlameView, ObjectView
 from ledger.audit.history.lookup import NODE_ID_PATTERN, parse_identity
 from ledger.core.errors import ApplyLedgerError, UsageError
-from ledger.plan.canonical import object_key
+from ledger.plan.canonical import canonical_json_text, object_key
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.model import get_node_id
-from ledger.web.api.objects import MAX_IDENTITY, ObjectKey
-from ledger.web.dashboard.rendering import PageRenderer, Query, Renderer, format_object_command
+from ledger.web.auth import (
+    CAN_AUDIT,
+    CAN_READ,
+)
+from ledger.web.dashboard.rendering import PageQuery, render
+from ledger.web.dashboard.templating import format_command
+from ledger.web.parameters import (
+    MAX_IDENTITY_LENGTH,
+    BindingFilter,
+    BindingId,
+    Cursor,
+    ObjectKey,
+    reject_repeated_keys,
+)
 from ledger.web.problems import build_problem
-from ledger.web.request_bodies import reject_duplicate_keys
-from ledger.web.service import BindingId
+from ledger.web.service import Service, WebService
 
-router = APIRouter()
+router = APIRouter(dependencies=[CAN_READ])
 
-RECENT = 20
-PER_PAGE = 20
-MAX_CURSOR = 1024
+RECENT_OBJECTS = 20
+HISTORY_PER_PAGE = 20
+CONFLICTS_PER_PAGE = 50
 
 Stripped = BeforeValidator(lambda value: value.strip() if isinstance(value, str) else value)
 
 
-class ObjectsQuery(Query):
+class ObjectsQuery(PageQuery):
     """The search terms. Without them, the page lists recent objects."""
 
     kind: Annotated[str | None, Stripped, Field(max_length=128)] = None
-    identity: Annotated[str | None, Field(max_length=MAX_IDENTITY)] = None
-    binding: Annotated[int | None, Field(ge=1, le=2**63 - 1)] = None
+    identity: Annotated[str | None, Field(max_length=MAX_IDENTITY_LENGTH)] = None
+    binding: BindingFilter = None
 
 
-class ObjectQuery(Query):
+class ObjectQuery(PageQuery):
     """The cursor of an object's history."""
 
-    cursor: Annotated[str | None, Field(max_length=MAX_CURSOR)] = None
+    cursor: Cursor = None
 
 
 @router.get("/objects")
-async def objects(request: Request, renderer: Renderer, query: Annotated[ObjectsQuery, Parameters()]) -> Response:
+async def find_objects(request: Request, service: Service, query: Annotated[ObjectsQuery, Query()]) -> Response:
     """Show the search form with its results or the most recent objects."""
-    bindings = await renderer.service.reader.list_heads()
+    bindings = await service.reader.list_heads()
     results: list[ObjectView] | None = None
     error: ApplyLedgerError | None = None
     if query.identity and query.identity.strip():
         try:
-            reject_duplicate_keys(query.identity)
+            reject_repeated_keys(query.identity)
             identities = parse_identity(_split_identity(query.identity))
-            results = await renderer.service.objects.find(query.kind or None, identities, query.binding)
+            results = await service.objects.find(query.kind or None, identities, query.binding)
         except (UsageError, UnserializablePayloadValueError) as exc:
             error = exc
     selected = [binding for binding in bindings if query.binding in (None, binding.id)]
-    recent = [] if results else await _list_recent(renderer, [binding.id for binding in selected])
-    return renderer.render(
+    recent = [] if results else await _list_recent(service, [binding.id for binding in selected])
+    return render(
         request,
         "objects.html",
         title="Objects",
@@ -69,27 +80,28 @@ async def objects(request: Request, renderer: Renderer, query: Annotated[Objects
         bindings=bindings,
         destinations={binding.id: binding for binding in bindings},
         results=results,
-        problem=error and build_problem(error, request.url.path),
+        problem=error and build_problem(error),
         recent=recent,
         kinds=sorted({item.kind for item in recent}),
     )
 
 
-@router.get("/bindings/{binding_id}/objects/{object_key}")
+@router.get("/bindings/{binding_id}/objects/{object_key}", dependencies=[CAN_AUDIT])
 async def show_object(
     request: Request,
-    renderer: Renderer,
+    service: Service,
     binding_id: BindingId,
     object_key: ObjectKey,
-    query: Annotated[ObjectQuery, Parameters()],
+    query: Annotated[ObjectQuery, Query()],
 ) -> Response:
     """Show the origin of each value of an object, followed by its history."""
-    reader, has_previous = renderer.service.objects, query.cursor is not None
+    reader = service.objects
+    has_previous = query.cursor is not None
     # Blame reads the entire history, so only the first page shows it.
     blame = None if has_previous else await reader.get_blame(binding_id, object_key)
-    history = await reader.get_history(binding_id, object_key, cursor=query.cursor, limit=PER_PAGE)
+    history = await reader.get_history(binding_id, object_key, cursor=query.cursor, limit=HISTORY_PER_PAGE)
     title = f"{history.kind} {_abbreviate(history.identity)}"
-    return renderer.render(
+    return render(
         request,
         "object.html",
         title=title,
@@ -99,24 +111,31 @@ async def show_object(
         key=object_key,
         has_previous=has_previous,
         peer=parse_reference,
-        command=blame and format_object_command("blame", blame.kind, blame.identity, blame.url, blame.branch),
+        command=blame and _format_blame_command(blame),
     )
 
 
 def _split_identity(text: str) -> list[str]:
     """Split the identity field into one JSON object or into ``FIELD=VALUE`` lines. Plain text is a name."""
     text = text.strip()
-    if not ("=" in text or text.startswith("{") or NODE_ID_PATTERN.fullmatch(text.lower())):
-        return [f"name={text}"]
-    return [text] if text.startswith("{") else [line.strip() for line in text.splitlines() if line.strip()]
+    if text.startswith("{"):
+        return [text]
+    if "=" in text or NODE_ID_PATTERN.fullmatch(text.lower()):
+        return [line.strip() for line in text.splitlines() if line.strip()]
+    return [f"name={text}"]
 
 
-async def _list_recent(renderer: PageRenderer, bindings: list[int]) -> list[ObjectView]:
-    results = [await renderer.service.objects.list_recent(binding_id, limit=RECENT) for binding_id in bindings[:RECENT]]
-    newest = sorted(
-        (item for items in results for item in items), key=lambda item: item.recorded_at or "", reverse=True
-    )
-    return newest[:RECENT]
+async def _list_recent(service: WebService, binding_ids: list[int]) -> list[ObjectView]:
+    recent: list[ObjectView] = []
+    for binding_id in binding_ids:
+        recent += await service.objects.list_recent(binding_id, limit=RECENT_OBJECTS)
+    recent.sort(key=lambda item: item.recorded_at or "", reverse=True)
+    return recent[:RECENT_OBJECTS]
+
+
+def _format_blame_command(blame: BlameView) -> str:
+    identity = canonical_json_text(blame.identity)
+    return format_command("blame", blame.kind, identity, "--url", blame.url, "--branch", blame.branch)
 
 
 def _abbreviate(identity: dict[str, Any]) -> str:
@@ -142,3 +161,31 @@ def parse_reference(value: Any) -> Peer | None:
         return Peer(kind=kind, identity=identity, key=get_node_id(identity) or object_key(kind, identity).hex())
     except UnserializablePayloadValueError:
         return None
+
+
+class ConflictsQuery(PageQuery):
+    """The number of entries to skip in each list."""
+
+    start: Annotated[int, Field(ge=0, le=2**31)] = 0
+
+
+@router.get("/conflicts")
+async def show_conflicts(request: Request, service: Service, query: Annotated[ConflictsQuery, Query()]) -> Response:
+    """Show the open conflicts, the fields that do not converge, and the conflicts that precedence decides."""
+    ledger = service.reader.ledger
+    conflicts, repeated = [], []
+    for row in await ledger.list_bindings():
+        conflicts += [(row, item) for item in await list_conflicts(ledger, row, resolved=True)]
+        repeated += [(row, item) for item in await list_not_converging(ledger, row)]
+    return render(
+        request,
+        "conflicts.html",
+        title="Conflicts",
+        current="/conflicts",
+        open=[(row, item) for row, item in conflicts if item.status == "open"],
+        resolved=[(row, item) for row, item in conflicts if item.status != "open"],
+        repeated=repeated,
+        start=query.start,
+        end=query.start + CONFLICTS_PER_PAGE,
+        peer=parse_reference,
+    )

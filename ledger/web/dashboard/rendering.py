@@ -1,179 +1,145 @@
-"""Page rendering and the helpers that all pages share."""
+"""Renders pages and error pages."""
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Annotated, Any
-from urllib.parse import quote, urlsplit
+from typing import Any
+from urllib.parse import quote
 
-from fastapi import Depends, Form, Request
-from jinja2 import Environment
+from fastapi import Request
 from pydantic import BaseModel, ConfigDict, model_validator
-from starlette.responses import HTMLResponse
+from starlette.responses import HTMLResponse, RedirectResponse, Response
 
-from ledger.app.tokens import Caller, redact_tokens
-from ledger.plan.canonical import canonical_json_text
-from ledger.web.auth import Authenticator
-from ledger.web.dashboard.permissions import PAGE_PERMISSIONS
-from ledger.web.errors import ForeignOriginError
-from ledger.web.service import ApiService
-from ledger.web.sessions import Session
+from ledger.app.tokens import Caller, Permission, redact_tokens
+from ledger.web.dashboard.templating import ENVIRONMENT, href
+from ledger.web.problems import Problem
 
 MAX_URL_LENGTH = 2048
 """Maximum length of the URL to return to after logging in."""
 
-
-def get_request_url(request: Request) -> str:
-    """Return the encoded path and query of a request."""
-    return quote(request.scope["path"]) + (f"?{request.url.query}" if request.url.query else "")
-
-
-def strip_origin(url: str) -> str:
-    """Return the path and query of an absolute URL, or an empty string if it is invalid."""
-    try:
-        parts = urlsplit(url)
-    except ValueError:
-        return ""
-    return parts.path + (f"?{parts.query}" if parts.query else "")
+_ERROR_TITLES = {
+    403: "Permission denied",
+    404: "Not found",
+    409: "Refused",
+    422: "Invalid request",
+    429: "Too many requests",
+    500: "Server error",
+    503: "The ledger cannot be reached",
+}
 
 
-def sanitize_local_url(url: str) -> str:
-    """Return ``url`` if it points to this server, and ``/`` otherwise, to prevent open redirects.
-
-    Browsers read a path that starts with two slashes as a different host.
-    """
-    try:
-        parts = urlsplit(url)
-    except ValueError:
-        return "/"
-    is_local = url.startswith("/") and not url.startswith(("//", "/\\")) and not parts.scheme and not parts.netloc
-    return url if is_local and url.isascii() and url.isprintable() and "\\" not in url else "/"
-
-
-class Query(BaseModel):
-    """Base class of query parameters. Unknown parameters are rejected, and empty form fields are ignored."""
+class PageQuery(BaseModel):
+    """Base class of a page's query parameters. Unknown ones are rejected, and empty form fields are ignored."""
 
     model_config = ConfigDict(extra="forbid")
 
     @model_validator(mode="before")
     @classmethod
-    def _drop_blanks(cls, values: Any) -> Any:
-        return {name: value for name, value in values.items() if value != ""} if isinstance(values, Mapping) else values
+    def _drop_blanks(cls, values: Mapping[str, Any]) -> dict[str, Any]:
+        return {name: value for name, value in values.items() if value != ""}
 
 
 @dataclass(frozen=True, slots=True)
 class Frame:
-    """The context that every template receives."""
+    """What every template receives as ``frame``. ``caller`` is None on a page that is shown without a login."""
 
     title: str
     current: str
     url: str
     caller: Caller | None
-    session: Session | None
+    csrf_token: str
     accepts_commands: bool
     now: datetime
-
-    def can(self, method: str, path: str) -> bool:
-        """Return whether the user's role may use an endpoint."""
-        return self.caller is not None and self.caller.role in PAGE_PERMISSIONS.get((method, path), ())
 
     @property
     def can_submit(self) -> bool:
         """Whether the user may submit commands to this server."""
-        return self.accepts_commands and self.can("POST", "/commit")
+        return self.accepts_commands and self.caller is not None and self.caller.has(Permission.OPERATE)
 
     @property
     def can_read_events(self) -> bool:
-        """Whether the user may read events."""
+        """Whether the user may read events and the history of objects."""
         return self.caller is not None and self.caller.can_read_events
 
-    @property
-    def form_key(self) -> str:
-        """The CSRF token that every form must include."""
-        return "" if self.session is None else self.session.form_key
+
+def render(
+    request: Request,
+    template: str,
+    *,
+    title: str,
+    current: str = "",
+    fragment: str | None = None,
+    status: int = 200,
+    **values: Any,
+) -> HTMLResponse:
+    """Render a page.
+
+    Args:
+        request: The current request.
+        template: The template of the full page.
+        title: The page title.
+        current: The path to highlight in the navigation.
+        fragment: The template to use instead if htmx sent the request.
+        status: The HTTP status.
+        values: The template variables.
+    """
+    if fragment is not None and _is_htmx(request):
+        template = fragment
+    session = getattr(request.state, "session", None)
+    frame = Frame(
+        title=title,
+        current=current,
+        url=sanitize_local_url(_get_request_url(request)),
+        caller=getattr(request.state, "caller", None),
+        csrf_token=session.csrf_token if session else "",
+        accepts_commands=request.app.state.service.submitter is not None,
+        now=datetime.now(UTC),
+    )
+    html = ENVIRONMENT.get_template(template).render(frame=frame, partial=template == fragment, **values)
+    # A token that was pasted into a filter or a form must not be echoed (G12).
+    return HTMLResponse(redact_tokens(html), status_code=status)
 
 
-@dataclass(frozen=True, slots=True)
-class PageRenderer:
-    """Renders templates and gives routes access to the service."""
-
-    service: ApiService
-    authenticator: Authenticator
-    environment: Environment
-
-    def render(
-        self,
-        request: Request,
-        template: str,
-        *,
-        title: str,
-        current: str = "",
-        fragment: str | None = None,
-        status: int = 200,
-        headers: Mapping[str, str] | None = None,
-        **values: Any,
-    ) -> HTMLResponse:
-        """Render a page.
-
-        Args:
-            request: The current request.
-            template: The template of the full page.
-            title: The page title.
-            current: The navigation path to highlight.
-            fragment: The template to use instead if htmx sent the request.
-            status: The HTTP status.
-            headers: Additional response headers.
-            values: The template variables.
-        """
-        partial = fragment is not None and request.headers.get("hx-request") == "true"
-        frame = Frame(
-            title=title,
-            current=current,
-            url=sanitize_local_url(get_request_url(request)),
-            caller=request.scope.get("caller"),
-            session=request.scope.get("session"),
-            accepts_commands=self.service.submitter is not None,
-            now=datetime.now(UTC),
-        )
-        compiled = self.environment.get_template(fragment if partial and fragment else template)
-        return HTMLResponse(
-            # Do not echo a token that was pasted into a filter or form.
-            redact_tokens(compiled.render(frame=frame, partial=partial, **values)),
-            status_code=status,
-            headers={"Vary": "HX-Request", **(headers or {})},
-        )
+def render_error_page(request: Request, problem: Problem) -> Response:
+    """Return an error page, or a redirect to the login page if the user has no session."""
+    if problem.status == 401:
+        return _redirect_to_login(request)
+    return render(
+        request,
+        "error.html",
+        fragment="_error.html",
+        title=_ERROR_TITLES.get(problem.status, problem.title),
+        status=problem.status,
+        problem=problem,
+        sent=request.method == "POST",
+    )
 
 
-def _get_renderer(request: Request) -> PageRenderer:
-    renderer: PageRenderer = request.app.state.renderer
-    return renderer
+def sanitize_local_url(url: str) -> str:
+    """Return ``url`` if it is a path on this server, and ``/`` otherwise, to prevent open redirects."""
+    # Browsers read two leading slashes as the start of a host name, and treat a backslash as a slash.
+    is_path = url.startswith("/") and not url.startswith("//") and "\\" not in url
+    if is_path and url.isascii() and url.isprintable() and len(url) <= MAX_URL_LENGTH:
+        return url
+    return "/"
 
 
-def _check_form_key(request: Request, form_key: Annotated[str, Form(max_length=200)] = "") -> None:
-    """Reject a form without this session's CSRF token. The middleware has already checked its origin."""
-    session: Session | None = request.scope.get("session")
-    if session is None or not session.has_key(form_key):
-        raise ForeignOriginError(
-            "This form has expired or belongs to a different session.",
-            checked="the form key",
-            expected="the key of the current session",
-            found="a different key" if form_key else "none",
-            next_action="reload the page and submit the form again",
-        )
+def _redirect_to_login(request: Request) -> Response:
+    next_url = "/"
+    if request.method == "GET":
+        next_url = sanitize_local_url(redact_tokens(_get_request_url(request)))
+    login_url = href("/login", next=None if next_url == "/" else next_url)
+    if _is_htmx(request):
+        return Response(status_code=401, headers={"HX-Redirect": login_url})
+    return RedirectResponse(login_url, status_code=303)
 
 
-Renderer = Annotated[PageRenderer, Depends(_get_renderer)]
-CsrfCheck = Depends(_check_form_key)
+def _get_request_url(request: Request) -> str:
+    path = quote(request.scope["path"])
+    return f"{path}?{request.url.query}" if request.url.query else path
 
 
-def format_command(*arguments: str) -> str:
-    """Return an ``apply-ledger`` command line, quoted for a shell."""
-    return shlex.join(["apply-ledger", *arguments])
-
-
-def format_object_command(name: str, kind: str, identity: dict[str, object], url: str, branch: str) -> str:
-    """Return the ``history`` or ``blame`` command for an object."""
-    return format_command(name, kind, canonical_json_text(identity), "--url", url, "--branch", branch)
+def _is_htmx(request: Request) -> bool:
+    return request.headers.get("hx-request") == "true"

@@ -4,29 +4,42 @@ from __future__ import annotations
 
 from typing import Annotated, Literal
 
-from fastapi import APIRouter, Form, Request
-from fastapi import Query as Parameters
+from fastapi import APIRouter, Form, Query, Request
 from pydantic import BaseModel, SecretStr
 from starlette.responses import RedirectResponse, Response
 
 from ledger.app.context import Context
 from ledger.app.plans import Plans
 from ledger.app.reviews import ReviewFilter
+from ledger.app.tokens import Permission
 from ledger.core.errors import ApplyLedgerError
+from ledger.web.auth import (
+    CAN_OPERATE,
+    CAN_READ,
+    CSRF_CHECK,
+    check_permission,
+    get_authenticator,
+    get_caller,
+)
 from ledger.web.dashboard.commands import CommitForm, render_form
-from ledger.web.dashboard.rendering import CsrfCheck, PageRenderer, Query, Renderer
-from ledger.web.service import BindingId, RunIdPath, get_caller
+from ledger.web.dashboard.rendering import PageQuery, render
+from ledger.web.parameters import (
+    BindingId,
+    RunId,
+    SyncName,
+)
+from ledger.web.service import Service, WebService
 
-router = APIRouter()
+router = APIRouter(dependencies=[CAN_READ])
 
 _RUN = "/bindings/{binding_id}/runs/{run_id}"
 
 
-class ReviewQuery(ReviewFilter, Query):
+class ReviewQuery(ReviewFilter, PageQuery):
     """Filters of the list of changes."""
 
 
-Filters = Annotated[ReviewQuery, Parameters()]
+Filters = Annotated[ReviewQuery, Query()]
 
 
 class DecisionForm(BaseModel):
@@ -36,28 +49,30 @@ class DecisionForm(BaseModel):
     expected_checksum: str
     reason: str = ""
     token: SecretStr | None = None
-    form_key: str = ""
 
 
 @router.get(_RUN + "/review")
 async def show_review(
-    request: Request, renderer: Renderer, binding_id: BindingId, run_id: RunIdPath, query: Filters
+    request: Request, service: Service, binding_id: BindingId, run_id: RunId, query: Filters
 ) -> Response:
     """Show the ledger's copy of a committed plan."""
-    return await _render_review(renderer, request, binding_id, run_id, query)
+    return await _render_review(service, request, binding_id, run_id, query)
 
 
-@router.post(_RUN + "/review", dependencies=[CsrfCheck])
+@router.post(_RUN + "/review", dependencies=[CSRF_CHECK])
 async def decide(
     request: Request,
-    renderer: Renderer,
+    service: Service,
     binding_id: BindingId,
-    run_id: RunIdPath,
+    run_id: RunId,
     form: Annotated[DecisionForm, Form()],
 ) -> Response:
     """Approve, reject or reopen the plan that the review showed."""
+    # Local mode has no login. Its form carries an approver's token, which the database checks.
+    if not get_authenticator(request).is_local:
+        check_permission(get_caller(request), Permission.APPROVE)
     try:
-        await renderer.service.approvals.decide(
+        await service.approvals.decide(
             form.decision,
             run_id,
             token=get_caller(request).secret or form.token,
@@ -66,13 +81,13 @@ async def decide(
             binding_id=binding_id,
         )
     except ApplyLedgerError as exc:
-        return await _render_review(renderer, request, binding_id, run_id, ReviewQuery(), form.reason, exc)
+        return await _render_review(service, request, binding_id, run_id, ReviewQuery(), form.reason, exc)
     path = request.url.path
     return RedirectResponse(path.removesuffix("/review") if form.decision == "approve" else path, status_code=303)
 
 
 async def _render_review(
-    renderer: PageRenderer,
+    service: WebService,
     request: Request,
     binding_id: int,
     run_id: str,
@@ -80,11 +95,10 @@ async def _render_review(
     reason: str = "",
     error: ApplyLedgerError | None = None,
 ) -> Response:
-    reader = renderer.service.reader
-    review = await renderer.service.reviews.get_stored(await reader.get_run_detail(binding_id, run_id), query)
+    reader = service.reader
+    review = await service.reviews.get_stored(await reader.get_run_detail(binding_id, run_id), query)
     commit = await reader.ledger.get_run_commit(binding_id, run_id)
     return render_form(
-        renderer,
         request,
         "review.html",
         title=f"Review {run_id}",
@@ -98,24 +112,21 @@ async def _render_review(
 
 
 @router.get("/plans")
-async def list_plans(request: Request, renderer: Renderer) -> Response:
+async def list_plans(request: Request, service: Service) -> Response:
     """Show the saved plans that are not committed."""
-    plans = await renderer.service.reviews.list_saved()
-    return renderer.render(request, "plans.html", title="Saved plans", current="/plans", plans=plans)
+    plans = await service.reviews.list_saved()
+    return render(request, "plans.html", title="Saved plans", current="/plans", plans=plans)
 
 
 @router.get("/plans/{source}/{run_id}")
-async def show_plan(
-    request: Request, renderer: Renderer, source: RunIdPath, run_id: RunIdPath, query: Filters
-) -> Response:
+async def show_plan(request: Request, service: Service, source: SyncName, run_id: RunId, query: Filters) -> Response:
     """Show a saved plan with the form that commits it. Once it is committed, show the ledger's copy instead."""
-    ledger = renderer.service.reader.ledger
+    ledger = service.reader.ledger
     for row in await ledger.list_bindings():
         if await ledger.get_run_commit(row.id, run_id):
             return RedirectResponse(f"/bindings/{row.id}/runs/{run_id}/review", status_code=303)
-    review = await renderer.service.reviews.get_saved(source, run_id, query)
+    review = await service.reviews.get_saved(source, run_id, query)
     return render_form(
-        renderer,
         request,
         "review.html",
         title=f"Review {run_id}",
@@ -127,10 +138,11 @@ async def show_plan(
     )
 
 
-@router.post(_RUN + "/revert", dependencies=[CsrfCheck])
-async def plan_revert(renderer: Renderer, binding_id: BindingId, run_id: RunIdPath) -> Response:
+@router.post(_RUN + "/revert", dependencies=[CAN_OPERATE, CSRF_CHECK])
+async def plan_revert(service: Service, binding_id: BindingId, run_id: RunId) -> Response:
     """Save the plan that undoes a run, and show its review. Nothing is written until it is committed."""
-    submitter, reader = renderer.service.require_submitter(), renderer.service.reader
+    submitter = service.require_submitter()
+    reader = service.reader
     row = await reader.get_binding_row(binding_id)
     submitter.get_destination(row.binding, run_id)  # An address that only the ledger has must not receive the token.
     plans = Plans(Context(submitter.context.settings, ledger=reader.ledger))

@@ -2,39 +2,52 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Annotated, Any, Literal, get_args
+from typing import Annotated, Any, Literal, NamedTuple, get_args
 
-from fastapi import APIRouter, Request
-from fastapi import Query as Parameters
+from fastapi import APIRouter, Query, Request
 from pydantic import AfterValidator, Field
 from starlette.responses import Response
 
-from ledger.app.queries.cursors import MAX_LENGTH, to_utc
-from ledger.app.queries.filters import OperationFilter, RunFilter
+from ledger.app.queries.cursors import to_utc
 from ledger.app.queries.models import OutcomeName
-from ledger.app.queries.run_models import RunStateName
+from ledger.app.queries.reader import OperationFilter, RunFilter
+from ledger.app.queries.runs import RunStateName, RunView, parse_findings
 from ledger.app.reviews import ReviewFilter
 from ledger.audit.history.timeline import format_policy
 from ledger.audit.model.records import try_parse_object
-from ledger.events.catalog import StoredEvent
+from ledger.core.errors import Finding
+from ledger.events.catalog import StoredEvent, Truncation
 from ledger.plan.canonical import object_key
 from ledger.plan.records import asserted_fields, get_removed_fields
-from ledger.web.api.runs import KindName, SourceName
-from ledger.web.dashboard import run_view
-from ledger.web.dashboard.rendering import Query, Renderer
-from ledger.web.service import BindingId, CurrentCaller, Ordinal, RunIdPath
+from ledger.web.auth import (
+    CAN_READ,
+    CurrentCaller,
+)
+from ledger.web.dashboard.rendering import PageQuery, render
+from ledger.web.parameters import (
+    BindingFilter,
+    BindingId,
+    Cursor,
+    KindName,
+    Ordinal,
+    RunId,
+    SourceName,
+)
+from ledger.web.service import Service
 
-router = APIRouter()
+router = APIRouter(dependencies=[CAN_READ])
 
 RUNS_PER_PAGE = 50
 OPERATIONS_PER_PAGE = 100
 MAX_CHANGES = 25
 MAX_COMMANDS = 20
 MAX_STEPS = 20
+MAX_FINDINGS = 100
 
 OutcomeFilter = Literal[OutcomeName, "but_skipped", "had_failed", "had_unknown"]
-Cursor = Annotated[str | None, Field(max_length=MAX_LENGTH)]
 
 
 def _assume_utc(value: datetime) -> datetime:
@@ -44,7 +57,7 @@ def _assume_utc(value: datetime) -> datetime:
 FormTimestamp = Annotated[datetime, AfterValidator(_assume_utc)] | None
 
 
-class RunQuery(Query):
+class RunQuery(PageQuery):
     """The kind of command that was just submitted, for the confirmation notice."""
 
     submitted: Annotated[str | None, Field(max_length=20)] = None
@@ -53,7 +66,7 @@ class RunQuery(Query):
 class RunsQuery(RunQuery):
     """Filters of the run list."""
 
-    binding: Annotated[int | None, Field(ge=1, le=2**63 - 1)] = None
+    binding: BindingFilter = None
     state: RunStateName | None = None
     source: SourceName | None = None
     since: FormTimestamp = None
@@ -62,7 +75,7 @@ class RunsQuery(RunQuery):
     cursor: Cursor = None
 
 
-class OperationsQuery(Query):
+class OperationsQuery(PageQuery):
     """Filters of the operation list."""
 
     outcome: OutcomeFilter | None = None
@@ -83,12 +96,12 @@ class OperationsQuery(Query):
 
 
 @router.get("/runs")
-async def list_runs(request: Request, renderer: Renderer, query: Annotated[RunsQuery, Parameters()]) -> Response:
+async def list_runs(request: Request, service: Service, query: Annotated[RunsQuery, Query()]) -> Response:
     """Show runs, newest first."""
-    reader = renderer.service.reader
+    reader = service.reader
     run_filter = RunFilter(query.binding, query.source, query.state, query.since, query.until, query.text)
     filters = query.model_dump(exclude={"cursor", "submitted"})
-    return renderer.render(
+    return render(
         request,
         "runs.html",
         title="Runs",
@@ -105,22 +118,24 @@ async def list_runs(request: Request, renderer: Renderer, query: Annotated[RunsQ
 @router.get("/bindings/{binding_id}/runs/{run_id}")
 async def show_run(
     request: Request,
-    renderer: Renderer,
+    service: Service,
     caller: CurrentCaller,
     binding_id: BindingId,
-    run_id: RunIdPath,
-    query: Annotated[RunQuery, Parameters()],
+    run_id: RunId,
+    query: Annotated[RunQuery, Query()],
 ) -> Response:
     """Show a run with its errors, changes and timeline."""
-    reader = renderer.service.reader
+    reader = service.reader
     binding = await reader.get_head(binding_id)
     run = await reader.get_run_detail(binding_id, run_id, messages=caller.can_read_events)
-    steps = run.happened[::-1][:MAX_STEPS]
+    steps = run.timeline[::-1][:MAX_STEPS]
     latest_events, _ = await reader.list_latest_events(binding_id, until=run.position, limit=1)
     failed_operation = None
     if run.unsettled and run.plan_stored:
         failed_operation = await reader.get_operation(binding_id, run_id, run.unsettled[-1].ordinal)
-    return renderer.render(
+    # The parameter may come from an old link, so only a command that is still queued is confirmed.
+    is_queued = any(command.kind == query.submitted for command in run.queued_commands)
+    return render(
         request,
         "run.html",
         fragment="_run_progress.html",
@@ -129,40 +144,38 @@ async def show_run(
         run=run,
         binding=binding,
         failed_operation=failed_operation,
-        needs_new_plan=run_view.needs_new_plan(run),
-        refusal=run_view.parse_refusal(run.ending.body) if run.ending and run.state == "refused" else None,
-        max_findings=run_view.MAX_FINDINGS,
-        parts=run_view.build_progress_bar(run),
+        refusal=parse_refusal(run.ending.body) if run.ending and run.state == "refused" else None,
+        max_findings=MAX_FINDINGS,
+        parts=build_progress_bar(run),
         steps=steps,
         latest_event_at=latest_events[0].recorded_at if latest_events and run.running else None,
         writers=await reader.list_writers({(binding_id, step.writer_epoch) for step in steps if step.writer_epoch}),
         commands=await reader.list_run_commands(binding_id, run_id, limit=MAX_COMMANDS),
         max_commands=MAX_COMMANDS,
         policy=format_policy(run.commit.policy.model_dump()),
-        # The parameter may come from an old link, so confirm only a command that is still queued.
-        submitted=next((command.kind for command in run.queued_commands if command.kind == query.submitted), None),
-        review=await renderer.service.reviews.get_stored(run, ReviewFilter(category="write", limit=MAX_CHANGES)),
+        submitted=query.submitted if is_queued else None,
+        review=await service.reviews.get_stored(run, ReviewFilter(category="write", limit=MAX_CHANGES)),
     )
 
 
 @router.get("/bindings/{binding_id}/runs/{run_id}/operations")
 async def list_operations(
     request: Request,
-    renderer: Renderer,
+    service: Service,
     binding_id: BindingId,
-    run_id: RunIdPath,
-    query: Annotated[OperationsQuery, Parameters()],
+    run_id: RunId,
+    query: Annotated[OperationsQuery, Query()],
 ) -> Response:
     """Show the operations of a run in plan order."""
-    run = await renderer.service.reader.get_run_detail(binding_id, run_id)
-    return renderer.render(
+    run = await service.reader.get_run_detail(binding_id, run_id)
+    return render(
         request,
         "operations.html",
         title=f"Operations of {run_id}",
         current="/runs",
         run=run,
-        binding=await renderer.service.reader.get_head(binding_id),
-        operations=await renderer.service.reader.list_operations(
+        binding=await service.reader.get_head(binding_id),
+        operations=await service.reader.list_operations(
             binding_id, run_id, query.to_filter(), cursor=query.cursor, limit=OPERATIONS_PER_PAGE
         ),
         query=query,
@@ -173,14 +186,14 @@ async def list_operations(
 @router.get("/bindings/{binding_id}/runs/{run_id}/operations/{ordinal}")
 async def show_operation(
     request: Request,
-    renderer: Renderer,
+    service: Service,
     caller: CurrentCaller,
     binding_id: BindingId,
-    run_id: RunIdPath,
+    run_id: RunId,
     ordinal: Ordinal,
 ) -> Response:
     """Show an operation with its old and new values and its attempts."""
-    reader = renderer.service.reader
+    reader = service.reader
     operation = await reader.get_operation(binding_id, run_id, ordinal)
     messages = {}
     if caller.can_read_events:
@@ -194,7 +207,7 @@ async def show_operation(
         )
         messages = {event.position: _parse_attempt(event) for event in events}
     values = asserted_fields(try_parse_object(operation.line.encode()) or {})
-    return renderer.render(
+    return render(
         request,
         "operation.html",
         fragment="_operation_values.html",
@@ -203,7 +216,7 @@ async def show_operation(
         operation=operation,
         run_id=run_id,
         binding=await reader.get_head(binding_id),
-        changes=run_view.list_changes(values, operation.observed),
+        changes=list_changes(values, operation.observed),
         key=object_key(operation.kind, operation.identity).hex() if operation.kind and operation.identity else None,
         removed=[(item, get_removed_fields(item)) for item in operation.cascade],
         messages=messages,
@@ -214,3 +227,74 @@ def _parse_attempt(event: StoredEvent) -> dict[str, Any]:
     body = try_parse_object(event.body) or {}
     texts = {name: body[name] for name in ("message", "next_action") if isinstance(body.get(name), str)}
     return {**texts, "at": event.recorded_at}
+
+
+class Segment(NamedTuple):
+    """One outcome in the progress bar. ``start`` and ``width`` are in thousandths of the plan."""
+
+    name: str
+    operations: int | None
+    start: float
+    width: float
+
+
+def build_progress_bar(run: RunView) -> list[Segment]:
+    """Return one segment for each of the five outcome counts."""
+    segments, start = [], 0.0
+    for name in ("applied", "skipped", "failed", "unknown", "not_attempted"):
+        count = getattr(run, name)
+        width = 1000 * (count or 0) / run.planned if run.planned else 0.0
+        if count and name in ("failed", "unknown"):
+            width = max(width, 4.0)  # Keep a single failure in a large plan visible.
+        segments.append(Segment(name, count, round(start, 2), round(width, 2)))
+        start += width
+    return segments
+
+
+@dataclass(frozen=True, slots=True)
+class Refusal:
+    """The findings of a ``plan.refused`` event.
+
+    Attributes:
+        findings: The findings in the event.
+        omitted: The number of findings that did not fit.
+        detail_digest: The SHA-256 under which the full list is stored, if it was truncated.
+    """
+
+    findings: list[Finding]
+    omitted: int
+    detail_digest: str | None
+
+
+def parse_refusal(body: Mapping[str, Any]) -> Refusal:
+    """Parse the body of a ``plan.refused`` event, tolerating malformed content."""
+    findings = parse_findings(body)
+    try:
+        truncation = Truncation.model_validate(body.get("truncation"))
+    except ValueError:
+        return Refusal(findings, omitted=0, detail_digest=None)
+    return Refusal(findings, omitted=max(0, truncation.total - len(findings)), detail_digest=truncation.sha256)
+
+
+class Change(NamedTuple):
+    """One field of an operation. ``before`` is meaningful if ``known``, and ``value`` if ``asserted``."""
+
+    field: str
+    known: bool
+    before: Any
+    asserted: bool
+    value: Any
+
+    @property
+    def differs(self) -> bool:
+        """Whether the operation is known to change this field."""
+        return self.known and self.asserted and self.before != self.value
+
+
+def list_changes(asserted: Mapping[str, Any], observed: Mapping[str, Any]) -> list[Change]:
+    """Return the old and new value of every field, changed fields first."""
+    changes = [
+        Change(field, field in observed, observed.get(field), field in asserted, asserted.get(field))
+        for field in sorted({*asserted, *observed})
+    ]
+    return sorted(changes, key=lambda change: not change.differs)

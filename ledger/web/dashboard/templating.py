@@ -1,38 +1,100 @@
-"""The Jinja2 environment and its filters."""
+"""The Jinja2 environment, its filters, and the labels and colours of states."""
 
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Mapping
 from datetime import UTC, datetime
-from pathlib import Path
-from typing import Any
+from typing import Any, Literal, NamedTuple
 from urllib.parse import quote, urlencode
 
-from jinja2 import Environment, FileSystemLoader, StrictUndefined
+from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from ledger.core.errors import format_sentence
 from ledger.core.text import escape_text, shorten_text
-from ledger.web.dashboard.assets import Assets
-from ledger.web.dashboard.run_view import strip_next_action
-from ledger.web.dashboard.states import get_state
 
-FOLDER = Path(__file__).parent / "templates"
+Tone = Literal["good", "busy", "warn", "bad", "quiet"]
+
+
+class State(NamedTuple):
+    """The colour, label and tooltip of a state."""
+
+    tone: Tone
+    label: str
+    meaning: str
+
+
+STATES: Mapping[str, State] = {
+    # Runs
+    "open": State("busy", "open", "Waiting for a writer"),
+    "running": State("busy", "running", "A writer is applying the run"),
+    "stalled": State("warn", "stalled", "The run has started, but no writer holds the lease"),
+    "applied": State("good", "applied", "Applied successfully"),
+    "stopped": State("warn", "stopped", "Stopped between two operations; every outcome is known"),
+    "failed": State("bad", "failed", "An operation failed and is proven to have written nothing"),
+    "interrupted": State("bad", "interrupted", "Stopped at an operation that may have written"),
+    "refused": State("bad", "refused", "The plan was refused, and this attempt wrote nothing"),
+    "waiting": State("warn", "waiting for approval", "The plan is waiting for approval"),
+    "rejected": State("bad", "rejected", "An approver rejected the plan"),
+    "superseded": State("quiet", "superseded", "Another plan of the same source took its place"),
+    # Syncs
+    "in_sync": State("good", "in sync", "The last pass left nothing to apply"),
+    "syncing": State("busy", "syncing", "A run is queued or in progress"),
+    "conflicts": State("warn", "conflicts", "Another source owns a field and has a different value"),
+    "failing": State("bad", "failing", "The last pass or run did not succeed"),
+    "pending": State("quiet", "not synced yet", "No pass has succeeded yet, or since a plan was rejected or reopened"),
+    "warning": State("warn", "warning", "The last pass succeeded in planning, but had warnings"),
+    # Changes
+    "create": State("good", "create", "A new object"),
+    "update": State("busy", "update", "An object with changed fields"),
+    "delete": State("bad", "delete", "The object is removed from the destination"),
+    "conflict": State("warn", "conflict", "A value differs from that of its owner"),
+    "protected": State("warn", "protected", "The plan overwrites a protected value"),
+    "skip": State("quiet", "skipped", "Left out of the plan"),
+    "kept": State("quiet", "kept", "Not in the source. It stays at the destination."),
+    # Operations
+    "skipped": State("quiet", "skipped", "A delete that is recorded but not executed"),
+    "unknown": State("bad", "unknown", "The response was lost, so the operation may have written"),
+    "not_attempted": State("quiet", "not attempted", "No request was sent"),
+    "but_skipped": State("quiet", "all but skipped", "All operations except skipped deletes"),
+    "had_failed": State("bad", "had a failed attempt", "Includes operations that succeeded later"),
+    "had_unknown": State("bad", "had an unknown attempt", "Includes operations that succeeded later"),
+    # Destinations
+    "settled": State("good", "last run applied", "The last run was applied; the destination may have changed since"),
+    "queued": State("busy", "commands queued", "A writer is active and has commands to execute"),
+    "no_writer": State("warn", "no writer", "Commands are queued, but no writer holds the lease"),
+    "new": State("quiet", "new", "Nothing has been applied yet"),
+    # Verification
+    "intact": State("good", "intact", "The log is consistent with itself"),
+    "tampered": State("bad", "verification failed", "Events or plans were changed, removed or added"),
+    # Commands and leases
+    "done": State("quiet", "closed", "The command is finished; see the run for the result"),
+    "executing": State("busy", "executing", "A writer is executing the command"),
+    "live": State("good", "live", "A process holds the lease"),
+    "free": State("quiet", "free", "No process holds the lease"),
+}
+
+
+def get_state(name: str) -> State:
+    """Return the appearance of a state, with a neutral default for unknown names."""
+    return STATES.get(name) or State("quiet", name.replace("_", " "), "")
+
+
 PLACEHOLDER = "–"
 MAX_EXPANDED_LENGTH = 200_000
 """Maximum number of characters of an expanded value. The API returns longer values in full."""
 
 
-def create_environment(assets: Assets) -> Environment:
+def _create_environment() -> Environment:
     """Create an environment that escapes all output and treats undefined variables as errors."""
     environment = Environment(
-        loader=FileSystemLoader(FOLDER),
+        loader=PackageLoader("ledger.web.dashboard"),
         autoescape=True,
         undefined=StrictUndefined,
         trim_blocks=True,
         lstrip_blocks=True,
         auto_reload=False,
-        cache_size=200,
     )
     environment.tests["timestamp"] = is_timestamp
     environment.filters |= {
@@ -50,7 +112,7 @@ def create_environment(assets: Assets) -> Environment:
         "label": lambda name: get_state(name).label,
         "meaning": lambda name: get_state(name).meaning,
     }
-    environment.globals |= {"asset": assets.url, "href": href, "ago": format_age, "elapsed": get_elapsed}
+    environment.globals |= {"href": href, "format_command": format_command, "ago": format_age, "elapsed": get_elapsed}
     return environment
 
 
@@ -86,7 +148,9 @@ def format_iso(value: datetime | str) -> str:
 def format_datetime_input(value: datetime) -> str:
     """Format a timestamp in UTC for a ``datetime-local`` input, which holds at most milliseconds."""
     when = parse_timestamp(value).replace(tzinfo=None)
-    return when.isoformat(timespec="milliseconds" if when.microsecond else "seconds" if when.second else "minutes")
+    if when.microsecond:
+        return when.isoformat(timespec="milliseconds")
+    return when.isoformat(timespec="seconds" if when.second else "minutes")
 
 
 def get_elapsed(begin: datetime | str, end: datetime | str) -> float:
@@ -132,6 +196,18 @@ def format_value(value: Any) -> str:
     return value if isinstance(value, str) else escape_text(json.dumps(value, ensure_ascii=False))
 
 
+def format_command(*arguments: str) -> str:
+    """Return an ``apply-ledger`` command line, quoted for a shell."""
+    return shlex.join(["apply-ledger", *arguments])
+
+
+def strip_next_action(message: str, next_action: str | None) -> str:
+    """Remove the next action from a recorded message, because pages show it separately."""
+    if not next_action:
+        return message
+    return message.replace(f" {format_sentence(next_action)}", "", 1)
+
+
 def href(path: str, segments: Mapping[str, Any] | None = None, **query: Any) -> str:
     """Build a URL by filling the ``{placeholders}`` of ``path`` and appending the non-empty query parameters."""
     for key, value in (segments or {}).items():
@@ -142,3 +218,6 @@ def href(path: str, segments: Mapping[str, Any] | None = None, **query: Any) -> 
 
 def _format_parameter(value: Any) -> str:
     return format_iso(value) if isinstance(value, datetime) else str(value)
+
+
+ENVIRONMENT = _create_environment()

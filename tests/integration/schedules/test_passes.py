@@ -19,7 +19,7 @@ from ledger.app.reviews import Reviews
 from ledger.app.schedules import SyncStatus
 from ledger.app.settings import DestinationSettings
 from ledger.app.submit import Submitter
-from ledger.app.tokens import Role
+from ledger.app.tokens import Role, create_token
 from ledger.events.approval_policy import ApprovalRules
 from scripts.paths import ROOT
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
@@ -142,7 +142,7 @@ async def test_rejected_or_reopened_plan_is_pending_until_next_pass(site: Instal
     await site.sync()
     site.write("ab")
     run = str((await site.sync()).waiting_run)
-    token = SecretStr((await site.app.tokens.create("grace", Role.APPROVER)).text)
+    token = SecretStr((await create_token(site.app.context, "grace", Role.APPROVER)).text)
     await site.app.approvals.decide("reject", run, reason="in use", token=token)
     assert (await site.get_status()).state == "pending"
     status = await site.sync()

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from ledger.app.queries.run_models import Run
-from ledger.app.queries.runs import get_status
+from ledger.app.queries.runs import Run, get_status
 from ledger.events.commit import Policy
 
 RUN_ID = "20261130T0252-0dfbc44f"
@@ -14,7 +13,7 @@ _TIME = "2026-11-30T03:00:00.000000+00:00"
 
 def make_run(**changes: Any) -> Run:
     """Return a stopped run of three operations without a writer or open commands, with ``changes`` applied."""
-    lists = ("happened", "attempts", "open_commands", "findings", "unsettled")
+    lists = ("timeline", "attempts", "open_commands", "findings", "unsettled")
     counts = ("skipped", "failed", "unknown", "skipped_delete_count", "overlaps_total", "unrecognised_events")
     fields: dict[str, Any] = {
         **dict.fromkeys(Run.model_fields),

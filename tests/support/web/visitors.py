@@ -12,9 +12,8 @@ from typing import Any
 import httpx
 
 from ledger.app.tokens import Role
-from tests.support.web.api import Served
+from tests.support.web.api import ORIGIN, Served
 
-ORIGIN = "http://api.example"
 _HIDDEN = re.compile(r'<input type="hidden" name="([^"]+)" value="([^"]*)">')
 
 

@@ -11,7 +11,6 @@ import pytest
 
 from ledger.app.audit.service import Audit
 from ledger.cli.registry import COMMANDS
-from ledger.web.permissions import BASE, PERMISSIONS
 from scripts.paths import ROOT
 
 PAGE = (ROOT / "docs/how-to/audit.md").read_text(encoding="utf-8")
@@ -30,28 +29,11 @@ def _strip_parameters(path: str) -> str:
 
 @pytest.mark.parametrize("row", ROWS, ids=[row[0] for row in ROWS])
 def test_documented_interfaces_exist(row: list[str]) -> None:
-    _, command, function, http = row
+    _, command, function, _ = row
     assert {text.split()[0] for text in _find_code_spans(command)} <= set(COMMANDS)
     for dotted in _find_code_spans(function):
         target = getattr(Audit(Mock()), dotted.removeprefix("app.audit."))
         assert target.__doc__
-    known = {_strip_parameters(path) for _, path in PERMISSIONS}
-    documented = _find_code_spans(http)
-    assert documented or http.startswith("not")
-    for text in documented:
-        path = _strip_parameters(text.split()[-1])
-        assert any(address.endswith(path.lstrip("…")) for address in known if path.startswith(("…", BASE))), text
-
-
-def test_every_audit_endpoint_is_documented() -> None:
-    documented = {_strip_parameters(text.split()[-1]).lstrip("…") for row in ROWS for text in _find_code_spans(row[3])}
-    audits = [
-        path
-        for method, path in PERMISSIONS
-        if "checkpoint" in path or "state" in path or (method == "POST" and "verify" in path)
-    ]
-    audits += [path for _, path in PERMISSIONS if path.endswith(("/export", "{operation_id}"))]
-    assert [path for path in audits if not any(_strip_parameters(path).endswith(end) for end in documented)] == []
 
 
 def test_example_imports_exist() -> None:

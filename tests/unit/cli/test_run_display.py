@@ -19,7 +19,7 @@ def _render(capsys: pytest.CaptureFixture[str], **changes: Any) -> list[str]:
 
 def _step(position: int, what: str, **texts: str) -> dict[str, Any]:
     empty = dict.fromkeys(("by", "reason", "policy", "detail"))
-    return {"position": position, "what": what, "at": "2026-11-30T02:52:00.123456+00:00", **empty, **texts}
+    return {"position": position, "name": what, "at": "2026-11-30T02:52:00.123456+00:00", **empty, **texts}
 
 
 def _operation(ordinal: int, *outcomes: str) -> dict[str, Any]:
@@ -58,7 +58,7 @@ def test_g05_abandoned_operation_is_shown_as_possibly_written(
 
 
 def test_running_run_shows_rate_and_remaining_time(capsys: pytest.CaptureFixture[str]) -> None:
-    progress = {"operations_per_second": 84.6, "seconds_to_go": 1200}
+    progress = {"operations_per_second": 84.6, "remaining_seconds": 1200}
     output = " ".join(_render(capsys, state="open", running=True, writer=WRITER, progress=progress))
     assert "since 2026-11-30T02:52:00Z · 85/s, about 1,200 s to go" in output
 
@@ -78,9 +78,9 @@ def test_executing_command_is_not_listed_as_waiting(capsys: pytest.CaptureFixtur
 
 
 def test_timeline_shows_latest_entries_in_order(capsys: pytest.CaptureFixture[str]) -> None:
-    steps = [_step(number, "resumed", by="ana", detail="from operation 3 on") for number in range(MAX_ITEMS + 2)]
-    steps.append(_step(2000, "stopped", by="jo\x1b[2J", reason="freeze"))
-    output = [line for line in _render(capsys, happened=steps) if "event" in line and "2026" in line]
+    steps = [_step(number, "resumed", actor="ana", detail="from operation 3 on") for number in range(MAX_ITEMS + 2)]
+    steps.append(_step(2000, "stopped", actor="jo\x1b[2J", reason="freeze"))
+    output = [line for line in _render(capsys, timeline=steps) if "event" in line and "2026" in line]
     assert len(output) == MAX_ITEMS
     assert output[0].endswith("event     3  from operation 3 on, by ana")
     assert output[-1] == "  stopped      2026-11-30T02:52:00Z  event 2,000  by jo\\u001b[2J: freeze"

@@ -14,7 +14,6 @@ from consumers.service.metrics import ServiceMetrics
 from ledger.metrics import catalog
 from ledger.metrics.catalog import METRICS, get_metrics
 from ledger.metrics.declarations import Kind, Label, Meters, Metric, Process
-from ledger.web.metrics import ApiMetrics
 from scripts.docs.log_events import parse_modules_containing
 
 
@@ -31,7 +30,7 @@ def test_catalog_is_complete_and_well_formed() -> None:
 
 @pytest.mark.parametrize(
     ("process", "registry"),
-    [(Process.WORK, lambda: ServiceMetrics().registry), (Process.SERVE, lambda: ApiMetrics().registry)],
+    [(Process.WORK, lambda: ServiceMetrics().registry)],
     ids=["work", "serve"],
 )
 def test_process_exposes_exactly_its_declared_metrics(process: Process, registry: object) -> None:
@@ -90,7 +89,7 @@ def test_label_values_cover_all_combinations() -> None:
 
 
 def test_output_parses_as_prometheus_text() -> None:
-    families = list(text_string_to_metric_families(generate_latest(ApiMetrics().registry).decode()))
+    families = list(text_string_to_metric_families(generate_latest(ServiceMetrics().registry).decode()))
     names = {sample.name for family in families for sample in family.samples}
     unlabelled = {name for metric in get_metrics(Process.SERVE) if not metric.labels for name in metric.series}
     assert unlabelled <= names

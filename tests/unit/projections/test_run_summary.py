@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.app.queries.run_models import SummaryView
+from ledger.app.queries.runs import SummaryView
 from ledger.projections.run_lines import RUN_LINE_FOLD, RunLine
 from tests.support.ledgers.events import RUN, EventLog, operation_id
 from tests.support.ledgers.run_summary import SUMMARY_KEYS, RunSummary, fold_run

@@ -57,32 +57,11 @@
     }
   };
 
-  // Refresh the live fragment on each streamed event and periodically, but only while the tab is visible.
-  const MIN_REFRESH_INTERVAL = 700;
-  let lastRefresh = 0;
-  let timer = null;
+  // Poll for the live fragment, but only while the tab is visible.
+  const REFRESH_INTERVAL = 2000;
   const refresh = () => {
-    if (document.hidden || timer !== null) return;
-    timer = setTimeout(() => {
-      timer = null;
-      lastRefresh = Date.now();
-      document.body.dispatchEvent(new CustomEvent("ledger-moved"));
-    }, Math.max(0, MIN_REFRESH_INTERVAL - (Date.now() - lastRefresh)));
+    if (!document.hidden) document.body.dispatchEvent(new CustomEvent("refresh"));
   };
-  let stream = null;
-  const syncStream = () => {
-    const live = document.querySelector("[data-live]");
-    if (live === null || document.hidden) {
-      stream?.close(); // Browsers limit connections per host across all tabs.
-      stream = null;
-      return;
-    }
-    if (stream === null && live.dataset.stream) {
-      stream = new EventSource(live.dataset.stream);
-      for (const kind of live.dataset.kinds.split(" ")) stream.addEventListener(kind, refresh);
-    }
-  };
-  setInterval(refresh, 3000);
 
   // Announce an update to screen readers.
   const announce = (message) => {
@@ -114,13 +93,9 @@
     announce(document.querySelector("[data-announce]")?.dataset.announce ?? "");
     for (const details of findDetails("details:not([open])")) details.open = opened.has(getSummary(details));
     updateAges();
-    syncStream();
     document.dispatchEvent(new CustomEvent("drawn"));
   });
-  document.addEventListener("visibilitychange", () => {
-    syncStream();
-    if (document.querySelector("[data-live]")) refresh();
-  });
+  document.addEventListener("visibilitychange", refresh);
 
   // A link from another site arrives without the SameSite=Strict cookie. A same-origin request includes it.
   const restoreSession = async () => {
@@ -138,7 +113,7 @@
     for (const button of document.querySelectorAll("[data-reload]")) button.addEventListener("click", () => location.reload());
     updateAges();
     setInterval(updateAges, 15000);
-    syncStream();
+    setInterval(refresh, REFRESH_INTERVAL);
     restoreSession();
   });
 })();

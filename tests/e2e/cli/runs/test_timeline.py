@@ -46,14 +46,14 @@ def test_g03_run_shows_actors_timeline_and_attempts(cli: CommandLine, here: InPr
     document = json.loads(here.run("runs", "show", run, "--output", "json").stdout)
     assert (document["actor"], document["reason"]) == ("jo", "CHG-1007")
     assert document["committed_at"].endswith("+00:00")
-    assert [step["what"] for step in document["happened"]] == [
+    assert [step["name"] for step in document["timeline"]] == [
         "committed",
         "started",
         "interrupted",
         "resumed",
         "applied",
     ]
-    assert [step["by"] for step in document["happened"]] == ["jo", None, None, "ana", None]
+    assert [step["actor"] for step in document["timeline"]] == ["jo", None, None, "ana", None]
     assert [attempt["outcome"] for attempt in document["attempts"][0]["attempts"]] == ["unknown", "applied"]
     log = here.run("replay", "--run", run, "--output", "ndjson").stdout.splitlines()[1:]
     assert document["events"] == len(log)

@@ -1,0 +1,84 @@
+"""The types of path and query parameters, and the check for repeated ones."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Annotated
+
+from fastapi import Path, Request
+from pydantic import BaseModel, ConfigDict, Field
+
+from ledger.app.queries.cursors import MAX_LENGTH
+from ledger.app.tokens import redact_tokens
+from ledger.core.errors import UsageError
+
+MAX_BIGINT = 2**63 - 1
+MAX_PAGE_SIZE = 500
+MAX_IDENTITY_LENGTH = 16_384
+"""Maximum length of an identity in a URL. An object with a longer one can be addressed by its key."""
+
+_NAME = r"^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$"
+
+BindingId = Annotated[int, Path(ge=1, le=MAX_BIGINT, description="An ID from GET /api/v1/bindings.", examples=[1])]
+RunId = Annotated[str, Path(pattern=_NAME, examples=["20261129T1900-0a1b2c3d"])]
+SyncName = Annotated[str, Path(pattern=_NAME, examples=["netbox"])]
+Ordinal = Annotated[int, Path(ge=0, le=MAX_BIGINT, description="The zero-based index in the plan.", examples=[0])]
+EventPosition = Annotated[int, Path(ge=1, le=MAX_BIGINT, examples=[1])]
+ObjectKey = Annotated[
+    str,
+    Path(
+        pattern=r"^[A-Za-z0-9][A-Za-z0-9_-]{0,127}$",
+        description="A node ID, or the SHA-256 digest of the canonical JSON of [kind, identity]. A digest selects the"
+        " node that last had this identity.",
+    ),
+]
+
+BindingFilter = Annotated[int | None, Field(ge=1, le=MAX_BIGINT, description="Only this destination.")]
+SourceName = Annotated[str, Field(pattern=_NAME, examples=["netbox"])]
+KindName = Annotated[str, Field(pattern=r"^[A-Za-z0-9_]{1,128}$", examples=["DcimDevice"])]
+Cursor = Annotated[str | None, Field(max_length=MAX_LENGTH, description="`next` from the previous page.")]
+
+
+class ApiQuery(BaseModel):
+    """Base class of the API's query parameters. An unknown one is rejected, so a misspelt filter is noticed."""
+
+    model_config = ConfigDict(extra="forbid")
+
+
+class Pagination(ApiQuery):
+    """The parameters that select one page of a list."""
+
+    cursor: Cursor = None
+    limit: int = Field(default=50, ge=1, le=MAX_PAGE_SIZE, description="The maximum number of items.")
+
+
+async def reject_repeated_input(request: Request) -> None:
+    """Raise ``UsageError`` if a query parameter, form field or JSON key occurs twice.
+
+    Parsers disagree on which value wins, so a proxy or a reviewer could see another checksum than this server (G1).
+    """
+    _reject_repeated_names(request.query_params.multi_items())
+    if request.method != "POST":
+        return
+    content_type = request.headers.get("content-type", "").lower()
+    if "form" in content_type:
+        form = await request.form()
+        _reject_repeated_names(form.multi_items())
+    elif "json" in content_type:
+        reject_repeated_keys(await request.body())
+
+
+def reject_repeated_keys(document: bytes | str) -> None:
+    """Raise ``UsageError`` if any JSON object repeats a key. Syntax errors are left to the caller."""
+    with suppress(ValueError, RecursionError):
+        json.loads(document, object_pairs_hook=_reject_repeated_names)
+
+
+def _reject_repeated_names(pairs: Iterable[tuple[str, object]]) -> None:
+    for name, count in Counter(name for name, _ in pairs).items():
+        if count > 1:
+            safe_name = redact_tokens(name)[:64]
+            raise UsageError(f"The request has {count} values for '{safe_name}'.", next_action="send only one")

@@ -1,0 +1,63 @@
+"""Takes screenshots of the dashboard's pages: ``python -m tests.web.screenshots --to FOLDER [NAME ...]``."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+from collections.abc import Sequence
+from pathlib import Path
+
+from playwright.async_api import Page
+
+from ledger.app.context import Context
+from ledger.app.settings import Settings
+from ledger.app.submit import Submitter
+from ledger.app.tokens import Role
+from tests.support.servers.postgres import PostgresServer
+from tests.support.web.api import listening, served
+from tests.web.browser import NARROW, SCHEMES, WIDE, chromium, open_window
+from tests.web.conftest import copy_database
+from tests.web.pages import PAGES
+
+
+async def take_screenshots(dsns: dict[str, str], names: Sequence[str], folder: Path) -> None:
+    """Save each named page as an operator sees it."""
+    submitter = Submitter(Context(Settings()), remote=True)  # Makes the pages offer commands. None is sent.
+    async with (
+        served(dsns, submitter=submitter) as site,
+        listening(site) as origin,
+        chromium() as browser,
+        open_window(browser, origin) as window,
+    ):
+        await window.log_in(site.tokens[Role.OPERATOR], "/runs")
+        for name in names:
+            await window.open(PAGES[name])
+            await _capture(window.page, folder, name)
+
+
+async def _capture(page: Page, folder: Path, name: str) -> None:
+    for size, (width, height) in {"wide": WIDE, "narrow": NARROW}.items():
+        await page.set_viewport_size({"width": width, "height": height})
+        for scheme in SCHEMES:
+            await page.emulate_media(color_scheme=scheme)
+            await page.screenshot(path=folder / f"{name}-{size}-{scheme}.png", full_page=True)
+
+
+def main() -> None:
+    """Record the scenario in a temporary database, and take the screenshots."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--to", type=Path, required=True, help="folder for the pictures")
+    parser.add_argument("names", nargs="*", default=list(PAGES), help="pages; default: all")
+    arguments = parser.parse_args()
+    arguments.to.mkdir(parents=True, exist_ok=True)
+    server = PostgresServer.start("18")
+    try:
+        with copy_database(server) as dsns:
+            asyncio.run(take_screenshots(dsns, arguments.names, arguments.to))
+    finally:
+        server.stop()
+    print(f"Saved {len(arguments.names)} pages in {arguments.to}")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,99 @@
+"""The dashboard in Chromium: accessibility, layout, scripts and the keyboard."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+
+import pytest
+import pytest_asyncio
+from playwright.async_api import expect
+
+from ledger.app.tokens import Role
+from tests.support.ledgers.recorded_runs import make_plan
+from tests.support.web.api import listening
+from tests.web.browser import NARROW, TIMEOUT, WIDE, MonitoredPage, chromium, open_window
+from tests.web.conftest import SHARED_LOOP, WritableSite
+from tests.web.pages import PAGES
+
+pytestmark = [pytest.mark.browser, SHARED_LOOP]
+expect.set_options(timeout=TIMEOUT)
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="session")
+async def window(writable: WritableSite) -> AsyncIterator[MonitoredPage]:
+    """Open one window, and log in as an operator by keyboard."""
+    async with listening(writable.server) as origin, chromium() as browser, open_window(browser, origin) as opened:
+        await opened.log_in(writable.server.tokens[Role.OPERATOR], "/runs")
+        yield opened
+
+
+@pytest.mark.parametrize("name", ["home", "run-failed", "review", "resume", "object", "verification"])
+async def test_page_is_accessible_and_runs_no_recorded_script(window: MonitoredPage, name: str) -> None:
+    page = window.page
+    await window.open(PAGES[name])
+    await page.emulate_media(color_scheme="light")
+    await window.require_accessible()
+    await page.emulate_media(color_scheme="dark")
+    await window.require_accessible(contrast_only=True)
+    await page.set_viewport_size({"width": NARROW[0], "height": NARROW[1]})
+    await window.require_no_sideways_scroll()
+    await page.set_viewport_size({"width": WIDE[0], "height": WIDE[1]})
+    assert await page.evaluate("window.ran") is None
+    await window.require_clean()
+
+
+@pytest.mark.rules("G5")
+async def test_run_is_followed_and_resumed_by_keyboard(window: MonitoredPage, writable: WritableSite) -> None:
+    page, recording, plan = window.page, writable.recording, make_plan("run-watched")
+    await recording.commit(plan)
+    await window.open("/bindings/1/runs/run-watched")
+    await page.get_by_text("Timeline and technical details").click()
+    await window.tab_to("Stop…")
+
+    # The page updates without a reload, and keeps the focus and the expanded details.
+    await recording.started(plan)
+    await expect(page.locator(".chip").first).to_have_text("running")
+    await expect(page.get_by_role("link", name="Stop…")).to_be_focused()
+    await expect(page.get_by_role("heading", name="Timeline")).to_be_visible()
+
+    await recording.outcome(plan, 0, "unknown")
+    await recording.ended(plan, "run.interrupted")
+    await expect(page.locator(".chip").first).to_have_text("interrupted")
+    await expect(page.locator("main")).to_contain_text("the write may have happened")
+
+    await window.tab_to("Resume…")
+    await page.keyboard.press("Enter")
+    await expect(page).to_have_title("Resume run-watched · apply-ledger")
+    await window.tab_to("Reason")
+    await page.keyboard.type("it was not written")
+    await window.tab_to("Resume this run")
+    await page.keyboard.press("Enter")
+    await expect(page.locator("main")).to_contain_text("The resume command is queued")
+    [command] = await writable.list_commands("run-watched", "resume")
+    assert command.body["reason"] == "it was not written"
+    await window.require_clean()
+
+
+async def test_failed_refresh_keeps_the_page_and_marks_it_stale(window: MonitoredPage) -> None:
+    page = window.page
+    await window.open(PAGES["run-waits"])
+    await page.route("**/runs/run-waits", lambda route: route.fulfill(status=503, body="down"))
+    await expect(page.get_by_text("these figures may be out of date")).to_be_visible()
+    await expect(page.locator("h1")).to_have_text("Run run-waits")
+    await page.unroute_all()
+    await expect(page.get_by_text("these figures may be out of date")).to_be_hidden()
+
+
+async def test_shortcuts_work_until_they_are_disabled(window: MonitoredPage) -> None:
+    page = window.page
+    await window.open("/runs")
+    rows = page.locator("main tbody tr")
+    for key, row in (("j", 0), ("j", 1), ("k", 0)):
+        await page.keyboard.press(key)
+        await expect(rows.nth(row).locator("a[href]").first).to_be_focused()
+
+    await page.keyboard.press("?")
+    await page.get_by_role("dialog", name="Keyboard shortcuts").get_by_role("checkbox").uncheck()
+    await window.open("/runs")
+    await page.keyboard.press("j")
+    await expect(rows.first.locator("a[href]").first).not_to_be_focused()

@@ -1,0 +1,203 @@
+"""Commit, resume and stop, through the API and the dashboard's forms."""
+
+from __future__ import annotations
+
+import re
+from typing import Any, NoReturn
+from urllib.parse import urlencode
+
+import pytest
+from starlette.types import Message
+
+from ledger.app.queries.reader import LedgerReader
+from ledger.app.tokens import Role
+from ledger.core.errors import UnavailableError
+from ledger.events.commit import Policy
+from ledger.store.ledger import ApiLedger
+from tests.support.ledgers.audit_scenario import tag
+from tests.support.ledgers.recorded_runs import make_plan
+from tests.support.plans.committed import save
+from tests.support.web.api import BASE
+from tests.support.web.visitors import hidden_fields, visitor
+from tests.web.conftest import SHARED_LOOP, WritableSite
+
+pytestmark = SHARED_LOOP
+
+
+async def _save_plan(site: WritableSite, run_id: str) -> dict[str, str]:
+    """Save a plan in the server's folder, and return the fields that commit it."""
+    save(site.server.service.settings.cache_dir, run_id, [tag(run_id)])
+    async with site.server.client() as client:
+        review = (await client.get(f"{BASE}/plans/sync/{run_id}")).json()
+    return {"run": f"sync/{run_id}", "expected_checksum": review["plan_checksum"]}
+
+
+@pytest.mark.rules("G1", "G7")
+async def test_reviewed_plan_is_committed_once(writable: WritableSite) -> None:
+    body = await _save_plan(writable, "run-api")
+    trace = f"00-{'a' * 32}-{'b' * 16}-01"
+    async with writable.server.client() as client:
+        other = await client.post(f"{BASE}/commits", json=body | {"expected_checksum": "0" * 64})
+        first = await client.post(f"{BASE}/commits", json=body, headers={"traceparent": trace})
+        again = await client.post(f"{BASE}/commits", json=body)
+        run = (await client.get(first.headers["location"])).json()
+    [finding] = other.json()["findings"]
+    assert other.status_code == 409
+    assert all(finding[part] for part in ("checked", "expected", "found"))
+    assert (first.status_code, first.json()["first"], again.json()["first"]) == (202, True, False)
+    assert (run["commit"]["traceparent"], run["commit"]["authenticated"]) == (trace, True)
+    [command] = await writable.list_commands("run-api", "commit")
+    assert command.body["actor"].startswith("the operator (token ")
+
+
+@pytest.mark.rules("G1")
+async def test_commit_with_two_checksums_is_rejected(writable: WritableSite) -> None:
+    fields = await _save_plan(writable, "run-twice")
+    pairs = [("expected_checksum", "0" * 64), *fields.items()]
+    document = "{" + ",".join(f'"{name}":"{value}"' for name, value in pairs) + "}"
+    async with writable.server.client() as client, visitor(writable.server, Role.OPERATOR) as user:
+        as_json = await client.post(f"{BASE}/commits", content=document, headers={"Content-Type": "application/json"})
+        form = urlencode([*pairs, *(await user.form("/workers")).items()])
+        headers = {"Content-Type": "application/x-www-form-urlencoded"}
+        as_form = await user.client.post("/commit", content=form, headers=headers)
+    assert (as_json.status_code, as_form.status_code) == (422, 422)
+    assert await writable.list_commands("run-twice", "commit") == []
+
+
+@pytest.mark.rules("G7")
+async def test_idempotency_key_identifies_one_command(writable: WritableSite) -> None:
+    path = BASE + await writable.record_interrupted_run("run-keyed") + "/resume"
+    headers = {"Idempotency-Key": "a"}
+    async with writable.server.client() as client:
+        first = (await client.post(path, json={"reason": "one"}, headers=headers)).json()
+        again = (await client.post(path, json={"reason": "one"}, headers=headers)).json()
+        other = await client.post(path, json={"reason": "two"}, headers=headers)
+    assert (again["first"], again["command_id"]) == (False, first["command_id"])
+    assert other.status_code == 409
+    assert len(await writable.list_commands("run-keyed", "resume")) == 1
+
+
+@pytest.mark.rules("G1")
+async def test_resume_defaults_to_the_policy_of_the_commit(writable: WritableSite) -> None:
+    plan = make_plan("run-careful")
+    await writable.recording.commit(plan, policy=Policy(on_crash="stop", allow_stale=True))
+    await writable.recording.refused(plan)
+    path = "/bindings/1/runs/run-careful/resume"
+    async with writable.server.client() as client, visitor(writable.server, Role.OPERATOR) as user:
+        preselected = dict(re.findall(r'name="(\w+)" value="(\w+)" checked', (await user.get(path)).text))
+        await client.post(BASE + path, json={"policy": {"on_unknown": "converge"}})
+    assert preselected == {"on_unknown": "stop", "on_crash": "stop", "allow_stale": "yes"}
+    [command] = await writable.list_commands("run-careful", "resume")
+    assert Policy(**command.body["policy"]) == Policy(on_unknown="converge", on_crash="stop", allow_stale=True)
+
+
+@pytest.mark.parametrize(
+    ("path", "body", "status"),
+    [
+        ("/bindings/1/runs/run-create/resume", {}, 409),
+        ("/bindings/1/runs/run-create/stop", {}, 409),
+        ("/bindings/1/runs/run-waits/resume", {}, 409),
+        ("/bindings/2/runs/run-lost/resume", {}, 409),
+        ("/bindings/1/runs/missing/stop", {}, 409),
+        ("/bindings/9/runs/run-doubt/resume", {}, 404),
+        ("/bindings/1/runs/run-doubt/resume", {"policy": {"on_unknown": "guess"}}, 422),
+        ("/bindings/1/runs/run-doubt/resume", {"reason": "☃" * 30_000}, 409),
+        ("/commits", {"run": "../run", "expected_checksum": "0" * 64}, 422),
+        ("/commits", {"run": "sync/missing", "expected_checksum": "0" * 64}, 404),
+    ],
+)
+async def test_impossible_command_is_rejected(
+    writable: WritableSite, path: str, body: dict[str, Any], status: int
+) -> None:
+    async with writable.server.client() as client:
+        response = await client.post(BASE + path, json=body)
+    assert response.status_code == status, response.text
+    assert str(writable.server.service.settings.cache_dir) not in response.text
+
+
+@pytest.mark.rules("G12")
+async def test_token_in_a_reason_is_neither_stored_nor_shown(writable: WritableSite) -> None:
+    path = await writable.record_queued_run("run-leak") + "/stop"
+    token = writable.server.tokens[Role.READER]
+    async with visitor(writable.server, Role.OPERATOR) as user:
+        response = await user.send(path, await user.form(path) | {"reason": f"use {token}"})
+    assert (response.status_code, token in response.text) == (422, False)
+    assert await writable.list_commands("run-leak", "stop") == []
+
+
+@pytest.mark.rules("G7", "G11")
+async def test_commit_form_keeps_its_values_after_an_error_and_commits_once(writable: WritableSite) -> None:
+    await _save_plan(writable, "run-form")
+    async with visitor(writable.server, Role.OPERATOR) as user:
+        form = await user.form("/plans/sync/run-form") | {"reason": "CHG-1", "allow_stale": "yes"}
+        for checksum, status in (("nonsense", 422), ("0" * 64, 409)):
+            rejected = await user.send("/commit", form | {"expected_checksum": checksum})
+            assert (rejected.status_code, "CHG-1" in rejected.text) == (status, True)
+        for _ in range(2):
+            accepted = await user.send("/commit", form)
+        assert "The plan is committed" in (await user.get(accepted.headers["location"])).text
+    [command] = await writable.list_commands("run-form", "commit")
+    assert (command.body["reason"], command.body["policy"]["allow_stale"]) == ("CHG-1", True)
+
+
+@pytest.mark.rules("G7")
+async def test_form_can_be_sent_again_after_a_lost_response(
+    writable: WritableSite, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = await writable.record_interrupted_run("run-retried") + "/resume"
+    submit_resume = ApiLedger.submit_resume
+
+    async def fail(*_: Any, **__: Any) -> NoReturn:
+        raise UnavailableError("The database is down.", next_action="start it")
+
+    async def store_and_fail(*arguments: Any, **options: Any) -> NoReturn:
+        await submit_resume(*arguments, **options)
+        await fail()
+
+    async with visitor(writable.server, Role.OPERATOR) as user:
+        form = await user.form(path)
+        with monkeypatch.context() as outage:
+            outage.setattr(ApiLedger, "submit_resume", store_and_fail)
+            outage.setattr(LedgerReader, "get_run_detail", fail)
+            lost = await user.send(path, form)
+        assert (lost.status_code, hidden_fields(lost.text)) == (503, form)
+        assert "may have been stored" in lost.text
+        assert (await user.send(path, form)).status_code == 303
+
+        changed = await user.send(path, form | {"reason": "another command"})
+        assert changed.status_code == 409
+        assert hidden_fields(changed.text)["command_key"] != form["command_key"]
+    assert len(await writable.list_commands("run-retried", "resume")) == 1
+
+
+async def test_form_that_is_cut_off_is_not_executed(writable: WritableSite) -> None:
+    path = await writable.record_queued_run("run-cut-off") + "/stop"
+    async with visitor(writable.server, Role.OPERATOR) as user:
+        body = urlencode(await user.form(path) | {"reason": "the first half"}).encode()
+        request = user.client.build_request("POST", path, data={"any": "form"})
+    headers = [(name.lower(), value) for name, value in request.headers.raw if name.lower() != b"content-length"]
+    scope = {"type": "http", "method": "POST", "scheme": "http", "path": path, "query_string": b"", "headers": headers}
+
+    async def post(last_message: Message) -> None:
+        messages = iter([{"type": "http.request", "body": body, "more_body": True}])
+
+        async def receive() -> Message:
+            return next(messages, last_message)
+
+        async def send(_: Message) -> None:
+            pass
+
+        await writable.server.app(dict(scope), receive, send)
+
+    await post({"type": "http.disconnect"})
+    assert await writable.list_commands("run-cut-off", "stop") == []
+    await post({"type": "http.request", "body": b""})
+    assert len(await writable.list_commands("run-cut-off", "stop")) == 1
+
+
+async def test_form_from_another_session_or_site_is_rejected(writable: WritableSite) -> None:
+    path = await writable.record_queued_run("run-forged") + "/stop"
+    async with visitor(writable.server, Role.OPERATOR) as user, visitor(writable.server, Role.OPERATOR) as other:
+        assert (await user.send(path, await other.form(path))).status_code == 403
+        assert (await user.send(path, await user.form(path), origin="https://evil.example")).status_code == 403
+    assert await writable.list_commands("run-forged", "stop") == []

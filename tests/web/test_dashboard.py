@@ -1,0 +1,165 @@
+"""What the dashboard's pages tell their readers."""
+
+from __future__ import annotations
+
+import html
+import re
+import unicodedata
+from datetime import UTC, datetime
+
+import pytest
+
+from ledger.app.tokens import Role
+from ledger.core.errors import Finding, Remedy
+from ledger.events.catalog import PlanRefused
+from ledger.web.dashboard.templating import format_datetime_input, format_duration
+from tests.support.ledgers.recorded_runs import make_plan
+from tests.support.ledgers.store import connection_to
+from tests.support.servers.postgres import PostgresServer
+from tests.support.web.api import BASE, Served, served
+from tests.support.web.visitors import visitor
+from tests.web.conftest import SHARED_LOOP, WritableSite, copy_database
+from tests.web.pages import PAGES
+from tests.web.scenario import OBJECT_PAGES, PICTURE, SCRIPT
+
+pytestmark = SHARED_LOOP
+
+
+async def _read(site: Served, path: str, role: Role = Role.OPERATOR) -> str:
+    """Return the text of a page, without its markup."""
+    assert await site.service.reader.follower.wait_until_current(max_wait=60)
+    async with visitor(site, role) as user:
+        response = await user.get(path)
+    assert response.status_code == 200, response.text
+    return " ".join(html.unescape(re.sub(r"<[^>]+>", "", response.text)).split())
+
+
+async def test_every_page_escapes_recorded_text(writable: WritableSite) -> None:
+    async with visitor(writable.server, Role.OPERATOR) as user:
+        for path in PAGES.values():
+            response = await user.get(path)
+            assert response.status_code == 200, (path, response.text)
+            assert SCRIPT not in response.text, path
+            assert PICTURE not in response.text, path
+            categories = {unicodedata.category(character) for character in set(response.text) - {"\n"}}
+            assert categories.isdisjoint({"Cc", "Cf", "Zl", "Zp"}), path
+
+
+async def test_reader_gets_no_link_to_a_forbidden_page(site: Served) -> None:
+    async with visitor(site, Role.READER) as user:
+        for path in ("/", "/objects", "/refused", "/workers", "/verification", PAGES["run-failed"], PAGES["operation"]):
+            links = re.findall(r'href="(/[^"]*)"', (await user.get(path)).text)
+            assert links, path
+            assert [link for link in links if re.search(r"/events|/objects/|/resume|/stop", link)] == [], path
+
+
+async def test_reader_does_not_see_the_destinations_message(site: Served) -> None:
+    for path in ("/bindings/1/runs/run-doubt", "/bindings/1/runs/run-doubt/operations/0"):
+        assert "no answer" in await _read(site, path, Role.AUDITOR)
+        assert "no answer" not in await _read(site, path, Role.READER)
+
+
+@pytest.mark.rules("G3", "G5", "G11", "H16")
+@pytest.mark.parametrize(
+    ("path", "texts"),
+    [
+        ("/bindings/1/runs/run-doubt", ["Stopped at operation 0", "the write may have happened"]),
+        ("/bindings/1/runs/run-update", ["It is proven that nothing was written", "eve", "looked, it is safe"]),
+        ("/bindings/1/runs/run-refused", ["Refused before anything was written", "It failed.", "48 more"]),
+        ("/bindings/1/runs/run-update/operations/0", ["warm", "ReadTimeout"]),
+        (f"/bindings/1/objects/{OBJECT_PAGES['red']}", ["run-create", "first import", "resumed by eve"]),
+        ("/objects?kind=BuiltinTag&identity=red", ["red"]),
+        ("/refused", ["run-refused", "It failed.", "plan-commits"]),
+        ("/workers", ["worker-1"]),
+    ],
+)
+async def test_page_explains_what_was_recorded(site: Served, path: str, texts: list[str]) -> None:
+    page = await _read(site, path)
+    assert [text for text in texts if text not in page] == []
+
+
+@pytest.mark.parametrize(
+    ("query", "expected"),
+    [
+        ("text=COLOURS&state=&source=", {"run-update"}),
+        ("state=applied&binding=1", {"run-create", "run-delete"}),
+        ("since=2999-01-01T00:00", set()),
+    ],
+)
+async def test_runs_are_filtered(site: Served, query: str, expected: set[str]) -> None:
+    page = await _read(site, f"/runs?{query}")
+    assert {run_id for run_id in ("run-create", "run-update", "run-doubt", "run-delete") if run_id in page} == expected
+
+
+async def test_attempt_filter_finds_an_operation_that_succeeded_later(site: Served) -> None:
+    path = "/bindings/1/runs/run-update/operations?outcome="
+    async with visitor(site, Role.READER) as user:
+        for outcome, ordinals in (("had_unknown", "0"), ("had_failed", "1"), ("unknown", ""), ("but_skipped", "01")):
+            page = (await user.get(path + outcome)).text
+            assert set(re.findall(r"/operations/(\d)", page)) == set(ordinals), outcome
+
+
+async def test_only_applicable_commands_are_offered(writable: WritableSite) -> None:
+    commands = ("Resume…", "Stop…", "Plan a revert…")
+    for run_id, role, expected in (
+        ("run-create", Role.OPERATOR, ["Plan a revert…"]),
+        ("run-doubt", Role.OPERATOR, ["Resume…", "Plan a revert…"]),
+        ("run-waits", Role.OPERATOR, ["Stop…"]),
+        ("run-doubt", Role.AUDITOR, []),
+    ):
+        page = await _read(writable.server, f"/bindings/1/runs/{run_id}", role)
+        assert [command for command in commands if command in page] == expected, run_id
+
+
+@pytest.mark.rules("G11")
+@pytest.mark.parametrize("remedy", Remedy)
+async def test_new_plan_is_offered_by_remedy_not_by_wording(writable: WritableSite, remedy: Remedy) -> None:
+    plan = make_plan(f"run-{remedy}")
+    finding = Finding(code="RefusalError", message="No.", next_action="make a new plan", remedy=remedy)
+    await writable.recording.commit(plan)
+    await writable.recording.event("plan.refused", PlanRefused(findings=[finding]), plan.run_id, n=0)
+    page = await _read(writable.server, f"/bindings/1/runs/{plan.run_id}")
+    assert ("Next: create a new plan" in page) == (remedy is Remedy.REPLAN)
+
+
+@pytest.mark.rules("G11")
+@pytest.mark.parametrize(
+    ("path", "status"),
+    [
+        ("/nothing", 404),
+        ("/bindings/9", 404),
+        ("/runs?sate=open", 422),
+        ("/objects?kind=BuiltinTag&identity=%3Dred", 422),
+        ("/bindings/1/events?kind=operation.applied", 422),
+    ],
+)
+async def test_error_is_a_page_with_a_next_action(site: Served, path: str, status: int) -> None:
+    async with visitor(site, Role.AUDITOR) as user:
+        response = await user.get(path)
+    assert (response.status_code, response.headers["content-type"]) == (status, "text/html; charset=utf-8")
+    assert "Next" in response.text
+
+
+@pytest.mark.rules("G8")
+async def test_verification_reports_an_edited_event(postgres: PostgresServer) -> None:
+    with copy_database(postgres) as dsns:
+        async with served(dsns) as site, site.client() as client, visitor(site, Role.AUDITOR) as user:
+            form = await user.form("/verification") | {"binding_id": "2"}
+            assert "verification failed" not in (await user.send("/verification", form)).text
+            intact_event = await _read(site, "/bindings/2/events/1")
+
+            async with connection_to(dsns["admin"]) as admin:
+                await admin.execute("alter table ledger.event disable trigger all")
+                await admin.execute("update ledger.event set recorded_at = '2020-01-01' where binding_id = 2")
+
+            assert "verification failed" in (await user.send("/verification", form)).text
+            assert (await client.post(f"{BASE}/bindings/2/verify")).json()["holds"] is False
+            assert "does not match" in await _read(site, "/bindings/2/events/1")
+            assert "does not match" not in intact_event
+
+
+async def test_times_are_formatted_for_people() -> None:
+    durations = [format_duration(seconds) for seconds in (0.87, 4.2, 60, 11_520, 86_405)]
+    assert durations == ["870 ms", "4.2 s", "1 min", "3 h 12 min", "1 d"]
+    assert format_datetime_input(datetime(2026, 1, 2, 3, 4, tzinfo=UTC)) == "2026-01-02T03:04"
+    assert format_datetime_input(datetime(2026, 1, 2, 3, 4, 5, 6000, tzinfo=UTC)) == "2026-01-02T03:04:05.006"

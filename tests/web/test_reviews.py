@@ -1,0 +1,90 @@
+"""Reviews of stored and saved plans, and the decision form."""
+
+from __future__ import annotations
+
+import pytest
+
+from ledger.app.tokens import Role
+from tests.support.ledgers.audit_scenario import commit, make_covered_plan, tag
+from tests.support.plans.committed import save
+from tests.support.web.api import BASE, Served, served
+from tests.support.web.visitors import visitor
+from tests.web.conftest import SHARED_LOOP, WritableSite
+
+pytestmark = SHARED_LOOP
+
+
+async def _request_approval(site: WritableSite, run_id: str, *, changes: int = 1) -> str:
+    """Record a plan that waits for approval, and return the path of its review."""
+    plan = make_covered_plan(run_id, run_id, [tag(f"tag-{number}") for number in range(changes)])
+    await commit(site.recording, plan, actor="ada", reason="")
+    await site.recording.requested(plan)
+    assert await site.server.service.reader.follower.wait_until_current(max_wait=60)
+    return f"/bindings/1/runs/{run_id}/review"
+
+
+async def test_review_explains_the_request_and_pages_its_changes(writable: WritableSite) -> None:
+    path = await _request_approval(writable, "run-large", changes=60)
+    async with visitor(writable.server, Role.OPERATOR) as user:
+        assert path in (await user.get("/")).text
+        page = (await user.get(path)).text
+        found = (await user.get(BASE + path, params={"text": '"tag-5"'})).json()
+        rest = (await user.get(f"{BASE}{path}?start=58")).json()
+    assert all(text in page for text in ("because it is risky", "not authenticated", "Only an approver"))
+    assert (found["matches"], rest["matches"], len(rest["changes"])) == (1, 60, 2)
+
+
+async def test_approver_rejects_and_reopens(writable: WritableSite) -> None:
+    path = await _request_approval(writable, "run-rejected")
+    async with visitor(writable.server, Role.APPROVER) as user:
+        form = await user.form(path) | {"reason": "not today", "decision": "reject"}
+        other_plan = await user.send(path, form | {"expected_checksum": "0" * 64})
+        assert (other_plan.status_code, "not today" in other_plan.text) == (409, True)
+        for decision, result in (("reject", "Rejected by"), ("reopen", "Reopened by")):
+            assert (await user.send(path, form | {"decision": decision})).status_code == 303
+            assert await writable.server.service.reader.follower.wait_until_current(max_wait=60)
+            assert result in (await user.get(path)).text
+
+
+async def test_local_mode_decides_only_with_an_approvers_token(writable: WritableSite) -> None:
+    path = await _request_approval(writable, "run-local")
+    tokens, submitter = writable.server.tokens, writable.server.service.submitter
+    async with served(writable.dsns, submitter=submitter, tokens={}, local=True) as local, visitor(local, None) as user:
+        form = await user.form(path) | {"reason": "no", "decision": "reject"}
+        for token, accepted in (("", False), (tokens[Role.OPERATOR], False), (tokens[Role.APPROVER], True)):
+            response = await user.send(path, form | {"token": token})
+            assert (response.status_code == 303) == accepted, response.text
+
+
+@pytest.mark.rules("G1")
+async def test_saved_plan_is_shown_unless_altered(site: Served) -> None:
+    folder = site.service.settings.cache_dir
+    save(folder, "1-intact", [tag("red")])
+    save(folder, "2-empty", [])
+    altered = save(folder, "3-altered", [tag("blue")]) / "plan/operations.jsonl"
+    altered.write_bytes(tag("pink").line())
+    async with visitor(site, Role.OPERATOR) as user:
+        listed = (await user.get("/plans")).text
+        assert ("1-intact" in listed, "2-empty" in listed) == (True, False)
+        review = (await user.get(f"{BASE}/plans/sync/1-intact")).json()
+        assert review["changes"][0]["identity"] == {"name": "red"}
+        for run_id, status in (("1-intact", 200), ("3-altered", 409), ("missing", 404), ("run-create", 303)):
+            response = await user.get(f"/plans/sync/{run_id}")
+            assert (response.status_code, str(folder) in response.text) == (status, False)
+
+
+@pytest.mark.rules("G12")
+async def test_revert_does_not_contact_an_undeclared_destination(
+    writable: WritableSite, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("INFRAHUB_API_TOKEN", "for-another-server")
+    async with visitor(writable.server, Role.OPERATOR) as user:
+        response = await user.send("/bindings/2/runs/run-lost/revert", await user.form("/workers"))
+    assert (response.status_code, "declared" in response.text) == (409, True)
+
+
+async def test_changes_have_outcomes(site: Served) -> None:
+    assert await site.service.reader.follower.wait_until_current(max_wait=60)
+    async with site.client(Role.READER) as client:
+        review = (await client.get(f"{BASE}/bindings/1/runs/run-update/review")).json()
+    assert sorted(change["outcome"] for change in review["changes"]) == ["applied", "failed"]

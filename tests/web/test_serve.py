@@ -1,0 +1,102 @@
+"""End-to-end tests of the ``serve``, ``up`` and ``token`` commands."""
+
+from __future__ import annotations
+
+import json
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import httpx
+import pytest
+
+from tests.support.harness.cli import CommandLine, InProcessCli
+from tests.support.servers.webhook import SECRET, Webhook
+
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
+
+
+@contextmanager
+def _serving(cli: CommandLine, *options: str) -> Iterator[str]:
+    """Run ``serve`` on a free port and yield the API's URL. Check that it exits cleanly on SIGTERM."""
+    process = cli.start("serve", "--port", "0", *options)
+    assert process.stderr is not None
+    line = process.stderr.readline()
+    assert line.startswith("API: "), line + process.stderr.read()
+    yield line.removeprefix("API: ").strip()
+    process.send_signal(signal.SIGTERM)
+    _, stderr = process.communicate(timeout=60)
+    assert process.returncode == 0, stderr
+    assert "Traceback" not in stderr
+
+
+def test_up_schedules_notifies_and_stops_its_database(cli: CommandLine, here: InProcessCli) -> None:
+    cli.data_dir = cli.data_dir.with_name("up")
+    (cli.folder / "apply-ledger.toml").write_text(
+        '[[sync]]\nname = "tags"\nconfig_file = "missing.yml"\nschedule = "* * * * * *"\n'
+        '[[notification]]\nname = "dead"\nurl_env = "DEAD_URL"\n[[notification]]\nname = "ops"\n'
+    )
+    with Webhook() as webhook:
+        cli.variables = {"APPRISE_URL": webhook.url, "DEAD_URL": f"json://127.0.0.1:1/{SECRET}"}
+        process = cli.start("up", "--port", "0")
+        try:
+            link = webhook.received.get(timeout=90)["message"].split()[-1]
+            page = httpx.get(f"{link}login", timeout=60)
+        finally:
+            process.send_signal(signal.SIGINT)
+            _, stderr = process.communicate(timeout=60)
+            down = here.run("down")
+    assert (process.returncode, page.status_code) == (0, 200), stderr
+    assert f"Dashboard: {link}" in stderr
+    assert "apply-ledger token create" in stderr
+    assert not any(text in stderr for text in (SECRET, "Traceback", "WARNING apprise"))
+    assert "was not running" in down.stderr
+
+
+def test_tokens_are_created_listed_used_and_revoked(cli: CommandLine, here: InProcessCli) -> None:
+    created = here.run("token", "create", cli.branch, "--role", "reader", "--expires-in", "1")
+    assert created.returncode == 0, created.stderr
+    token = created.stdout.strip()
+    assert token not in created.stderr
+    assert "cannot be shown again" in created.stderr
+    again = here.run("token", "create", cli.branch, "--role", "operator")
+    assert (again.returncode, "TokenNameTakenError" in again.stderr) == (3, True)
+    listed = here.run("token", "list", "--output", "json")
+    assert token not in listed.stdout
+    [entry] = [row for row in json.loads(listed.stdout) if row["name"] == cli.branch]
+    assert (entry["role"], entry["state"], entry["token_id"]) == ("reader", "active", token[4:20])
+    with _serving(cli) as url:
+        headers = {"Authorization": f"Bearer {token}"}
+        assert httpx.get(f"{url}/runs", headers=headers).status_code == 200
+        assert httpx.get(f"{url}/runs").status_code == 401
+        assert here.run("token", "revoke", entry["token_id"]).returncode == 0
+        assert httpx.get(f"{url}/runs", headers=headers).status_code == 401
+    assert here.run("token", "revoke", "no such token").returncode == 1
+    assert here.run("token", "create", "a\nb", "--role", "reader").returncode == 64
+    secret = here.run("stop", "20261129T1900-0a1b2c3d", "--reason", f"see {token}")
+    assert (secret.returncode, token in secret.stderr) == (64, False)
+
+
+@pytest.mark.rules("G12")
+@pytest.mark.parametrize(
+    ("variables", "warned"),
+    [({}, True), ({"APPLY_LEDGER_API__SECURE_COOKIES": "true"}, False)],
+    ids=["plain", "proxied"],
+)
+def test_plain_http_prints_warning(cli: CommandLine, variables: dict[str, str], warned: bool) -> None:
+    cli.variables |= variables
+    process = cli.start("serve", "--port", "0", "--host", "0.0.0.0")
+    assert process.stderr is not None
+    served = [process.stderr.readline() for _ in range(2)]
+    process.send_signal(signal.SIGTERM)
+    with process:  # communicate() would skip output that is already buffered
+        stderr = "".join(served) + process.stderr.read()
+    assert "Dashboard: " in stderr
+    assert ("sent unencrypted" in stderr) is warned
+
+
+def test_local_mode_requires_loopback_address(here: InProcessCli) -> None:
+    done = here.run("serve", "--local", "--host", "0.0.0.0", "--port", "0")
+    assert (done.returncode, "ConfigurationError" in done.stderr) == (1, True)
+    without_key = here.run("serve", "--tls-certificate", "chain.pem")
+    assert without_key.returncode == 64

@@ -1,0 +1,53 @@
+"""TLS contexts verify the server and never log session keys."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from ledger.core.tls import create_tls_context
+from ledger.infrahub.transport import create_destination_tls_context
+from ledger.kafka.broker import BrokerSecurity
+from scripts.paths import ROOT
+from tests.support.fakes.scripted_infrahub import lab_settings
+
+CERTIFICATE = ROOT / "tests/data/localhost.pem"
+
+CONTEXTS: dict[str, Callable[[], ssl.SSLContext]] = {
+    "destination": lambda: create_destination_tls_context(lab_settings(url="https://infrahub.test")),
+    "destination with a file": lambda: create_destination_tls_context(
+        lab_settings(url="https://infrahub.test", ca_file=CERTIFICATE)
+    ),
+    "brokers": lambda: BrokerSecurity(protocol="SSL").build_client_options()["ssl_context"],
+    "brokers with a file": lambda: BrokerSecurity(protocol="SSL", ca_file=CERTIFICATE).build_client_options()[
+        "ssl_context"
+    ],
+}
+
+
+@pytest.mark.rules("G12")
+@pytest.mark.parametrize("create_context", CONTEXTS.values(), ids=CONTEXTS)
+def test_sslkeylogfile_is_ignored(
+    create_context: Callable[[], ssl.SSLContext], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setenv("SSLKEYLOGFILE", str(tmp_path / "keys"))
+    ssl.create_default_context()
+    (tmp_path / "keys").unlink()  # proves that the default context honours the variable
+    context = create_context()
+    assert not context.keylog_filename
+    assert list(tmp_path.iterdir()) == []
+    assert (context.verify_mode, context.check_hostname) == (ssl.CERT_REQUIRED, True)
+
+
+@pytest.mark.rules("G12")
+def test_ca_file_replaces_system_store() -> None:
+    assert create_tls_context(CERTIFICATE).cert_store_stats()["x509"] == 1
+
+
+def test_context_matches_standard_library_defaults() -> None:
+    context, default = create_tls_context(CERTIFICATE), ssl.create_default_context(cafile=CERTIFICATE)
+    for name in ("verify_mode", "check_hostname", "verify_flags", "options", "minimum_version", "protocol"):
+        assert getattr(context, name) == getattr(default, name), name
