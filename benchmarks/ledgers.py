@@ -20,7 +20,7 @@ from ledger.events.commit import PlanCommit, Policy, commit_id
 from ledger.plan.canonical import canonical_json_bytes, object_key, operation_id
 from ledger.plan.manifest import artifact_digest, encode_checksum_body, plan_checksum
 from ledger.plan.model import PlannedOperation
-from ledger.store.embedded.server import Dsns
+from ledger.store.embedded import Dsns
 from ledger.store.ledger import Ledger
 from ledger.store.records import AppendResult, Lease
 from ledger.store.writer import WriterStore

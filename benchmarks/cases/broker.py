@@ -25,7 +25,7 @@ from consumers.relay.sender import EventSender
 from consumers.relay.settings import RelaySettings
 from ledger.kafka.commit_message import encode_commit
 from ledger.kafka.event_message import encode_event
-from ledger.store.embedded.server import Dsns
+from ledger.store.embedded import Dsns
 from ledger.store.ledger import Ledger
 from scripts.servers.kafka_broker import KafkaCluster, broker_jars
 from tests.support.kafka.commit_topic import CommitTopic

@@ -21,7 +21,7 @@ from benchmarks.model import Case, Figure, RunOptions, Series, Target
 from benchmarks.server import ledger_server
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit, Policy
-from ledger.store.embedded.server import Dsns
+from ledger.store.embedded import Dsns
 from ledger.store.ledger import Ledger
 from producers.runs.publish import CommitPublisher, PublishSettings
 from scripts.servers.kafka_broker import KafkaCluster, broker_jars

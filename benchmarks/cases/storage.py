@@ -18,7 +18,7 @@ from consumers.writer.writer import BindingWriter
 from ledger.events.commit import Policy
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import load_plan_artifact
-from ledger.store.embedded.server import Dsns
+from ledger.store.embedded import Dsns
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore
 from producers.planner.request import LedgerState, PlanRequest

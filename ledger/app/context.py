@@ -19,7 +19,7 @@ from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.infrahub.reader import InfrahubReader
 from ledger.infrahub.settings import InfrahubSettings
-from ledger.store.embedded.server import Dsns, EmbeddedPostgres, get_default_data_dir
+from ledger.store.embedded import Dsns, EmbeddedPostgres, get_default_data_dir
 from ledger.store.ledger import ApiLedger
 
 if TYPE_CHECKING:

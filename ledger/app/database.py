@@ -10,8 +10,7 @@ from contextlib import asynccontextmanager, suppress
 from ledger.app.context import Context, get_embedded_server
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.core.exit_codes import ExitCode
-from ledger.store.embedded.errors import EmbeddedServerError
-from ledger.store.embedded.server import EmbeddedPostgres, EmbeddedStatus
+from ledger.store.embedded import EmbeddedPostgres, EmbeddedServerError, EmbeddedStatus
 from ledger.store.errors import StoreError
 from ledger.store.ledger import Ledger
 from ledger.store.migrate import SchemaState, get_schema_state, migrate

@@ -17,7 +17,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.store.embedded.server import Dsns
+from ledger.store.embedded import Dsns
 from ledger.store.errors import LedgerPermissionError
 from ledger.store.ledger import ApiLedger
 from ledger.store.projections import ProjectionStore

@@ -15,11 +15,10 @@ from consumers.service.supervisor import Component, Run
 from consumers.service.topics import TopicState, create_topics
 from consumers.writer.balancing import LoadBalancer
 from ledger.app.apply import create_writer
-from ledger.app.context import Context, get_embedded_server
+from ledger.app.context import Context
 from ledger.app.notifications import Notifier
 from ledger.app.projector import OwnershipProjector
 from ledger.audit.checkpoints.keys import KeyFolder
-from ledger.store.embedded.server import keep_running
 from ledger.store.notifications import CommandListener
 
 
@@ -67,8 +66,6 @@ class ServiceRunner:
         if writers:
             dsns = await self._context.get_dsns()
             auxiliary.append(Component("ownership", partial(projector.run_until, dsns.projector)))
-        if self._settings.dsn is None:
-            auxiliary.append(Component("database", partial(keep_running, get_embedded_server(self._settings))))
         async with LedgerSampler(service.dsn) as sampler:
             if metrics_port is not None:
                 status = StatusServer(

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import pytest
 
 from ledger.core.binding import DestinationBinding
-from ledger.store.embedded.server import EmbeddedPostgres
+from ledger.store.embedded import EmbeddedPostgres
 from ledger.store.ledger import Ledger
 from tests.support.harness.cli import CommandLine, InProcessCli
 

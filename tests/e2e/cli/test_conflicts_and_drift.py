@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from ledger.store.embedded.server import EmbeddedPostgres
+from ledger.store.embedded import EmbeddedPostgres
 from tests.support.harness.cli import CONFIGURATION, InProcessCli
 from tests.support.web.api import BASE, served
 

@@ -13,7 +13,7 @@ import asyncpg
 import pytest
 
 from ledger.core.binding import DestinationBinding
-from ledger.store.embedded.server import EmbeddedPostgres
+from ledger.store.embedded import EmbeddedPostgres
 from ledger.store.ledger import Ledger
 from ledger.store.writer import WriterStore
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule

@@ -9,7 +9,7 @@ import signal
 import opentelemetry.sdk.environment_variables
 import pytest
 
-from ledger.store.embedded.server import EmbeddedPostgres
+from ledger.store.embedded import EmbeddedPostgres
 from ledger.store.ledger import Ledger
 from tests.support.harness.cli import TOKEN, CommandLine
 from tests.support.proxies.http import HttpProxy, http_proxy

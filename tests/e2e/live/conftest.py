@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from ledger.store.embedded.server import EmbeddedPostgres
+from ledger.store.embedded import EmbeddedPostgres
 from ledger.store.ledger import Ledger
 from tests.e2e.live.infrahub import LiveBranch
 from tests.e2e.live.program import LiveProgram

@@ -13,7 +13,7 @@ import httpx
 import yaml
 
 from benchmarks.live.content import read_objects
-from ledger.store.embedded.server import EmbeddedPostgres
+from ledger.store.embedded import EmbeddedPostgres
 from scripts.paths import ROOT
 from tests.e2e.live.infrahub import LiveBranch, get_live_infrahub
 from tests.e2e.live.program import LiveProgram

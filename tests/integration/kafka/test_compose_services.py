@@ -30,7 +30,7 @@ async def test_g12_compose_role_works_with_unencoded_password(
 ) -> None:
     script = tmp_path / "role.sql"
     script.write_text(COMPOSE["configs"]["role"]["content"], encoding="utf-8")
-    psql = [str(get_binaries("18").folder / "psql"), "--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1"]
+    psql = [str(get_binaries("18") / "psql"), "--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1"]
     for _ in range(2):  # The script runs on every start.
         done = subprocess.run(
             [*psql, f"--file={script}", postgres18_admin_dsn],

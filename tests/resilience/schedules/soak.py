@@ -17,7 +17,7 @@ from pathlib import Path
 
 import psutil
 
-from ledger.store.embedded.server import EmbeddedPostgres
+from ledger.store.embedded import EmbeddedPostgres
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
 from tests.support.harness.cli import CONFIGURATION, PROGRAM, TOKEN, CommandLine

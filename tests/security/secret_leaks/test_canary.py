@@ -24,7 +24,7 @@ import pytest
 
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.manifest import plan_checksum
-from ledger.store.embedded.server import Dsns, EmbeddedPostgres
+from ledger.store.embedded import Dsns, EmbeddedPostgres
 from scripts.paths import ROOT
 from tests.security.secret_leaks import canaries
 from tests.security.secret_leaks import stored_data as remains

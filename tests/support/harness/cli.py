@@ -28,7 +28,7 @@ import structlog
 from ledger.cli.main import main
 from ledger.store import database as session
 from ledger.store.connection import check_server
-from ledger.store.embedded.server import EmbeddedPostgres
+from ledger.store.embedded import EmbeddedPostgres
 from scripts.paths import ROOT
 from tests.support.servers.sandbox import RunningSandbox
 

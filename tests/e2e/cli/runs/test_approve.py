@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from ledger.store.embedded.server import EmbeddedPostgres
+from ledger.store.embedded import EmbeddedPostgres
 from ledger.store.migrate import set_role_passwords
 from tests.e2e.cli.runs.test_require_approval import SYNC, declare
 from tests.support.harness.cli import CommandLine, InProcessCli

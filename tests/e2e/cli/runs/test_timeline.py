@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from ledger.store.embedded.server import EmbeddedPostgres
+from ledger.store.embedded import EmbeddedPostgres
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.cli import SHORT_LEASE_VARIABLES, CommandLine, InProcessCli
 

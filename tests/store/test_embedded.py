@@ -1,0 +1,205 @@
+"""The embedded PostgreSQL server."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import shutil
+import signal
+import stat
+import tempfile
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import asyncpg
+import filelock
+import pytest
+
+from ledger.core.binding import DestinationBinding
+from ledger.store.embedded import (
+    Account,
+    Cluster,
+    EmbeddedPostgres,
+    EmbeddedServerError,
+    find_bundled_binaries,
+    get_default_data_dir,
+    get_server_account,
+)
+from ledger.store.ledger import Ledger
+from tests.support.ledgers.store import connection_to, until
+from tests.support.servers.postgres import run_in_thread
+
+
+def _provide_folder(name: str) -> Iterator[Path]:
+    """Yield the path of a data folder whose parent every account can enter."""
+    parent = Path(tempfile.mkdtemp(prefix="apply-ledger-embedded-"))
+    parent.chmod(0o711)
+    cluster = Cluster(parent / name)
+    yield cluster.folder
+    if cluster.exists():
+        cluster.stop(mode="immediate")
+    shutil.rmtree(cluster.sockets, ignore_errors=True)
+    shutil.rmtree(parent, ignore_errors=True)
+
+
+@pytest.fixture
+def folder() -> Iterator[Path]:
+    yield from _provide_folder("db")
+
+
+@pytest.fixture(scope="module")
+def created_folder() -> Iterator[Path]:
+    """Yield the folder of a database that two processes created at once, under awkward conditions."""
+
+    async def start_twice(folder: Path) -> None:
+        first, second = await asyncio.gather(*(EmbeddedPostgres(folder).ensure_running() for _ in range(2)))
+        assert first == second
+
+    for path in _provide_folder("it's too long for a socket " * 4):
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("PGDATA", "/nowhere")
+            patch.setenv("PGPORT", "1")
+            run_in_thread(start_twice(path))
+        yield path
+
+
+@pytest.mark.rules("G12")
+async def test_server_is_private_and_needs_passwords(created_folder: Path) -> None:
+    server = EmbeddedPostgres(created_folder)
+    dsns = await server.ensure_running()
+    status = server.status()
+    passwords = json.loads(status.credentials.read_text())
+
+    assert status.reader is not None
+    with pytest.raises(asyncpg.InvalidPasswordError):
+        await asyncpg.connect(status.reader, password=passwords["writer"])
+    await (await asyncpg.connect(status.reader, password=passwords["reader"])).close()
+    async with connection_to(dsns.admin) as admin:
+        assert await admin.fetchval("show listen_addresses") == ""
+    assert stat.S_IMODE(status.credentials.stat().st_mode) == 0o600
+    assert stat.S_IMODE(Cluster(created_folder).sockets.stat().st_mode) == 0o700
+    visible = repr(dsns) + repr(status) + Cluster(created_folder).log.read_text()
+    assert not any(password in visible for password in passwords.values())
+
+
+async def test_stopped_server_starts_again_with_its_data(created_folder: Path, binding: DestinationBinding) -> None:
+    server = EmbeddedPostgres(created_folder)
+    async with await Ledger.open((await server.ensure_running()).writer) as ledger:
+        await ledger.register_binding(binding)
+
+    assert await server.stop()
+    assert (server.status().exists, server.status().pid) == (True, None)
+    assert not await server.stop()
+
+    async with await Ledger.open((await server.ensure_running()).reader) as ledger:
+        assert await ledger.get_binding(binding) is not None
+
+
+@pytest.mark.slow
+async def test_killed_server_recovers_although_its_process_id_was_reused(
+    created_folder: Path, binding: DestinationBinding
+) -> None:
+    server, cluster = EmbeddedPostgres(created_folder), Cluster(created_folder)
+    async with await Ledger.open((await server.ensure_running()).writer) as ledger:
+        await ledger.register_binding(binding)
+    for pid in cluster.find_processes():
+        with suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGKILL)
+    await until(lambda: asyncio.to_thread(lambda: cluster.pid() is None))
+    pid_file = cluster.data / "postmaster.pid"
+    pid_file.write_text(f"{os.getpid()}\n" + pid_file.read_text().partition("\n")[2])
+
+    assert server.status().pid is None
+    async with await Ledger.open((await server.ensure_running()).reader) as ledger:
+        assert await ledger.get_binding(binding) is not None
+
+
+async def test_missing_credentials_are_not_regenerated(created_folder: Path) -> None:
+    server = EmbeddedPostgres(created_folder)
+    credentials = server.status().credentials
+    backup = credentials.rename(credentials.with_suffix(".backup"))
+    try:
+        with pytest.raises(EmbeddedServerError, match="missing or invalid"):
+            await server.ensure_running()
+        assert not credentials.exists()
+    finally:
+        backup.rename(credentials)
+
+
+async def test_wait_for_the_folder_lock_times_out(created_folder: Path) -> None:
+    with filelock.FileLock(created_folder / "owner.lock"), pytest.raises(EmbeddedServerError, match="Another process"):
+        await EmbeddedPostgres(created_folder, timeout=0).ensure_running()
+
+
+async def test_status_and_stop_create_nothing(folder: Path) -> None:
+    server = EmbeddedPostgres(folder)
+    assert (server.status().exists, server.status().pid, await server.stop()) == (False, None, False)
+    assert not folder.exists()
+
+
+async def test_unrelated_folder_is_left_untouched(folder: Path) -> None:
+    (folder / "data").mkdir(parents=True)
+    mode = folder.stat().st_mode
+    with pytest.raises(EmbeddedServerError, match="contains other files"):
+        await EmbeddedPostgres(folder).ensure_running()
+    assert ([path.name for path in folder.iterdir()], folder.stat().st_mode) == (["data"], mode)
+
+
+async def test_file_is_refused_as_data_folder(folder: Path) -> None:
+    folder.touch()
+    with pytest.raises(EmbeddedServerError, match="Cannot use"):
+        await EmbeddedPostgres(folder).ensure_running()
+
+
+async def test_folder_of_another_user_is_refused(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "geteuid", lambda: 54321)
+    with pytest.raises(EmbeddedServerError, match="belongs to another user"):
+        await EmbeddedPostgres(folder).ensure_running()
+
+
+def test_failed_creation_leaves_no_cluster(folder: Path) -> None:
+    binaries = folder / "bin"
+    binaries.mkdir(parents=True)
+    (binaries / "initdb").write_text('#!/bin/sh\nmkdir "$2"\necho No space left on device\nexit 1\n')
+    for path in (folder, binaries, binaries / "initdb"):
+        path.chmod(0o755)
+    with pytest.raises(EmbeddedServerError, match="No space left"):
+        Cluster(folder, binaries=binaries).create("password")
+    assert [path.name for path in folder.iterdir()] == ["bin"]
+
+
+def test_socket_folder_must_be_private_and_no_link(folder: Path) -> None:
+    account = get_server_account()
+    account.make_private_folder(folder)
+    link = folder.with_name("link")
+    link.symlink_to(folder)
+    with pytest.raises(EmbeddedServerError, match="not private"):
+        account.make_private_folder(link)
+    folder.chmod(0o755)
+    with pytest.raises(EmbeddedServerError, match="not private"):
+        account.make_private_folder(folder)
+
+
+def test_binaries_are_copied_if_the_account_cannot_reach_them(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    account = get_server_account()
+    monkeypatch.setattr(Account, "can_execute", lambda *_: False)
+    binaries = find_bundled_binaries(account, copy_to=folder)
+    assert binaries.is_relative_to(folder)
+    assert account.run(binaries / "initdb", "--version")[0] == 0
+
+
+@pytest.mark.parametrize(
+    ("uid", "xdg_data_home", "expected"),
+    [
+        (0, "/data", "/var/lib/apply-ledger"),
+        (1000, "/data", "/data/apply-ledger"),
+        (1000, "relative", "/home/ada/.local/share/apply-ledger"),
+    ],
+)
+def test_default_data_folder(monkeypatch: pytest.MonkeyPatch, uid: int, xdg_data_home: str, expected: str) -> None:
+    monkeypatch.setattr(os, "geteuid", lambda: uid)
+    monkeypatch.setenv("HOME", "/home/ada")
+    monkeypatch.setenv("XDG_DATA_HOME", xdg_data_home)
+    assert get_default_data_dir() == Path(expected)
