@@ -104,7 +104,7 @@ async def _load_runs_and_bindings(app: Application) -> tuple[Sequence[RunView], 
 
 
 def _build_table_row(run: RunView) -> dict[str, Any]:
-    queued = ", ".join(f"{item.kind} by {item.by}" for item in run.queued_commands if item.kind != "commit")
+    queued = ", ".join(f"{item.kind} by {item.actor}" for item in run.queued_commands if item.kind != "commit")
     return {**dict(run), "state": run.status, "queued": queued, "committed_at": format_timestamp(run.committed_at)}
 
 

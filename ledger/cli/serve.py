@@ -8,7 +8,7 @@ from dataclasses import asdict
 from datetime import datetime
 from functools import partial
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -20,6 +20,9 @@ from ledger.cli.options import OutputOption
 from ledger.cli.output import OutputFormat, print_next, stderr, write_document, write_records, write_rows
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
+
+if TYPE_CHECKING:
+    from ledger.core.http_server import Certificate
 
 DEFAULT_PORT = 8400
 MAX_DAYS = 3650
@@ -49,17 +52,11 @@ def serve(
 
     The server queues commands but does not execute them. Run `work` for that.
     """
-    from ledger.core.http_server import listen
+    from ledger.core.http_server import Certificate, listen
 
     if (certificate is None) != (key is None):
-        raise UsageError(
-            "--tls-certificate and --tls-key must be used together.",
-            checked="--tls-certificate and --tls-key",
-            expected="both or neither",
-            found="only --tls-key" if key else "only --tls-certificate",
-            next_action="pass both files",
-        )
-    tls = None if certificate is None or key is None else (certificate, key)
+        raise UsageError("--tls-certificate and --tls-key must be used together.", next_action="pass both files")
+    tls = Certificate(certificate, key) if certificate and key else None
     run = partial(run_server, local=local, read_only=read_only, tls=tls)
     with listen(host, port, local=local) as listener:
         call_app(context, lambda app: run(app, listener, create_stop_event()), traced=True)
@@ -74,12 +71,12 @@ async def run_server(
     *,
     local: bool,
     read_only: bool = False,
-    tls: tuple[Path, Path] | None = None,
+    tls: Certificate | None = None,
 ) -> None:
     """Print the address and how to log in, then serve the dashboard and the API until ``stop`` is set."""
     # Imported here so that the token commands do not load the web framework.
     from ledger.app.submit import Submitter
-    from ledger.core.http_server import Certificate, get_listener_url, is_loopback, serve_until
+    from ledger.core.http_server import get_listener_url, is_loopback, serve_until
     from ledger.web.application import Connections, open_app
 
     settings = app.settings
@@ -103,8 +100,7 @@ async def run_server(
             stderr.print("Log in with a token. To create one, run this in another terminal:")
             stderr.print("  apply-ledger token create NAME --role operator  # or reader, or approver")
         stderr.print("Press Ctrl-C to stop.")
-        certificate = Certificate(*tls) if tls else None
-        await serve_until(stop, web_app, listener, name="api", shutdown_timeout=5, certificate=certificate)
+        await serve_until(stop, web_app, listener, name="api", shutdown_timeout=5, certificate=tls)
 
 
 @token_commands.command("create", short_help="Create a token and print it once.")
@@ -148,8 +144,8 @@ def create_token(
 @token_commands.command("list", short_help="List tokens.")
 def list_tokens(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> int:
     """List tokens, including revoked and expired ones. Their secrets are not stored and cannot be shown."""
-    tokens = call_app(context, lambda app: tokens.list_tokens(app.context))
-    rows = [{name: _format_value(value) for name, value in asdict(token).items()} for token in tokens]
+    stored = call_app(context, lambda app: tokens.list_tokens(app.context))
+    rows = [{name: _format_value(value) for name, value in asdict(token).items()} for token in stored]
     write_rows(rows, form=output, stream="tokens", columns=COLUMNS, total=len(rows), spare=("created_by", "created_at"))
     if not rows:
         stderr.print("There are no tokens.")

@@ -45,9 +45,6 @@ def open_listener(host: str, port: int) -> socket.socket:
             listener.close()
         raise ConfigurationError(
             f"Cannot listen on {host} port {port}: {exc.strerror or exc}.",
-            checked="the address to listen on",
-            expected="an available address",
-            found=f"{host} port {port}: {exc.strerror or exc}",
             next_action="choose another port, or 0 for a free one",
         ) from exc
     return listener
@@ -62,9 +59,6 @@ def listen(host: str, port: int, *, local: bool) -> socket.socket:
     if local and not is_loopback(host):
         raise ConfigurationError(
             f"--local disables authentication and cannot be used with the host '{host}'.",
-            checked="--local and --host",
-            expected="a loopback address: 127.0.0.1, ::1 or localhost",
-            found=host,
             next_action="listen on a loopback address, or omit --local and run `apply-ledger token create`",
         )
     return open_listener(host, port)

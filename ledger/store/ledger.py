@@ -17,7 +17,6 @@ from ledger.store.pages import PageQueries
 from ledger.store.plans import PlanQueries
 from ledger.store.relay import RelayQueries
 from ledger.store.syncs import SyncQueries
-from ledger.store.timeline import TimelineQueries
 from ledger.store.tokens import TokenQueries
 from ledger.store.workers import WorkerQueries
 
@@ -112,5 +111,5 @@ class Ledger(
         await self.close()
 
 
-class ApiLedger(Ledger, PageQueries, TimelineQueries, TokenQueries):
+class ApiLedger(Ledger, PageQueries, TokenQueries):
     """A ledger with the pagination and token queries of the HTTP API and the dashboard."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
@@ -124,6 +124,33 @@ class LifecycleEvent:
     writer_epoch: int | None = None
 
 
+@dataclass(frozen=True, slots=True)
+class RefusalEvent:
+    """A stored ``plan.refused`` event."""
+
+    binding_id: int
+    run_id: str
+    position: int
+    recorded_at: datetime
+    body: bytes
+
+    @property
+    def page_key(self) -> PageKey:
+        """The refusal's pagination key."""
+        return (self.recorded_at, self.binding_id, self.position)
+
+
+@dataclass(frozen=True, slots=True)
+class WriterOpenedEvent:
+    """A stored ``writer.opened`` event."""
+
+    binding_id: int
+    epoch: int
+    position: int
+    recorded_at: datetime
+    body: bytes
+
+
 class PageQueries:
     """The pagination methods of ``ApiLedger``."""
 
@@ -204,16 +231,14 @@ class PageQueries:
         operation_id: str | None = None,
     ) -> list[StoredEvent]:
         """Return events in order, optionally of one run or of one of its operations."""
-        names = ("events", "events_of_run", "events_of_operation")
-        filters = [value for value in (run_id, operation_id) if value is not None]
-        rows = await self._session.fetch_all(names[len(filters)], binding_id, after, until, limit, *filters)
+        window = (binding_id, after, until, limit)
+        if run_id is None:
+            rows = await self._session.fetch_all("events", *window)
+        elif operation_id is None:
+            rows = await self._session.fetch_all("events_of_run", *window, run_id)
+        else:
+            rows = await self._session.fetch_all("events_of_operation", *window, run_id, operation_id)
         return [parse_event(row) for row in rows]
-
-    async def get_head_positions(self, binding_ids: Sequence[int]) -> dict[int, int]:
-        """Return the position of each binding's last event, by ID."""
-        return {
-            row["id"]: row["head_position"] for row in await self._session.fetch_all("binding_heads", list(binding_ids))
-        }
 
     async def get_command_backlogs(self) -> dict[int, CommandBacklog]:
         """Return the backlog of each binding that has open commands, by ID."""
@@ -225,7 +250,7 @@ class PageQueries:
         rows = await self._session.fetch_all(
             "commands_page", binding_id, MAX_BIGINT if before is None else before, limit
         )
-        return [parse_command_row(row) for row in rows]
+        return [_parse_command_row(row) for row in rows]
 
     async def list_refused_messages(self, *, before: MessagePageKey | None, limit: int) -> list[RefusedMessage]:
         """Return refused Kafka messages, newest first."""
@@ -249,6 +274,64 @@ class PageQueries:
         rows = await self._session.fetch_all("projection_positions", RUN_LINES.name, RUN_LINES.version)
         return {row["binding_id"]: row["position"] for row in rows}
 
+    async def list_refusals(self, *, before: PageKey | None, limit: int) -> list[RefusalEvent]:
+        """Return plan refusals, newest first, including those of runs that were later resumed."""
+        key = before or (MAX_TIMESTAMP, MAX_BIGINT, MAX_BIGINT)
+        return [
+            RefusalEvent(row["binding_id"], row["run_id"], row["position"], row["recorded_at"], row["body"].encode())
+            for row in await self._session.fetch_all("refusals_page", *key, limit)
+        ]
+
+    async def list_events_by_kind(self, binding_id: int, kind: str, *, before: int, limit: int) -> list[StoredEvent]:
+        """Return events of one kind before a position, newest first."""
+        return [
+            parse_event(row) for row in await self._session.fetch_all("events_of_kind", binding_id, kind, before, limit)
+        ]
+
+    async def list_attempted_ordinals(
+        self, binding_id: int, run_id: str, outcome: str, *, since: int, until: int, after: int, limit: int
+    ) -> list[int]:
+        """Return the sorted ordinals of the operations that had a failed or unknown attempt.
+
+        Args:
+            binding_id: The run's binding.
+            run_id: The run to search.
+            outcome: ``failed`` or ``unknown``.
+            since: The position of the run's commit.
+            until: The position of its latest event.
+            after: The exclusive lower ordinal.
+            limit: The maximum number of ordinals.
+        """
+        rows = await self._session.fetch_all(
+            "attempted_ordinals", binding_id, f"operation.{outcome}", run_id, since, until, after, limit
+        )
+        return [row["ordinal"] for row in rows]
+
+    async def list_writer_openings(self, epochs: Sequence[tuple[int, int]]) -> list[WriterOpenedEvent]:
+        """Return the ``writer.opened`` event of each ``(binding ID, epoch)``, sorted by that pair."""
+        bindings, numbers = [binding_id for binding_id, _ in epochs], [epoch for _, epoch in epochs]
+        return [
+            WriterOpenedEvent(
+                row["binding_id"], row["writer_epoch"], row["position"], row["recorded_at"], row["body"].encode()
+            )
+            for row in await self._session.fetch_all("writer_openings", bindings, numbers)
+        ]
+
+    async def list_run_commands(self, binding_id: int, run_id: str, *, limit: int) -> list[CommandRow]:
+        """Return the commands of a run, newest first."""
+        return [
+            _parse_command_row(row) for row in await self._session.fetch_all("run_commands", binding_id, run_id, limit)
+        ]
+
+    async def get_run_lines(self, runs: Collection[tuple[int, str]]) -> dict[tuple[int, str], RunLine]:
+        """Return the projected list entry of each ``(binding ID, run ID)`` that has one."""
+        bindings, run_ids = [binding_id for binding_id, _ in runs], [run_id for _, run_id in runs]
+        rows = await self._session.fetch_all("lines_of_runs", bindings, run_ids, RUN_LINES.name, RUN_LINES.version)
+        return {
+            (row["binding_id"], row["run_id"]): RunLine.read(row["document"], row["binding_id"], Key(row["run_id"], ""))
+            for row in rows
+        }
+
 
 def _parse_run(row: Any) -> RunRow:
     key = Key(row["run_id"], "")
@@ -270,6 +353,5 @@ def _parse_operation(row: Any, binding_id: int, run_id: str) -> OperationRow:
     )
 
 
-def parse_command_row(row: Any) -> CommandRow:
-    """Convert an inbox row that includes ``closed_at``."""
+def _parse_command_row(row: Any) -> CommandRow:
     return CommandRow(parse_command(row), row["closed_at"])

@@ -94,7 +94,7 @@ def build_problem(exception: Exception) -> Problem:
     if isinstance(exception, ApplyLedgerError):
         status, code = get_http_status(exception), exception.code
         message, next_action = exception.message, exception.next_action
-        if isinstance(exception, RefusalError | ErrorGroup):
+        if exception.findings[0].checked or isinstance(exception, ErrorGroup):
             findings = list(exception.findings[:MAX_LISTED_FINDINGS])
     elif isinstance(exception, HTTPException):
         status = exception.status_code

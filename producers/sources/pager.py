@@ -27,7 +27,7 @@ _CONTINUATION_KEYS = ("has_more", "hasMore", "next_cursor", "nextCursor", "next_
 
 
 @dataclass(frozen=True, slots=True)
-class Page:
+class SourcePage:
     """The rows of one response, the total that the server reports, and the next page's query and path, if any."""
 
     rows: list[Row]
@@ -58,7 +58,7 @@ class Pager:
         self._keys = keys
         self._seen: set[str | int] = set()
 
-    def fetch(self, query: Mapping[str, Any], path: str | None = None) -> Page:
+    def fetch(self, query: Mapping[str, Any], path: str | None = None) -> SourcePage:
         """Return one page. ``path`` replaces the endpoint's path.
 
         Raises:
@@ -76,15 +76,15 @@ class Pager:
         total = next((int(text) for text in totals if text.isdecimal()), None)
         link, offset = response.links.get("next", {}).get("url") or _find_link(metadata), metadata.get("offset")
         if isinstance(link, str) and (target := self._parse_link(link, response.url.path)):
-            return Page(rows, total, *target)
+            return SourcePage(rows, total, *target)
         if isinstance(offset, int) and total is not None and offset + len(rows) < total:
-            return Page(rows, total, {"offset": offset + len(rows)})
+            return SourcePage(rows, total, {"offset": offset + len(rows)})
         page_counts = map(metadata.get, _PAGE_COUNT_KEYS)
         is_first_of_several = not query and any(isinstance(count, int) and count > 1 for count in page_counts)
         if link or is_first_of_several or any(metadata.get(key) for key in _CONTINUATION_KEYS):
             advice = "ask for all rows at once with the source's params, or write a source plug-in"
             raise self._client.build_error(self._path, "the server uses an unsupported kind of paging", advice)
-        return Page(rows, total, None)
+        return SourcePage(rows, total, None)
 
     def read_by_id(self) -> Iterator[Row]:
         """Yield all rows by asking for the ids above the last one, which concurrent changes cannot shift."""
@@ -109,7 +109,7 @@ class Pager:
                 return
         raise self._build_incomplete_error(f"only {len(self._seen)} of {total} rows arrived")
 
-    def read_by_link(self, page: Page) -> Iterator[Row]:
+    def read_by_link(self, page: SourcePage) -> Iterator[Row]:
         """Yield the rows of a first page and of all that follow it, requiring the total to stay the same."""
         # Some APIs count only the rows of the current page.
         total = None if page.total == len(page.rows) else page.total
@@ -168,7 +168,7 @@ class Pager:
                 break
         raise self._build_incomplete_error("its pages do not continue each other")
 
-    def _fetch_consistent(self, query: Mapping[str, int]) -> Page:
+    def _fetch_consistent(self, query: Mapping[str, int]) -> SourcePage:
         """Return a page that agrees with its own total. A write between the server's two queries can break that."""
         for _ in range(_MAX_REREADS):
             page = self.fetch(query)
@@ -180,7 +180,7 @@ class Pager:
                 return page
         raise self._build_incomplete_error(f"only {len(page.rows)} of the remaining {remaining} rows arrived")
 
-    def _take_unseen(self, page: Page) -> list[Row]:
+    def _take_unseen(self, page: SourcePage) -> list[Row]:
         rows = [row for row in page.rows if row["id"] not in self._seen]
         self._seen.update(row["id"] for row in rows)
         return rows

@@ -8,7 +8,7 @@ from typing import Any, ClassVar
 
 from producers.sources.context import SourceContext
 from producers.sources.http import RestClient, RestSettings
-from producers.sources.pager import Page, Pager, Row
+from producers.sources.pager import Pager, Row, SourcePage
 
 
 def _build_preset(prefix: str) -> dict[str, Any]:
@@ -34,7 +34,7 @@ class RestSource:
         self._context = context
         self._settings = RestSettings.resolve({**self.PRESET, **settings}, context.environ, overridden)
         self._client = RestClient(self._settings, base_directory)
-        self._single_pages: dict[str, Page] = {}
+        self._single_pages: dict[str, SourcePage] = {}
         self.location = self._client.base_url
         self.effective_settings = self._settings.model_dump(exclude_defaults=True) | {"url": self.location}
 

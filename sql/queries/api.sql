@@ -1,54 +1,37 @@
--- Keyset pagination: every page costs the same. The first page passes a sentinel instead of NULL, because a nullable
--- condition cannot start an index scan. Expressions such as "+ 0" match the expression indexes.
+-- Queries of the HTTP API and the dashboard. Lists use keyset pagination. The first page passes a sentinel instead of
+-- NULL, because a nullable condition cannot start an index scan.
 
 -- name: runs_page
--- Up to $4 runs before the key ($1, $2, $3), newest first. "kind || ''" rules out the partial indexes on commits, which
--- would need a sort.
-select i.binding_id, i.inbox_id, i.run_id, i.source, i.received_at, i.state, i.reason, d.document
-from (
-    select c.binding_id, c.inbox_id, c.run_id, c.source, c.received_at, c.state,
-           left(c.body::jsonb ->> 'reason', 300) as reason from ledger.inbox c
-    where c.kind || '' = 'commit' and (c.received_at, c.binding_id + 0, c.inbox_id + 0) < ($1, $2, $3)
-    order by c.received_at desc, c.binding_id + 0 desc, c.inbox_id + 0 desc limit $4
-) i
-left join lateral (
-    select p.document from ledger.projection_document p
-    where p.projection = $5 and p.version = $6 and p.slot = 'live' and p.binding_id = i.binding_id
-      and p.subject = i.run_id and p.item = ''
-    offset 0
-) d on true
-order by i.received_at desc, i.binding_id + 0 desc, i.inbox_id + 0 desc;
+-- Up to $4 runs before the key ($1, $2, $3), newest first.
+select i.binding_id, i.inbox_id, i.run_id, i.source, i.received_at, i.state,
+       left(i.body::jsonb ->> 'reason', 300) as reason, d.document
+from ledger.inbox i
+left join ledger.projection_document d
+    on d.projection = $5 and d.version = $6 and d.slot = 'live'
+    and d.binding_id = i.binding_id and d.subject = i.run_id and d.item = ''
+where i.kind = 'commit' and (i.received_at, i.binding_id, i.inbox_id) < ($1, $2, $3)
+order by i.received_at desc, i.binding_id desc, i.inbox_id desc limit $4;
 
 -- name: runs_page_of_binding
 -- Up to $3 runs of binding $1 before inbox ID $2.
-select i.binding_id, i.inbox_id, i.run_id, i.source, i.received_at, i.state, i.reason, d.document
-from (
-    select c.binding_id, c.inbox_id, c.run_id, c.source, c.received_at, c.state,
-           left(c.body::jsonb ->> 'reason', 300) as reason from ledger.inbox c
-    where c.kind = 'commit' and c.binding_id between $1 and $1 and c.inbox_id < $2
-    order by c.binding_id desc, c.inbox_id desc limit $3
-) i
-left join lateral (
-    select p.document from ledger.projection_document p
-    where p.projection = $4 and p.version = $5 and p.slot = 'live' and p.binding_id = i.binding_id
-      and p.subject = i.run_id and p.item = ''
-    offset 0
-) d on true
-order by i.binding_id desc, i.inbox_id desc;
+select i.binding_id, i.inbox_id, i.run_id, i.source, i.received_at, i.state,
+       left(i.body::jsonb ->> 'reason', 300) as reason, d.document
+from ledger.inbox i
+left join ledger.projection_document d
+    on d.projection = $4 and d.version = $5 and d.slot = 'live'
+    and d.binding_id = i.binding_id and d.subject = i.run_id and d.item = ''
+where i.kind = 'commit' and i.binding_id = $1 and i.inbox_id < $2
+order by i.inbox_id desc limit $3;
 
 -- name: run_row
 -- A run's commit and its projected list entry.
 select i.binding_id, i.inbox_id, i.run_id, i.source, i.received_at, i.state, i.body,
        left(i.body::jsonb ->> 'reason', 300) as reason, d.document
 from ledger.inbox i
-left join lateral (
-    select p.document from ledger.projection_document p
-    where p.projection = $3 and p.version = $4 and p.slot = 'live' and p.binding_id = i.binding_id
-      and p.subject = i.run_id and p.item = ''
-    offset 0
-) d on true
-where (i.binding_id, i.run_id) >= ($1, $2) and (i.binding_id, i.run_id) <= ($1, $2) and i.kind = 'commit'
-order by i.binding_id, i.run_id limit 1;
+left join ledger.projection_document d
+    on d.projection = $3 and d.version = $4 and d.slot = 'live'
+    and d.binding_id = i.binding_id and d.subject = i.run_id and d.item = ''
+where i.kind = 'commit' and i.binding_id = $1 and i.run_id = $2;
 
 -- name: run_document
 -- A run's projected state, without its operations.
@@ -58,55 +41,38 @@ where projection = $1 and version = $2 and slot = 'live' and binding_id = $3 and
 -- name: newest_lifecycle_events
 -- A run's lifecycle events, newest first.
 select position, kind, recorded_at, body, writer_epoch from ledger.event
-where binding_id = $1 and run_id between $2 and $2
-  and kind in ('plan.committed', 'plan.refused', 'run.started', 'run.resumed', 'run.stopped', 'run.applied',
-               'run.failed', 'run.interrupted', 'approval.requested', 'plan.approved', 'plan.rejected',
-               'plan.reopened', 'plan.superseded')
-order by run_id desc, position desc limit $3;
+where binding_id = $1 and run_id = $2 and kind not like 'operation.%'
+order by position desc limit $3;
 
 -- name: succeeded_operations
 -- A run's applied and skipped operations, in log order.
 select operation_id, kind from ledger.event
-where binding_id = $1 and run_id between $2 and $2 and kind in ('operation.applied', 'operation.skipped')
+where binding_id = $1 and run_id = $2 and kind in ('operation.applied', 'operation.skipped')
 order by position;
 
 -- name: operations_page
 -- Up to $3 operations of plan $1 after ordinal $2, with their state in run $7 of binding $6.
 select o.ordinal, o.operation_id, o.line, d.document
-from (
-    select q.ordinal, q.operation_id, q.line from ledger.plan_operation q
-    where q.plan_checksum = $1 and q.ordinal > $2
-    order by q.ordinal limit $3
-) o
-left join lateral (
-    select p.document from ledger.projection_document p
-    where p.projection = $4 and p.version = $5 and p.slot = 'live' and p.binding_id = $6
-      and p.subject = $7 and p.item = o.operation_id
-    offset 0
-) d on true
-order by o.ordinal;
+from ledger.plan_operation o
+left join ledger.projection_document d
+    on d.projection = $4 and d.version = $5 and d.slot = 'live'
+    and d.binding_id = $6 and d.subject = $7 and d.item = o.operation_id
+where o.plan_checksum = $1 and o.ordinal > $2
+order by o.ordinal limit $3;
 
 -- name: operations_at
 -- Like operations_page, for the ordinals in $2.
 select o.ordinal, o.operation_id, o.line, d.document
-from unnest($2::bigint[]) as n (ordinal)
-cross join lateral (
-    select q.ordinal, q.operation_id, q.line from ledger.plan_operation q
-    where q.plan_checksum = $1 and q.ordinal = n.ordinal
-    offset 0
-) o
-left join lateral (
-    select p.document from ledger.projection_document p
-    where p.projection = $3 and p.version = $4 and p.slot = 'live' and p.binding_id = $5
-      and p.subject = $6 and p.item = o.operation_id
-    offset 0
-) d on true
+from ledger.plan_operation o
+left join ledger.projection_document d
+    on d.projection = $3 and d.version = $4 and d.slot = 'live'
+    and d.binding_id = $5 and d.subject = $6 and d.item = o.operation_id
+where o.plan_checksum = $1 and o.ordinal = any ($2::bigint[])
 order by o.ordinal;
 
 -- name: written_nodes
 -- The ordinal and node ID of the outcomes at the positions $2.
-select e.ordinal, e.body::jsonb ->> 'node_id' from unnest($2::bigint[]) as n (position)
-cross join lateral (select ordinal, body from ledger.event where binding_id = $1 and position = n.position offset 0) e;
+select ordinal, body::jsonb ->> 'node_id' from ledger.event where binding_id = $1 and position = any ($2::bigint[]);
 
 -- name: events_of_operation
 -- The outcomes of one operation at positions ($2, $3].
@@ -119,61 +85,45 @@ where e.binding_id = $1 and e.run_id = $5 and e.operation_id = $6
 order by e.position limit $4;
 
 -- name: events_of_kind
--- Events of kind $2 before position $3, newest first. A range instead of "=" forces the event_by_kind index.
+-- Events of kind $2 before position $3, newest first.
 select b.url, b.branch, e.position, e.event_id, e.kind, e.schema_version, e.run_id, e.operation_id, e.ordinal,
        e.attempt, e.writer_epoch, e.recorded_at, e.body, e.prev_hash, e.hash
 from ledger.event e join ledger.binding b on b.id = e.binding_id
-where e.binding_id = $1 and e.kind between $2 and $2 and e.position < $3
-  and e.kind !~~ 'operation.applied' and e.kind !~~ 'operation.skipped'
-order by e.kind desc, e.position desc limit $4;
+where e.binding_id = $1 and e.kind = $2 and e.position < $3
+order by e.position desc limit $4;
 
 -- name: attempted_ordinals
--- The ordinals above $6 of run $3, among the newest $7 events of kind $2 at positions ($4, $5].
-select ordinal from (
-    select e.ordinal, e.run_id from ledger.event e
-    where e.binding_id = $1 and e.kind between $2 and $2 and e.position > $4 and e.position <= $5
-      and e.kind !~~ 'operation.applied' and e.kind !~~ 'operation.skipped'
-    order by e.kind desc, e.position desc limit $7
-) attempted
-where run_id = $3 and ordinal > $6;
+-- The first $7 ordinals above $6 for which run $3 has an event of kind $2 at positions ($4, $5].
+select distinct ordinal from ledger.event
+where binding_id = $1 and kind = $2 and run_id = $3 and position > $4 and position <= $5 and ordinal > $6
+order by ordinal limit $7;
 
 -- name: refusals_page
 -- Plan refusals before the key ($1, $2, $3), newest first.
 select binding_id, run_id, position, recorded_at, body from ledger.event
-where kind = 'plan.refused' and (recorded_at, binding_id + 0, position + 0) < ($1, $2, $3)
-order by recorded_at desc, binding_id + 0 desc, position + 0 desc limit $4;
+where kind = 'plan.refused' and (recorded_at, binding_id, position) < ($1, $2, $3)
+order by recorded_at desc, binding_id desc, position desc limit $4;
 
 -- name: writer_openings
 -- The writer.opened event of each pair of binding ($1) and epoch ($2).
 select e.binding_id, e.writer_epoch, e.position, e.recorded_at, e.body
 from unnest($1::bigint[], $2::bigint[]) as n (id, epoch)
-cross join lateral (
-    select o.binding_id, o.writer_epoch, o.position, o.recorded_at, o.body from ledger.event o
-    where o.binding_id = n.id and o.writer_epoch = n.epoch and o.kind = 'writer.opened'
-    offset 0
-) e
+join ledger.event e on e.binding_id = n.id and e.writer_epoch = n.epoch and e.kind = 'writer.opened'
 order by e.binding_id, e.writer_epoch;
 
 -- name: run_commands
 -- The commands of run $2, newest first.
 select inbox_id, command_id, kind, run_id, state, body, position, received_at, closed_at from ledger.inbox
-where binding_id + 0 = $1 and run_id || '' between $2 and $2
-order by binding_id + 0 desc, run_id || '' desc, inbox_id + 0 desc limit $3;
+where binding_id = $1 and run_id = $2
+order by inbox_id desc limit $3;
 
 -- name: lines_of_runs
 -- The projected list entry of each pair of binding ($1) and run ($2).
 select n.id as binding_id, n.run_id, d.document
 from unnest($1::bigint[], $2::text[]) as n (id, run_id)
-cross join lateral (
-    select p.document from ledger.projection_document p
-    where p.projection = $3 and p.version = $4 and p.slot = 'live' and p.binding_id = n.id
-      and p.subject = n.run_id and p.item = ''
-    offset 0
-) d;
-
--- name: binding_heads
--- The head position of each binding in $1.
-select id, head_position from ledger.binding where id = any ($1);
+join ledger.projection_document d
+    on d.projection = $3 and d.version = $4 and d.slot = 'live'
+    and d.binding_id = n.id and d.subject = n.run_id and d.item = '';
 
 -- name: command_backlogs
 -- The number of open commands of each binding, and the arrival time of the oldest.
@@ -183,14 +133,14 @@ where state = 'open' group by binding_id;
 -- name: commands_page
 -- A binding's commands before inbox ID $2, newest first.
 select inbox_id, command_id, kind, run_id, state, body, position, received_at, closed_at
-from ledger.inbox where binding_id between $1 and $1 and inbox_id < $2
-order by binding_id desc, inbox_id desc limit $3;
+from ledger.inbox where binding_id = $1 and inbox_id < $2
+order by inbox_id desc limit $3;
 
 -- name: refused_messages_page
 -- Refused Kafka messages before the key ($1, $2, $3, $4), newest first.
 select topic, partition, "offset", digest, reason, recorded_at from ledger.intake_refusal
-where (recorded_at, topic || '', partition + 0, "offset" + 0) < ($1, $2, $3::bigint, $4)
-order by recorded_at desc, topic || '' desc, partition + 0 desc, "offset" + 0 desc limit $5;
+where (recorded_at, topic, partition, "offset") < ($1, $2, $3::bigint, $4)
+order by recorded_at desc, topic desc, partition desc, "offset" desc limit $5;
 
 -- name: live_workers
 -- Workers with a current heartbeat.

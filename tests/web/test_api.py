@@ -175,8 +175,9 @@ async def test_object_is_found_and_blamed(site: Served) -> None:
     assert found["object_key"] == object_key(TAG, {"name": "red"}).hex()
     assert await _get(site, "/objects", kind=TAG, identity='{"name": "pink"}') == []
     attributes = {item["name"]: item for item in (await _get(site, f"{RED}/blame"))["attributes"]}
-    assert attributes["name"]["run_id"] == "run-hostile" or attributes["name"]["in_doubt"]
-    assert "warm" in json.dumps(attributes["description"])
+    description = attributes["description"]
+    assert (description["run_id"], description["source"]) == ("run-hostile", "netbox")
+    assert [(item["value"], item["actor"]) for item in description["earlier"]] == [("warm", "bob"), ("a", "ada")]
 
 
 async def test_history_omits_an_unknown_value_but_keeps_null(writable: WritableSite) -> None:

@@ -3,40 +3,58 @@
 from __future__ import annotations
 
 import re
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
 from typing import Any, NoReturn
 from urllib.parse import urlencode
 
 import pytest
+import pytest_asyncio
 from starlette.types import Message
 
+from ledger.app.context import Context
 from ledger.app.queries.reader import LedgerReader
+from ledger.app.settings import DestinationSettings, Settings
+from ledger.app.submit import Submitter
 from ledger.app.tokens import Role
 from ledger.core.errors import UnavailableError
 from ledger.events.commit import Policy
 from ledger.store.ledger import ApiLedger
-from tests.support.ledgers.audit_scenario import tag
+from tests.support.harness.cli import CommandLine
 from tests.support.ledgers.recorded_runs import make_plan
-from tests.support.plans.committed import save
-from tests.support.web.api import BASE
+from tests.support.web.api import BASE, Served, served
 from tests.support.web.visitors import hidden_fields, visitor
 from tests.web.conftest import SHARED_LOOP, WritableSite
 
 pytestmark = SHARED_LOOP
 
 
-async def _save_plan(site: WritableSite, run_id: str) -> dict[str, str]:
-    """Save a plan in the server's folder, and return the fields that commit it."""
-    save(site.server.service.settings.cache_dir, run_id, [tag(run_id)])
-    async with site.server.client() as client:
-        review = (await client.get(f"{BASE}/plans/sync/{run_id}")).json()
-    return {"run": f"sync/{run_id}", "expected_checksum": review["plan_checksum"]}
+@dataclass
+class SavedPlan:
+    """A plan that the command line has saved, and a server that can commit it."""
+
+    server: Served
+    run: str
+    checksum: str
+
+
+@pytest_asyncio.fixture(loop_scope="session")
+async def saved(cli: CommandLine, private_dsns: dict[str, str]) -> AsyncIterator[SavedPlan]:
+    cli.source({"name": "one", "description": "first"})
+    planned = cli.plan()
+    destination = DestinationSettings(url=cli.sandbox.url, branch=cli.branch)
+    settings = Settings(destination=(destination,), cache_dir=cli.folder / "runs")
+    async with await ApiLedger.open(private_dsns["writer"], allow_unsafe_fsync=True) as ledger:
+        submitter = Submitter(Context(settings, ledger=ledger), remote=True)
+        async with served(private_dsns, submitter=submitter, settings=settings) as server:
+            yield SavedPlan(server, planned["run"], planned["plan_checksum"])
 
 
 @pytest.mark.rules("G1", "G7")
-async def test_reviewed_plan_is_committed_once(writable: WritableSite) -> None:
-    body = await _save_plan(writable, "run-api")
+async def test_reviewed_plan_is_committed_once(saved: SavedPlan) -> None:
+    body = {"run": saved.run, "expected_checksum": saved.checksum}
     trace = f"00-{'a' * 32}-{'b' * 16}-01"
-    async with writable.server.client() as client:
+    async with saved.server.client() as client:
         other = await client.post(f"{BASE}/commits", json=body | {"expected_checksum": "0" * 64})
         first = await client.post(f"{BASE}/commits", json=body, headers={"traceparent": trace})
         again = await client.post(f"{BASE}/commits", json=body)
@@ -46,13 +64,13 @@ async def test_reviewed_plan_is_committed_once(writable: WritableSite) -> None:
     assert all(finding[part] for part in ("checked", "expected", "found"))
     assert (first.status_code, first.json()["first"], again.json()["first"]) == (202, True, False)
     assert (run["commit"]["traceparent"], run["commit"]["authenticated"]) == (trace, True)
-    [command] = await writable.list_commands("run-api", "commit")
-    assert command.body["actor"].startswith("the operator (token ")
+    [command] = run["open_commands"]
+    assert command["actor"].startswith("the operator (token ")
 
 
 @pytest.mark.rules("G1")
 async def test_commit_with_two_checksums_is_rejected(writable: WritableSite) -> None:
-    fields = await _save_plan(writable, "run-twice")
+    fields = {"run": "sync/run-twice", "expected_checksum": "1" * 64}
     pairs = [("expected_checksum", "0" * 64), *fields.items()]
     document = "{" + ",".join(f'"{name}":"{value}"' for name, value in pairs) + "}"
     async with writable.server.client() as client, visitor(writable.server, Role.OPERATOR) as user:
@@ -61,7 +79,7 @@ async def test_commit_with_two_checksums_is_rejected(writable: WritableSite) -> 
         headers = {"Content-Type": "application/x-www-form-urlencoded"}
         as_form = await user.client.post("/commit", content=form, headers=headers)
     assert (as_json.status_code, as_form.status_code) == (422, 422)
-    assert await writable.list_commands("run-twice", "commit") == []
+    assert "2 values" in as_json.text
 
 
 @pytest.mark.rules("G7")
@@ -126,17 +144,16 @@ async def test_token_in_a_reason_is_neither_stored_nor_shown(writable: WritableS
 
 
 @pytest.mark.rules("G7", "G11")
-async def test_commit_form_keeps_its_values_after_an_error_and_commits_once(writable: WritableSite) -> None:
-    await _save_plan(writable, "run-form")
-    async with visitor(writable.server, Role.OPERATOR) as user:
-        form = await user.form("/plans/sync/run-form") | {"reason": "CHG-1", "allow_stale": "yes"}
+async def test_commit_form_keeps_its_values_after_an_error_and_commits_once(saved: SavedPlan) -> None:
+    async with visitor(saved.server, Role.OPERATOR) as user:
+        form = await user.form(f"/plans/{saved.run}") | {"reason": "CHG-1", "allow_stale": "yes"}
         for checksum, status in (("nonsense", 422), ("0" * 64, 409)):
             rejected = await user.send("/commit", form | {"expected_checksum": checksum})
             assert (rejected.status_code, "CHG-1" in rejected.text) == (status, True)
         for _ in range(2):
             accepted = await user.send("/commit", form)
         assert "The plan is committed" in (await user.get(accepted.headers["location"])).text
-    [command] = await writable.list_commands("run-form", "commit")
+    [command] = await saved.server.service.reader.ledger.list_open_commands(1)
     assert (command.body["reason"], command.body["policy"]["allow_stale"]) == ("CHG-1", True)
 
 

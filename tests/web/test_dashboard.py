@@ -130,7 +130,7 @@ async def test_new_plan_is_offered_by_remedy_not_by_wording(writable: WritableSi
         ("/bindings/9", 404),
         ("/runs?sate=open", 422),
         ("/objects?kind=BuiltinTag&identity=%3Dred", 422),
-        ("/bindings/1/events?kind=operation.applied", 422),
+        ("/bindings/1/events?kind=nonsense", 422),
     ],
 )
 async def test_error_is_a_page_with_a_next_action(site: Served, path: str, status: int) -> None:

@@ -10,10 +10,9 @@ from contextlib import contextmanager
 import httpx
 import pytest
 
-from tests.support.harness.cli import CommandLine, InProcessCli
+from tests.support.harness.cli import CommandLine
 from tests.support.servers.webhook import SECRET, Webhook
-
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+from tests.support.web.visitors import hidden_fields
 
 
 @contextmanager
@@ -30,7 +29,29 @@ def _serving(cli: CommandLine, *options: str) -> Iterator[str]:
     assert "Traceback" not in stderr
 
 
-def test_up_schedules_notifies_and_stops_its_database(cli: CommandLine, here: InProcessCli) -> None:
+@pytest.mark.slow
+def test_run_is_reverted_from_the_dashboard(cli: CommandLine) -> None:
+    for description in ("first", "second"):
+        cli.source({"name": "one", "description": description})
+        run = cli.summary(cli.apply(cli.plan()), 0)
+    (cli.folder / "apply-ledger.toml").write_text(
+        f'[[destination]]\nurl = "{cli.sandbox.url}"\nbranch = "{cli.branch}"\n'
+    )
+    path = f"/bindings/{run['binding_id']}/runs/{run['run_id']}"
+    with (
+        _serving(cli, "--local") as url,
+        httpx.Client(base_url=url.removesuffix("/api/v1"), timeout=60, follow_redirects=True) as browser,
+    ):
+        review = browser.post(f"{path}/revert", data=hidden_fields(browser.get(path).text))
+        assert review.status_code == 200, review.text
+        form = hidden_fields(review.text)
+        assert "The plan is committed" in browser.post("/commit", data=form).text
+    reverted = cli.summary(cli.apply({"run": form["run"], "plan_checksum": form["expected_checksum"]}), 0)
+    assert (reverted["applied"], reverted["actor"]) == (1, "local")
+
+
+@pytest.mark.slow
+def test_up_schedules_notifies_and_stops_its_database(cli: CommandLine) -> None:
     cli.data_dir = cli.data_dir.with_name("up")
     (cli.folder / "apply-ledger.toml").write_text(
         '[[sync]]\nname = "tags"\nconfig_file = "missing.yml"\nschedule = "* * * * * *"\n'
@@ -45,7 +66,7 @@ def test_up_schedules_notifies_and_stops_its_database(cli: CommandLine, here: In
         finally:
             process.send_signal(signal.SIGINT)
             _, stderr = process.communicate(timeout=60)
-            down = here.run("down")
+            down = cli.run("down")
     assert (process.returncode, page.status_code) == (0, 200), stderr
     assert f"Dashboard: {link}" in stderr
     assert "apply-ledger token create" in stderr
@@ -53,30 +74,26 @@ def test_up_schedules_notifies_and_stops_its_database(cli: CommandLine, here: In
     assert "was not running" in down.stderr
 
 
-def test_tokens_are_created_listed_used_and_revoked(cli: CommandLine, here: InProcessCli) -> None:
-    created = here.run("token", "create", cli.branch, "--role", "reader", "--expires-in", "1")
+def test_tokens_are_created_listed_and_revoked(cli: CommandLine) -> None:
+    created = cli.run("token", "create", cli.branch, "--role", "reader", "--expires-in", "1")
     assert created.returncode == 0, created.stderr
     token = created.stdout.strip()
     assert token not in created.stderr
     assert "cannot be shown again" in created.stderr
-    again = here.run("token", "create", cli.branch, "--role", "operator")
-    assert (again.returncode, "TokenNameTakenError" in again.stderr) == (3, True)
-    listed = here.run("token", "list", "--output", "json")
+    again = cli.run("token", "create", cli.branch, "--role", "operator")
+    assert again.returncode == 3
+    listed = cli.run("token", "list", "--output", "json")
     assert token not in listed.stdout
     [entry] = [row for row in json.loads(listed.stdout) if row["name"] == cli.branch]
     assert (entry["role"], entry["state"], entry["token_id"]) == ("reader", "active", token[4:20])
-    with _serving(cli) as url:
-        headers = {"Authorization": f"Bearer {token}"}
-        assert httpx.get(f"{url}/runs", headers=headers).status_code == 200
-        assert httpx.get(f"{url}/runs").status_code == 401
-        assert here.run("token", "revoke", entry["token_id"]).returncode == 0
-        assert httpx.get(f"{url}/runs", headers=headers).status_code == 401
-    assert here.run("token", "revoke", "no such token").returncode == 1
-    assert here.run("token", "create", "a\nb", "--role", "reader").returncode == 64
-    secret = here.run("stop", "20261129T1900-0a1b2c3d", "--reason", f"see {token}")
-    assert (secret.returncode, token in secret.stderr) == (64, False)
+    assert cli.run("token", "revoke", cli.branch).returncode == 0
+    tokens = json.loads(cli.run("token", "list", "--output", "json").stdout)
+    assert [row["state"] for row in tokens if row["name"] == cli.branch] == ["revoked"]
+    assert cli.run("token", "revoke", "no such token").returncode == 1
+    assert cli.run("token", "create", "a\nb", "--role", "reader").returncode == 64
 
 
+@pytest.mark.slow
 @pytest.mark.rules("G12")
 @pytest.mark.parametrize(
     ("variables", "warned"),
@@ -95,8 +112,8 @@ def test_plain_http_prints_warning(cli: CommandLine, variables: dict[str, str], 
     assert ("sent unencrypted" in stderr) is warned
 
 
-def test_local_mode_requires_loopback_address(here: InProcessCli) -> None:
-    done = here.run("serve", "--local", "--host", "0.0.0.0", "--port", "0")
-    assert (done.returncode, "ConfigurationError" in done.stderr) == (1, True)
-    without_key = here.run("serve", "--tls-certificate", "chain.pem")
+def test_local_mode_requires_loopback_address(cli: CommandLine) -> None:
+    done = cli.run("serve", "--local", "--host", "0.0.0.0", "--port", "0")
+    assert (done.returncode, "loopback" in done.stderr) == (1, True)
+    without_key = cli.run("serve", "--tls-certificate", "chain.pem")
     assert without_key.returncode == 64

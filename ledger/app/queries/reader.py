@@ -29,19 +29,15 @@ from ledger.app.queries.runs import (
 from ledger.audit.history.before_images import find_coverage
 from ledger.audit.model.records import is_canonical, try_parse_object
 from ledger.core.errors import NotFoundError
-from ledger.events.catalog import BODIES, StoredEvent
+from ledger.events.catalog import StoredEvent
 from ledger.events.chain import event_hash
 from ledger.plan.records import observed_values
 from ledger.store.ledger import ApiLedger
-from ledger.store.pages import CommittedRun, OperationRow, PageKey, RunRow
+from ledger.store.pages import CommittedRun, OperationRow, PageKey, RefusalEvent, RunRow
 from ledger.store.projections import ProjectionStore
 from ledger.store.records import BindingRow
-from ledger.store.timeline import UNINDEXED_KINDS, RefusalEvent
 
 SCAN = 1000
-
-SEARCHABLE_KINDS = tuple(kind for kind in BODIES if kind not in UNINDEXED_KINDS)
-"""The event kinds that have an index."""
 
 T = TypeVar("T")
 
@@ -64,16 +60,13 @@ class RunFilter:
     def matches(self, row: RunRow) -> bool:
         """Return whether the run passes the filter."""
         state = row.line.state if row.line else "open"
-        return (
-            self.binding_id in (None, row.binding_id)
-            and self.source in (None, row.source)
-            and self.state in (None, state)
-            and not self.is_too_old(row)
-            and (self.until is None or row.received_at < self.until)
-            and (
-                self.text is None or any(self.text.casefold() in field.casefold() for field in _get_search_fields(row))
-            )
-        )
+        if self.binding_id not in (None, row.binding_id) or self.source not in (None, row.source):
+            return False
+        if self.state not in (None, state) or self.is_too_old(row):
+            return False
+        if self.until is not None and row.received_at >= self.until:
+            return False
+        return self.text is None or _contains_text(row, self.text)
 
     def is_too_old(self, row: RunRow) -> bool:
         """Return whether the run was received before ``since``."""
@@ -91,9 +84,10 @@ class RunFilter:
         return any_binding and self.source is None and self.state is None and self.text is None
 
 
-def _get_search_fields(row: RunRow) -> tuple[str, ...]:
+def _contains_text(row: RunRow, text: str) -> bool:
     actor = row.line.commitment.actor if row.line and row.line.commitment else ""
-    return (row.run_id, row.source, actor, row.reason or "")
+    fields = (row.run_id, row.source, actor, row.reason or "")
+    return any(text.casefold() in field.casefold() for field in fields)
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,12 +113,7 @@ class OperationFilter:
     @property
     def matches_all(self) -> bool:
         """Whether the filter is empty."""
-        return (
-            self.outcome is None
-            and self.kind is None
-            and self.attempt_outcome is None
-            and self.excluded_outcome is None
-        )
+        return self == OperationFilter()
 
 
 class LedgerReader:
@@ -282,10 +271,7 @@ class LedgerReader:
     async def list_latest_events(
         self, binding_id: int, *, until: int, limit: int, kind: str | None = None
     ) -> tuple[list[StoredEvent], int | None]:
-        """Return a page of events, newest first, and the ``until`` of the next page.
-
-        ``kind`` must be one of ``SEARCHABLE_KINDS``.
-        """
+        """Return a page of events, newest first, and the ``until`` of the next page."""
         if kind is not None:
             events = await self.ledger.list_events_by_kind(binding_id, kind, before=until + 1, limit=limit + 1)
             return events[:limit], events[limit].position if len(events) > limit else None

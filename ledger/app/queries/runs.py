@@ -57,14 +57,14 @@ class OpenCommand(View):
     """A command that is queued or being executed."""
 
     kind: Literal["commit", "resume", "stop"]
-    by: str | None
+    actor: str | None
     reason: str | None
     received_at: Timestamp
 
     def describe(self) -> str:
         """Return the time, actor and reason of the command on one line."""
         reason = f": {self.reason}" if self.reason else ""
-        return shorten_text(f"{self.received_at.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ} by {self.by}{reason}")
+        return shorten_text(f"{self.received_at.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ} by {self.actor}{reason}")
 
 
 class ActiveWriter(View):
@@ -293,7 +293,7 @@ def build_open_command(command: RunCommand) -> OpenCommand:
     """Convert an inbox row to the form in which a run lists it."""
     return OpenCommand(
         kind=command.kind,
-        by=command.body.get("by", command.body.get("actor")),
+        actor=command.body.get("actor"),
         reason=command.body.get("reason"),
         received_at=command.received_at,
     )

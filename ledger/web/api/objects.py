@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
 from typing import Annotated, Any, TypeVar
 
@@ -14,8 +13,7 @@ from ledger.app.queries.cursors import decode_cursor, encode_cursor
 from ledger.app.queries.models import Page
 from ledger.app.queries.objects import BlameView, ObjectHistoryView, ObjectView
 from ledger.core.errors import UsageError
-from ledger.plan.canonical import canonical_json_bytes
-from ledger.plan.errors import UnserializablePayloadValueError
+from ledger.plan.canonical import parse_json
 from ledger.web.auth import CAN_AUDIT, CAN_READ
 from ledger.web.parameters import (
     MAX_IDENTITY_LENGTH,
@@ -114,9 +112,8 @@ async def get_drift(service: Service, binding_id: BindingId, query: Annotated[Dr
 def _parse_identity(text: str) -> dict[str, Any]:
     reject_repeated_keys(text)
     try:
-        identity = json.loads(text)
-        canonical_json_bytes(identity)  # Rejects values that no plan can contain, such as NaN.
-    except (ValueError, RecursionError, UnserializablePayloadValueError):
+        identity = parse_json(text.encode())
+    except ValueError:
         identity = None
     if not isinstance(identity, dict) or not identity:
         raise UsageError(

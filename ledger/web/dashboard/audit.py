@@ -11,10 +11,10 @@ from fastapi import APIRouter, Form, Query, Request
 from pydantic import AfterValidator, Field
 from starlette.responses import Response
 
-from ledger.app.queries.reader import SEARCHABLE_KINDS
 from ledger.audit.model.records import try_parse_json
 from ledger.audit.model.report import VerifyReport
 from ledger.core.text import escape_json
+from ledger.events.catalog import BODIES
 from ledger.web.auth import (
     CAN_AUDIT,
     CAN_READ,
@@ -35,8 +35,8 @@ MAX_FORMATTED_BYTES = 20_000
 
 
 def _validate_kind(kind: str) -> str:
-    if kind not in SEARCHABLE_KINDS:
-        raise ValueError(f"must be one of {', '.join(SEARCHABLE_KINDS)}; the run page lists other outcomes")
+    if kind not in BODIES:
+        raise ValueError(f"must be one of {', '.join(BODIES)}")
     return kind
 
 
@@ -66,7 +66,7 @@ async def list_events(
         events=events,
         until=until,
         kind=query.kind,
-        kinds=SEARCHABLE_KINDS,
+        kinds=list(BODIES),
         older=older,
         newer=min(until + EVENTS_PER_PAGE, head) if until < head and query.kind is None else None,
         has_previous=until < head,

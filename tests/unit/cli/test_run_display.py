@@ -18,7 +18,7 @@ def _render(capsys: pytest.CaptureFixture[str], **changes: Any) -> list[str]:
 
 
 def _step(position: int, what: str, **texts: str) -> dict[str, Any]:
-    empty = dict.fromkeys(("by", "reason", "policy", "detail"))
+    empty = dict.fromkeys(("actor", "reason", "policy", "detail"))
     return {"position": position, "name": what, "at": "2026-11-30T02:52:00.123456+00:00", **empty, **texts}
 
 
@@ -65,7 +65,7 @@ def test_running_run_shows_rate_and_remaining_time(capsys: pytest.CaptureFixture
 
 def test_executing_command_is_not_listed_as_waiting(capsys: pytest.CaptureFixture[str]) -> None:
     commands = [
-        {"kind": kind, "by": by, "reason": reason, "received_at": "2026-11-30T02:52:00+00:00"}
+        {"kind": kind, "actor": by, "reason": reason, "received_at": "2026-11-30T02:52:00+00:00"}
         for kind, by, reason in (("resume", "ana", ""), ("stop", "jo", "freeze"))
     ]
     waiting = [

@@ -115,7 +115,7 @@ def test_queued_command_is_shown_until_executed(cli: CommandLine, here: InProces
     assert status.endswith("no active writer · 1 open command")
     (record,) = [r for r in json.loads(here.run("runs", "-o", "json").stdout) if r["run"] == first["run_id"]]
     assert (record["state"], record["running"]) == ("interrupted", False)
-    assert [(command["kind"], command["by"]) for command in record["open_commands"]] == [("resume", "ana")]
+    assert [(command["kind"], command["actor"]) for command in record["open_commands"]] == [("resume", "ana")]
 
     cli.source(*TAGS, {"name": "c"})
     second = cli.plan()
