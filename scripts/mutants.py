@@ -321,28 +321,38 @@ MUTANTS = (
     ),
     Mutant(
         "G10 only handled offsets are committed",
-        "consumers/intake/consumer.py",
-        "await consumer.commit(tagged)",
-        "await consumer.commit()",
-        "tests/resilience/field_failures/broker/test_ff31_offsets.py::"
-        "test_ff31_stop_mid_batch_commits_only_handled_messages",
+        "ledger/kafka/client.py",
+        "enable_auto_commit=False",
+        "enable_auto_commit=True",
+        "tests/kafka/test_intake.py::test_fetched_messages_are_read_again_after_a_ledger_outage",
     ),
     Mutant(
-        "G8 relay resumes from its cursor",
-        "consumers/relay/relay.py",
-        "position, head = await self._ledger.set_relay_topic(claim, topic_id)",
-        "position, head = 0, bytes(32)",
-        "tests/integration/kafka/test_relay.py::test_g10_unacknowledged_batch_is_resent",
+        "G10 an offset of a deleted topic is ignored",
+        "consumers/intake.py",
+        " or belongs_to_old_topic:",
+        ":",
+        "tests/kafka/test_intake.py::test_offset_of_a_deleted_topic_is_ignored",
     ),
     Mutant(
-        "G8 relay cursor waits for the broker",
-        "consumers/relay/relay.py",
-        "                await self._sink.send(events)\n",
-        "                await self._ledger.advance_relay(\n"
-        "                    claim, position=events[-1].position, hash_=events[-1].hash, ttl=settings.claim_ttl\n"
-        "                )\n"
-        "                await self._sink.send(events)\n",
-        "tests/integration/kafka/test_relay.py::test_g10_unacknowledged_batch_is_resent",
+        "G10 an invalid message is recorded",
+        "consumers/intake.py",
+        "await self._refuse(message, location, error)",
+        "pass",
+        "tests/kafka/test_messages.py::test_commit_for_an_undeclared_destination_is_refused",
+    ),
+    Mutant(
+        "the relay resumes from its cursor",
+        "consumers/relay.py",
+        "after=position,",
+        "after=0,",
+        "tests/kafka/test_relay.py::test_unacknowledged_batch_is_published_again",
+    ),
+    Mutant(
+        "the relay's cursor waits for the broker",
+        "consumers/relay.py",
+        "await self._send(producer, events)",
+        "with suppress(UnavailableError): await self._send(producer, events)",
+        "tests/kafka/test_relay.py::test_unacknowledged_batch_is_published_again",
     ),
     Mutant(
         "G8 relay checks the epoch",
@@ -364,13 +374,6 @@ MUTANTS = (
         "if claimed not in (None, self.row.writer_epoch):",
         "if False:",
         "tests/integration/audit/verification/test_commands.py::test_g08_unclaimed_epoch_is_detected",
-    ),
-    Mutant(
-        "G7 rebalance discards old offsets",
-        "consumers/intake/consumer.py",
-        "if next_offset is not None and self._rebalances.epoch == epoch:",
-        "if next_offset is not None:",
-        "tests/resilience/faults/broker/test_zombie_member.py::test_g07_thawed_member_neither_duplicates_nor_rewinds",
     ),
     Mutant(
         "G9 an attempt counts once",

@@ -17,7 +17,7 @@ from consumers.writer.outcomes import (
     classify_failure,
     classify_response,
 )
-from ledger.core import spans
+from ledger.core import tracing
 from ledger.infrahub.write_surface import PlannedWriteDestination
 from ledger.plan.model import PlannedOperation
 
@@ -98,5 +98,5 @@ class Dispatcher:
     async def _write(self, operation: PlannedOperation) -> str:
         """Apply the operation in a tracing span that identifies it but contains none of its values."""
         attributes = {"apply_ledger.operation_id": operation.operation_id, "apply_ledger.kind": operation.kind}
-        with spans.span(operation.action, attributes=attributes):
+        with tracing.span(operation.action, attributes=attributes):
             return await self._destination.apply_planned_operation(operation=operation, peers=self._peers)

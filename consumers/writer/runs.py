@@ -44,7 +44,7 @@ from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, Un
 from ledger.core.exit_codes import ExitCode
 from ledger.core.resources import ResourceExhaustedError, find_resource_error
 from ledger.core.schema import DestinationSchema
-from ledger.core.spans import Attributes, Span, span
+from ledger.core.tracing import Attributes, Span, span
 from ledger.events.catalog import (
     BY_WRITER,
     ApprovalRequested,
@@ -182,7 +182,7 @@ class CommandExecutor:
             "apply_ledger.run_id": command.run_id,
             "apply_ledger.operations": commit.operations_count,
         }
-        return span("apply", kind="consumer", parent=commit.traceparent, attributes=attributes)
+        return span("apply", parent=commit.traceparent, attributes=attributes)
 
     async def _read_history(self, run_id: str) -> RunHistory:
         return await read_history(run_id, self.ledger.iter_events(self.keeper.lease.binding_id, run_id=run_id))

@@ -4,7 +4,7 @@ groups:
   - name: apply-ledger
     rules:
       - alert: ApplyLedgerAbsent
-        expr: absent(apply_ledger_build_info)
+        expr: absent(apply_ledger_database_up)
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -19,20 +19,13 @@ groups:
           summary: The ledger's database is unreachable from {{ $labels.instance }}.
           description: Nothing is written to a destination without it. Run `apply-ledger doctor` on that host.
 
-      - alert: ApplyLedgerPartDown
-        expr: apply_ledger_part_up == 0
+      - alert: ApplyLedgerComponentDown
+        expr: apply_ledger_component_up == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Component {{ $labels.part }} of {{ $labels.instance }} is not running.
+          summary: Component {{ $labels.component }} of {{ $labels.instance }} is not running.
           description: /readyz of that process names the cause. It restarts automatically once that is fixed.
-
-      - alert: ApplyLedgerPartRestarts
-        expr: increase(apply_ledger_part_restarts_total[30m]) > 20
-        labels: {severity: warning}
-        annotations:
-          summary: Component {{ $labels.part }} of {{ $labels.instance }} keeps restarting.
-          description: The database or the brokers are intermittently unreachable; the log names the error.
 
       # A sync that has never succeeded has the timestamp 0, so `for` is the time allowed for its first pass.
       # Give daily syncs a rule of their own, and exclude sources that you run by hand with {sync!~"..."}.
@@ -62,25 +55,25 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: Commands for {{ $labels.url }} [{{ $labels.branch }}] are open, and no scraped worker is its writer.
-          description: Start a worker that declares this destination. The Workers page shows who holds its lease.
+          summary: Commands for {{ $labels.url }} [{{ $labels.branch }}] are open, and no writer holds its lease.
+          description: Start a worker that declares this destination.
 
       - alert: ApplyLedgerRunInterrupted
-        expr: increase(apply_ledger_runs_total{ending="interrupted"}[15m]) > 0
+        expr: max by (url, branch) (increase(apply_ledger_runs_total{state="interrupted"}[15m])) > 0
         labels: {severity: critical}
         annotations:
           summary: A run on {{ $labels.url }} [{{ $labels.branch }}] was interrupted; one operation may have written.
           description: Check that object, then resume the run (docs/concepts/writer.md#recovering-a-run).
 
       - alert: ApplyLedgerRunNotApplied
-        expr: increase(apply_ledger_runs_total{ending=~"failed|refused"}[15m]) > 0
+        expr: max by (url, branch, state) (increase(apply_ledger_runs_total{state=~"failed|refused"}[15m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: A run on {{ $labels.url }} [{{ $labels.branch }}] ended as {{ $labels.ending }}.
+          summary: A run on {{ $labels.url }} [{{ $labels.branch }}] ended as {{ $labels.state }}.
           description: "`apply-ledger runs show RUN` names each finding and what to do next."
 
       - alert: ApplyLedgerMessageRefused
-        expr: increase(apply_ledger_intake_messages_total{outcome="refused"}[15m]) > 0
+        expr: max(increase(apply_ledger_refused_messages_total[15m])) > 0
         labels: {severity: warning}
         annotations:
           summary: A message on the commit topic was refused.
@@ -113,25 +106,3 @@ groups:
         annotations:
           summary: No checkpoint was ever published for {{ $labels.url }} [{{ $labels.branch }}].
           description: Without one, an owner of the database can rewrite the log unnoticed (docs/concepts/ledger.md#checkpoints).
-
-      - alert: ApplyLedgerProjectionBehind
-        expr: max by (url, branch, projection) (apply_ledger_projection_lag_events) > 10000
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: The projection {{ $labels.projection }} is {{ $value }} events behind.
-          description: Pages and lists show an old state. /readyz of `serve` names the cause.
-
-      - alert: ApplyLedgerAuthenticationFailures
-        expr: sum(increase(apply_ledger_authentication_failures_total[15m])) > 100
-        labels: {severity: warning}
-        annotations:
-          summary: Many requests have invalid tokens.
-          description: A client uses an expired or revoked token, or is guessing tokens. api.failed_logins_per_minute limits each address.
-
-      - alert: ApplyLedgerApiErrors
-        expr: sum by (address) (increase(apply_ledger_http_requests_total{status=~"5.."}[15m])) > 10
-        labels: {severity: warning}
-        annotations:
-          summary: The API returns server errors for {{ $labels.address }}.
-          description: The log of `serve` names the error of each request.

@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from ledger.app.plans import Plans
     from ledger.app.runs import Runs
     from ledger.app.schedules import Schedules
-    from ledger.app.service import ServiceRunner
     from ledger.app.sync import Syncs
 
 
@@ -110,13 +109,6 @@ class Application:
         from ledger.app.doctor import Doctor
 
         return Doctor(self.context)
-
-    @cached_property
-    def service(self) -> ServiceRunner:
-        """Run the service and create its Kafka topics."""
-        from ledger.app.service import ServiceRunner
-
-        return ServiceRunner(self.context)
 
     @cached_property
     def database(self) -> Database:

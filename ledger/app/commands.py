@@ -171,7 +171,7 @@ def _find_secrets(settings: Settings, config_file: Path | None) -> Iterator[str]
         with suppress(ApplyLedgerError):
             yield destination.read_token(os.environ).get_secret_value()
     with suppress(ApplyLedgerError):
-        yield from _extract_secrets({"password": settings.kafka.read_password()})
+        yield from _extract_secrets({"password": settings.kafka.password})
     if settings.dsn is None:
         with suppress(ApplyLedgerError, OSError, ValueError):
             yield from json.loads(get_embedded_server(settings).status().credentials.read_bytes()).values()

@@ -10,7 +10,6 @@ from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
 
-from consumers.service.topics import Verdict, check_topics
 from ledger.app.context import (
     Context,
     build_infrahub_settings,
@@ -29,6 +28,7 @@ from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count
 from ledger.events.approval_policy import ApprovalRules
 from ledger.infrahub.doctor import Validator, open_destination_checks
+from ledger.kafka.topics import check_topics
 from ledger.ownership.precedence import resolve_precedence
 from ledger.store.diagnostics import DatabaseDiagnostics
 from producers.config.binding import resolve_file_token
@@ -209,18 +209,11 @@ class Doctor:
             return
         subject = f"Kafka at {kafka.brokers}"
         try:
-            checks = await check_topics(kafka.build_topic_settings())
+            await check_topics(kafka)
         except ApplyLedgerError as exc:
             yield CheckResult(subject, "brokers", _diagnose(exc))
             return
         yield CheckResult(subject, "brokers", good("reachable"))
-        for check in checks:
-            if check.verdict is Verdict.HOLDS:
-                diagnosis = good(check.found)
-            else:
-                severity = warning if check.verdict is Verdict.WEAK else failure
-                diagnosis = severity(f"{check.found}; needed: {check.expected}", check.next_action)
-            yield CheckResult(subject, check.checked, diagnosis)
 
     async def _check_artifact_store(self) -> Results:
         store = self._settings.artifact_root

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 
 import structlog
 
-from consumers.writer.progress import AppendObserver
 from ledger.app.context import Context
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.catalog import NewEvent
@@ -37,15 +36,10 @@ class OwnershipProjector:
     def __init__(self) -> None:
         self._due = asyncio.Event()
 
-    def watch(self, observer: AppendObserver) -> AppendObserver:
-        """Return an observer that calls ``observer`` and schedules an update if one is needed."""
-
-        def on_append(events: Sequence[NewEvent]) -> None:
-            observer(events)
-            if any(event.kind in _WATCHED_KINDS for event in events):
-                self._due.set()
-
-        return on_append
+    def notice(self, events: Sequence[NewEvent]) -> None:
+        """Schedule an update if the events that a writer has appended need one."""
+        if any(event.kind in _WATCHED_KINDS for event in events):
+            self._due.set()
 
     async def run_until(self, dsn: str, stop: asyncio.Event) -> None:
         """Run until ``stop`` is set. An update in progress is then rolled back."""

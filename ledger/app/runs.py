@@ -221,7 +221,7 @@ class Runs(Submitter):
                     next_action="fix the cause and commit again; nothing was written",
                 )
             elapsed = time.monotonic() - started_at
-            if elapsed > self._settings.kafka.taken_within or any(event.is_set() for event in cancel):
+            if elapsed > 4 * self._settings.kafka.timeout or any(event.is_set() for event in cancel):
                 raise CommitNotConsumedError(
                     f"No intake consumed {subject} within {elapsed:.0f} s.",
                     checked=subject,

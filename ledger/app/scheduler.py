@@ -39,7 +39,7 @@ class Scheduler:
         self._ttl = min(app.settings.writer.lease_ttl, MAX_LEASE_TTL)
 
     def build_components(self) -> dict[str, Callable[[asyncio.Event], Awaitable[None]]]:
-        """Return the tasks to pass to ``app.service.run``."""
+        """Return the tasks to pass to ``run_service``."""
         syncs = {f"sync {entry.name}": partial(self._serve, entry) for entry in self._app.settings.sync}
         return {**syncs, "retention": self._enforce_retention}
 
@@ -125,5 +125,5 @@ def _run_job(settings: dict[str, Any], entry: SyncSettings, initializer: Callabl
     if initializer is not None:
         initializer()
     structlog.contextvars.bind_contextvars(sync=entry.name)
-    with export_spans(os.environ):
+    with export_spans():
         return os.EX_OK if asyncio.run(run()) else os.EX_TEMPFAIL

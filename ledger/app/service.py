@@ -1,150 +1,190 @@
-"""The long-running service and its Kafka topics."""
+"""The worker process: its components, and how they are put together."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
 from functools import partial
 
-from consumers.service.checkpoints import CheckpointPolicy
-from consumers.service.metrics import ServiceMetrics
-from consumers.service.sampler import LedgerSampler
-from consumers.service.service import Service
-from consumers.service.status import StatusServer
-from consumers.service.supervisor import Component, Run
-from consumers.service.topics import TopicState, create_topics
+from consumers.checkpoints import CheckpointPolicy, CheckpointScheduler
+from consumers.intake import Intake
+from consumers.relay import Relay
 from consumers.writer.balancing import LoadBalancer
+from consumers.writer.worker import Worker
 from ledger.app.apply import create_writer
 from ledger.app.context import Context
+from ledger.app.monitoring import Monitor
 from ledger.app.notifications import Notifier
 from ledger.app.projector import OwnershipProjector
+from ledger.app.supervisor import Component, Run, run_components
 from ledger.audit.checkpoints.keys import KeyFolder
+from ledger.core.errors import ConfigurationError, UnavailableError
+from ledger.core.http_server import get_listener_url, open_listener, serve_until
+from ledger.store.ledger import Ledger
 from ledger.store.notifications import CommandListener
 
 
-class ServiceRunner:
-    """Runs the service and creates its topics. Available as ``app.service``."""
+@dataclass(frozen=True, slots=True)
+class ServiceOptions:
+    """What a worker runs.
 
-    def __init__(self, context: Context) -> None:
-        self._context = context
-        self._settings = context.settings
+    Attributes:
+        writers: Apply committed plans.
+        intake: Consume commits from Kafka, if it is configured.
+        relay: Publish events to Kafka, if it is configured.
+        metrics_port: Serve metrics and health checks on this port. 0 picks a free one.
+        metrics_host: The address for ``metrics_port``.
+        tasks: Further tasks by name, such as the scheduler and the dashboard.
+    """
 
-    async def run(
-        self,
-        stop: asyncio.Event,
-        *,
-        intake: bool = True,
-        writers: bool = True,
-        relay: bool = True,
-        metrics_port: int | None = None,
-        metrics_host: str = "127.0.0.1",
-        components: Mapping[str, Run] | None = None,
-    ) -> None:
-        """Serve every declared destination until ``stop`` is set. Unfinished runs stay open for the next writer.
+    writers: bool = True
+    intake: bool = True
+    relay: bool = True
+    metrics_port: int | None = None
+    metrics_host: str = "127.0.0.1"
+    tasks: Mapping[str, Run] = field(default_factory=dict)
 
-        Args:
-            stop: Ends the service after the operations in flight.
-            intake: Consume commits from Kafka, if it is configured.
-            writers: Apply committed plans.
-            relay: Publish events to Kafka, if it is configured.
-            metrics_port: Serve metrics and health checks on this port. 0 picks a free one.
-            metrics_host: The address for ``metrics_port``.
-            components: Further tasks by name, such as those of ``Scheduler.build_components``. Each receives ``stop``.
 
-        Raises:
-            ApplyLedgerError: The settings are incomplete, or a component failed for a reason that a restart cannot fix.
-        """
-        if writers or intake:
-            self._settings.require_destinations()
-        projector = OwnershipProjector()
-        service = await self._build_service(projector, intake=intake, writers=writers, relay=relay)
-        parts = service.build_components() + [Component(*item) for item in (components or {}).items()]
-        auxiliary = []
-        for receiver in self._settings.notification:
-            notifier = Notifier(receiver, self._settings.dashboard_url)
-            auxiliary.append(Component("notifications", partial(notifier.run_until, service.dsn)))
-        if writers:
-            dsns = await self._context.get_dsns()
-            auxiliary.append(Component("ownership", partial(projector.run_until, dsns.projector)))
-        async with LedgerSampler(service.dsn) as sampler:
-            if metrics_port is not None:
-                status = StatusServer(
-                    metrics_host,
-                    metrics_port,
-                    service.metrics,
-                    parts,
-                    liveness=service.check_liveness,
-                    readiness=lambda: service.check_readiness(parts),
-                    refresh=partial(service.refresh_metrics, sampler),
-                )
-                auxiliary.append(Component("status", status.run_until))
-                self._context.reporter.info(f"Exposing metrics and health at {status.address}")
-            self._report_startup(service)
-            await service.run_until(stop, parts, *auxiliary)
+async def run_service(context: Context, options: ServiceOptions, stop: asyncio.Event) -> None:
+    """Serve every declared destination until ``stop`` is set. Unfinished runs stay open for the next writer.
 
-    async def create_topics(
-        self, *, partitions: int | None = None, replication: int | None = None, commit_retention_days: int | None = None
-    ) -> list[TopicState]:
-        """Create the missing Kafka topics and return the state of all. Existing topics are checked but not changed."""
-        settings = self._settings.kafka.build_topic_settings(
-            partitions=partitions, replication=replication, commit_retention_days=commit_retention_days
+    Raises:
+        ApplyLedgerError: The settings are incomplete, or a component failed for a reason that a restart cannot fix.
+    """
+    settings = context.settings
+    if options.writers or options.intake:
+        settings.require_destinations()
+
+    components = [Component(name, run) for name, run in options.tasks.items()]
+    if options.writers:
+        components += await _build_writers(context)
+    if options.intake and settings.kafka.is_configured:
+        components.append(_build_intake(context))
+    if options.relay and settings.kafka.is_configured:
+        components.append(_build_relay(context))
+    if not components:
+        raise ConfigurationError(
+            "The worker has nothing to run.",
+            next_action="remove one of the --no-* options, or set APPLY_LEDGER_KAFKA__BROKERS",
         )
-        return await create_topics(settings)
 
-    async def _build_service(
-        self, projector: OwnershipProjector, *, intake: bool, writers: bool, relay: bool
-    ) -> Service:
-        dsns = await self._context.get_dsns()
-        kafka = self._settings.kafka
-        bindings = [destination.binding for destination in self._settings.destination]
-        metrics, balancer, listener = ServiceMetrics(), LoadBalancer(bindings), CommandListener(dsns.writer)
-        return Service(
-            dsn=dsns.writer,
-            declared=bindings,
-            writers=[
-                create_writer(
-                    self._context,
-                    dsns.writer,
-                    binding,
-                    balancer=balancer,
-                    listener=listener,
-                    observe=metrics.create_progress_observer(binding),
-                    on_append=projector.watch(metrics.create_append_observer(binding)),
-                )
-                for binding in bindings
-                if writers
-            ],
+    components += await _build_notifiers(context)
+    if options.metrics_port is not None:
+        monitor = Monitor(context.get_ledger, tuple(components))
+        listener = open_listener(options.metrics_host, options.metrics_port)
+        context.reporter.info(f"Exposing metrics and health at {get_listener_url(listener)}")
+        serve = partial(serve_until, app=monitor.build_app(), listener=listener, name="monitor", shutdown_timeout=1)
+        components.append(Component("monitor", serve))
+    await run_components(components, stop)
+
+
+async def _build_writers(context: Context) -> list[Component]:
+    """Return the writers, and the components that follow their work: projections and checkpoints."""
+    dsns = await context.get_dsns()
+    bindings = [destination.binding for destination in context.settings.destination]
+    projector = OwnershipProjector()
+    balancer = LoadBalancer(bindings)
+    listener = CommandListener(dsns.writer)
+    writers = []
+    for binding in bindings:
+        writer = create_writer(
+            context,
+            dsns.writer,
+            binding,
             balancer=balancer,
-            listener=listener if writers else None,
-            intake=kafka.build_intake_settings() if intake and kafka.is_configured else None,
-            relay=kafka.build_relay_settings() if relay and kafka.is_configured else None,
-            metrics=metrics,
-            checkpoints=self._build_checkpoint_policy() if writers else None,
+            listener=listener,
+            observe=lambda _progress: None,
+            on_append=projector.notice,
         )
+        writers.append(writer)
+        context.reporter.info(f"Serving {binding}")
 
-    def _build_checkpoint_policy(self) -> CheckpointPolicy | None:
-        settings = self._settings
-        if settings.checkpoint_events is None and settings.checkpoint_seconds is None:
-            return None
-        keys = KeyFolder(settings.checkpoint_keys)
-        keys.load_signing_keys()  # Report a missing key at startup instead of at the first checkpoint.
-        return CheckpointPolicy(
-            settings.checkpoint_events,
-            settings.checkpoint_seconds,
-            keys.load_signing_keys,
-            settings.checkpoint_dir,
-            known=keys.load_public_keys,
-        )
+    async def share_work(stop: asyncio.Event) -> None:
+        await asyncio.gather(balancer.run_until(await context.get_ledger(), stop), listener.run_until(stop))
 
-    def _report_startup(self, service: Service) -> None:
-        reporter, brokers = self._context.reporter, self._settings.kafka.brokers
-        for writer in service.writers:
-            reporter.info(f"Serving {writer.binding}")
-        for receiver in self._settings.notification:
-            reporter.info(f"Sending notifications to {receiver.name}")
-        if service.intake is not None:
-            reporter.info(f"Consuming commits from topic {service.intake.topic} at {brokers}")
-        if service.checkpoints is not None:
-            reporter.info(f"Publishing checkpoints to {self._settings.checkpoint_dir}")
-        if service.relay is not None:
-            reporter.info(f"Relaying events to topic {service.relay.topic} at {brokers}")
+    components = [
+        Component("writers", Worker(writers).run_until),
+        Component("sharing", share_work),
+        Component("projections", partial(projector.run_until, dsns.projector)),
+    ]
+    settings = context.settings
+    if settings.checkpoint_events is not None or settings.checkpoint_seconds is not None:
+        components.append(_build_checkpoints(context))
+    return components
+
+
+def _build_checkpoints(context: Context) -> Component:
+    settings = context.settings
+    keys = KeyFolder(settings.checkpoint_keys)
+    keys.load_signing_keys()  # Report a missing key at startup instead of at the first checkpoint.
+    policy = CheckpointPolicy(
+        settings.checkpoint_events,
+        settings.checkpoint_seconds,
+        keys.load_signing_keys,
+        settings.checkpoint_dir,
+        known=keys.load_public_keys,
+    )
+    scheduler = CheckpointScheduler(policy, lambda: [destination.binding for destination in settings.destination])
+    context.reporter.info(f"Publishing checkpoints to {settings.checkpoint_dir}")
+
+    async def run(stop: asyncio.Event) -> None:
+        await scheduler.run_until(await context.get_ledger(), stop)
+
+    return Component("checkpoints", run, lambda: scheduler.problem)
+
+
+async def _build_notifiers(context: Context) -> list[Component]:
+    dsns = await context.get_dsns()
+    components = []
+    for receiver in context.settings.notification:
+        notifier = Notifier(receiver, context.settings.dashboard_url)
+        components.append(Component(f"notifications to {receiver.name}", partial(notifier.run_until, dsns.writer)))
+        context.reporter.info(f"Sending notifications to {receiver.name}")
+    return components
+
+
+def _build_intake(context: Context) -> Component:
+    kafka = context.settings.kafka
+    bindings = [destination.binding for destination in context.settings.destination]
+    context.reporter.info(f"Consuming commits from topic {kafka.commits_topic} at {kafka.brokers}")
+    task = _KafkaTask(context.get_ledger, lambda ledger: Intake(kafka, ledger, bindings))
+    return Component("intake", task.run_until, lambda: task.problem)
+
+
+def _build_relay(context: Context) -> Component:
+    kafka = context.settings.kafka
+    context.reporter.info(f"Relaying events to topic {kafka.events_topic} at {kafka.brokers}")
+    task = _KafkaTask(context.get_ledger, lambda ledger: Relay(kafka, ledger))
+    return Component("relay", task.run_until, lambda: task.problem)
+
+
+class _KafkaTask:
+    """Runs the intake or the relay. Both repeat unfinished work, so stopping simply cancels them."""
+
+    def __init__(self, get_ledger: Callable[[], Awaitable[Ledger]], create: Callable[[Ledger], Intake | Relay]) -> None:
+        self._get_ledger = get_ledger
+        self._create = create
+        self.problem = "connecting to Kafka"
+
+    async def run_until(self, stop: asyncio.Event) -> None:
+        working = asyncio.create_task(self._work())
+        stopping = asyncio.create_task(stop.wait())
+        try:
+            await asyncio.wait([working, stopping], return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            working.cancel()
+            stopping.cancel()
+            await asyncio.wait([working])
+        if not working.cancelled():
+            working.result()
+
+    async def _work(self) -> None:
+        try:
+            await self._create(await self._get_ledger()).run(on_ready=self._clear_problem)
+        except UnavailableError as error:
+            self.problem = error.message  # It stays until the next attempt has succeeded.
+            raise
+
+    def _clear_problem(self) -> None:
+        self.problem = ""

@@ -40,8 +40,8 @@ from ledger.events.approval_policy import ApprovalPolicy, ApprovalRules
 from ledger.events.catalog import DEFAULT_MAX_DELETES
 from ledger.events.commit import SourceName
 from ledger.events.precedence import Precedence
+from ledger.kafka.settings import KafkaSettings
 from ledger.plan.remote import ObjectStore
-from ledger.settings.kafka import KafkaSettings
 
 _ALIASES = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
 

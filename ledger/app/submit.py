@@ -29,7 +29,7 @@ from ledger.app.lookup import (
 from ledger.app.queries.models import Receipt
 from ledger.app.queries.runs import build_open_command, is_served
 from ledger.app.settings import DestinationSettings
-from ledger.core import spans
+from ledger.core import tracing
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, NotFoundError, UsageError
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
@@ -97,7 +97,7 @@ class Submitter:
         """
         await asyncio.to_thread(self._validate, run, reason, actor, config_file)
         policy = policy or Policy()
-        with spans.span("commit", kind="producer", parent=traceparent or self._environ.get("TRACEPARENT")) as span:
+        with tracing.span("commit", parent=traceparent or self._environ.get("TRACEPARENT")) as span:
             commit = await asyncio.to_thread(
                 build_commit,
                 self._find_plan(run),
@@ -346,11 +346,10 @@ class Submitter:
             self._reporter.info(f"Run {commit.run_id} is stored at {store}/{commit.artifact}")
 
     async def _publish(self, commit: PlanCommit, row: records.BindingRow | None) -> Receipt:
-        from producers.runs.publish import CommitPublisher  # The Kafka client is slow to import.
+        from producers.publish import publish_commit
 
         await self._upload(commit)
-        async with CommitPublisher(self._settings.kafka.build_publish_settings()) as publisher:
-            location = await publisher.publish(commit)
+        location = await publish_commit(self._settings.kafka, commit)
         return Receipt(
             run_id=commit.run_id,
             commit_id=commit.commit_id,

@@ -69,7 +69,7 @@ def call_app(
         async with ledger.app.Application.open(settings, reporter=TerminalReporter()) as app:
             return await use_case(app)
 
-    with export_spans(os.environ) if traced else nullcontext():
+    with export_spans() if traced else nullcontext():
         return asyncio.run(call())
 
 

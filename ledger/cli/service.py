@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ledger.cli.invocation import call_app, configure_logging, create_stop_event, get_settings
-from ledger.cli.options import OutputOption, build_unused_option_error
-from ledger.cli.output import OutputFormat, print_next, print_warning, stderr, write_rows
+from ledger.cli.output import print_next, print_warning, stderr
 from ledger.cli.serve import DEFAULT_PORT, run_server
 
 if TYPE_CHECKING:
@@ -19,10 +18,7 @@ PortOption = Annotated[
     int | None,
     typer.Option("--metrics-port", min=0, max=65535, help="Port for /metrics, /healthz and /readyz. 0 picks one."),
 ]
-HostOption = Annotated[
-    str | None, typer.Option("--metrics-host", help="Address for --metrics-port. Default: 127.0.0.1.")
-]
-_COLUMNS = ("topic", "state", "partitions", "replication", "min.insync.replicas", "retention.ms", "max.message.bytes")
+HostOption = Annotated[str, typer.Option("--metrics-host", help="Address for --metrics-port.")]
 
 
 def register(app: typer.Typer) -> None:
@@ -32,7 +28,7 @@ def register(app: typer.Typer) -> None:
     app.command("down")(down)
     app.command("migrate")(migrate)
     kafka = typer.Typer(no_args_is_help=True, help="Manage the topics for plan commits and ledger events.")
-    kafka.command("init")(create_topics)
+    kafka.command("init")(init_kafka)
     app.add_typer(kafka, name="kafka")
 
 
@@ -49,28 +45,21 @@ def work(
         bool, typer.Option("--schedules/--no-schedules", help="Run the scheduled syncs and remove old runs.")
     ] = True,
     metrics_port: PortOption = None,
-    metrics_host: HostOption = None,
+    metrics_host: HostOption = "127.0.0.1",
 ) -> None:
     """Run scheduled syncs and apply committed plans until SIGTERM.
 
     Any number of workers may run on any hosts. They share the destinations, each of which has one writer at a time.
     """
-    if metrics_host is not None and metrics_port is None:
-        raise build_unused_option_error("--metrics-host", "without --metrics-port")
 
     async def serve(app: Application) -> None:
         from ledger.app.scheduler import Scheduler
+        from ledger.app.service import ServiceOptions, run_service
 
         scheduler = Scheduler(app, partial(configure_logging, app.settings.log_level))
-        await app.service.run(
-            create_stop_event(),
-            intake=intake,
-            writers=writers,
-            relay=relay,
-            metrics_port=metrics_port,
-            metrics_host=metrics_host or "127.0.0.1",
-            components=scheduler.build_components() if schedules else None,
-        )
+        tasks = scheduler.build_components() if schedules else {}
+        options = ServiceOptions(writers, intake, relay, metrics_port, metrics_host, tasks)
+        await run_service(app.context, options, create_stop_event())
 
     call_app(context, serve, traced=True)
     stderr.print("The service has stopped; open runs are left for the next writer.")
@@ -82,14 +71,12 @@ def up(
     port: Annotated[int, typer.Option("--port", min=0, max=65535, help="Port; 0 selects a free one.")] = DEFAULT_PORT,
     local: Annotated[bool, typer.Option("--local", help="Disable the login. Requires a loopback host.")] = False,
     metrics_port: PortOption = None,
-    metrics_host: HostOption = None,
+    metrics_host: HostOption = "127.0.0.1",
 ) -> None:
     """Run the database, a worker and the dashboard until Ctrl-C."""
     from ledger.app.scheduler import Scheduler
+    from ledger.app.service import ServiceOptions, run_service
     from ledger.core.http_server import get_listener_url, listen
-
-    if metrics_host is not None and metrics_port is None:
-        raise build_unused_option_error("--metrics-host", "without --metrics-port")
 
     async def serve(app: Application) -> None:
         stop, dashboard = create_stop_event(), partial(run_server, app, listener, local=local)
@@ -102,9 +89,8 @@ def up(
             scheduler = Scheduler(app, partial(configure_logging, app.settings.log_level))
             components = dict(scheduler.build_components())
             components["dashboard"] = dashboard
-            await app.service.run(
-                stop, metrics_port=metrics_port, metrics_host=metrics_host or "127.0.0.1", components=components
-            )
+            options = ServiceOptions(metrics_port=metrics_port, metrics_host=metrics_host, tasks=components)
+            await run_service(app.context, options, stop)
 
     with listen(host, port, local=local) as listener:
         if "dashboard_url" not in (settings := get_settings(context)).model_fields_set:
@@ -167,39 +153,15 @@ def _print_embedded_status(app: Application) -> None:
         stderr.print(f"The password is the value of 'reader' in {server.credentials}")
 
 
-def create_topics(
-    context: typer.Context,
-    partitions: Annotated[
-        int | None, typer.Option("--partitions", min=1, help="Partitions of each new topic. Default: 6.")
-    ] = None,
-    replication: Annotated[
-        int | None,
-        typer.Option("--replication", min=1, help="Replicas of each new topic. Default: 3, at most one per broker."),
-    ] = None,
-    commit_retention_days: Annotated[
-        int | None,
-        typer.Option("--commit-retention-days", min=1, help="Retention of a new commits topic. Default: 30."),
-    ] = None,
-    output: OutputOption = OutputFormat.TABLE,
-) -> None:
-    """Create missing topics and check existing ones. It is safe to run this again."""
-    topics = call_app(
-        context,
-        lambda app: app.service.create_topics(
-            partitions=partitions, replication=replication, commit_retention_days=commit_retention_days
-        ),
-    )
-    rows = [
-        {
-            "topic": topic.name,
-            "state": topic.state,
-            "partitions": topic.partitions,
-            "replication": topic.replication,
-            **topic.settings,
-        }
-        for topic in topics
-    ]
-    write_rows(rows, form=output, stream="topics", columns=_COLUMNS, spare=("max.message.bytes", "retention.ms"))
-    if any(topic.replication == 1 for topic in topics):
+def init_kafka(context: typer.Context) -> None:
+    """Create the missing topics. It is safe to run this again."""
+    from ledger.kafka.topics import create_topics
+
+    created = call_app(context, lambda app: create_topics(app.settings.kafka))
+    for topic in created:
+        stderr.print(f"Created topic {topic.name}.")
+    if not created:
+        stderr.print("Both topics exist.")
+    if any(topic.replicas == 1 for topic in created):
         print_warning("Each message has only one copy, which is lost if its broker's disk fails.")
     print_next("apply-ledger work")

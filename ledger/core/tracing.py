@@ -1,103 +1,136 @@
-"""Export spans to an OpenTelemetry collector.
+"""OpenTelemetry spans for commits, runs, operations and requests.
 
-The SDK reads the standard ``OTEL_*`` variables. An invalid value or an unreachable collector never fails a command.
+Tracing is off, and OpenTelemetry is not imported, outside :func:`export_spans`. Attributes hold only ids, kinds and
+numbers, so they cannot leak a secret (G12). The trace context travels as a W3C ``traceparent``, in the commit and in
+each request to the destination.
 """
 
 from __future__ import annotations
 
-import logging
+import os
 import threading
-from collections.abc import Iterator, Mapping, MutableMapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from importlib.metadata import version
 from typing import TYPE_CHECKING
 
 import structlog
 
-from ledger.core import spans
-
 if TYPE_CHECKING:
     from opentelemetry.sdk.trace import TracerProvider
+    from opentelemetry.trace import Span as RecordedSpan
+    from opentelemetry.trace import Tracer
 
 _log = structlog.get_logger(__name__)
 
-SERVICE = "apply-ledger"
-_SERVICE_NAME = "service.name"
-_ENDPOINTS = ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT")
-_PLUGIN_VARIABLES = (
-    "OTEL_PROPAGATORS",
-    "OTEL_PYTHON_CONTEXT",
-    "OTEL_PYTHON_TRACER_PROVIDER",
-    "OTEL_PYTHON_METER_PROVIDER",
-    "OTEL_PYTHON_LOGGER_PROVIDER",
-)
-"""Variables that select plug-ins. They are ignored: an unknown value breaks any import of OpenTelemetry."""
+Attributes = Mapping[str, str | int]
 
+_SERVICE_NAME = "apply-ledger"
+_ENDPOINT_VARIABLES = ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT")
 _FLUSH_TIMEOUT = 3.0
 """Seconds to wait for the collector when a command exits."""
 
+_tracer: Tracer | None = None
 
-def is_tracing_configured(environ: Mapping[str, str]) -> bool:
-    """Return whether a collector is configured and tracing is not disabled."""
-    if environ.get("OTEL_SDK_DISABLED", "").strip().lower() == "true":
-        return False
-    if environ.get("OTEL_TRACES_EXPORTER", "").strip().lower() == "none":
-        return False
-    return any(environ.get(name, "").strip() for name in _ENDPOINTS)
+
+class Span:
+    """An open span. Its methods do nothing when tracing is off."""
+
+    def __init__(self, recorded: RecordedSpan | None = None) -> None:
+        self._recorded = recorded
+
+    @property
+    def traceparent(self) -> str | None:
+        """The W3C trace context of this span, or None."""
+        if self._recorded is None or not self._recorded.is_recording():
+            return None
+        context = self._recorded.get_span_context()
+        return f"00-{context.trace_id:032x}-{context.span_id:016x}-{context.trace_flags:02x}"
+
+    def headers(self) -> dict[str, str]:
+        """Return the HTTP headers that continue this span in the destination."""
+        return {"traceparent": self.traceparent} if self.traceparent else {}
+
+    def set_attribute(self, name: str, value: str | int) -> None:
+        """Set an attribute of the span."""
+        if self._recorded is not None:
+            self._recorded.set_attribute(name, value)
+
+    def set_error(self, code: str) -> None:
+        """Mark the span as failed. Pass an error code, never a message, which could quote a secret."""
+        if self._recorded is not None:
+            from opentelemetry.trace import StatusCode
+
+            self._recorded.set_status(StatusCode.ERROR, code)
 
 
 @contextmanager
-def export_spans(environ: MutableMapping[str, str]) -> Iterator[None]:
-    """Export the spans of the block, if a collector is configured and the ``otlp`` extra is installed.
+def span(name: str, *, parent: str | None = None, attributes: Attributes | None = None) -> Iterator[Span]:
+    """Trace a block. Spans that are opened in the block, or in tasks that it starts, become its children.
 
     Args:
-        environ: The process environment. The plug-in variables are removed from it.
+        name: A name with few distinct values, such as "commit".
+        parent: The ``traceparent`` of a span in another process. By default, the current span is the parent.
+        attributes: Ids, kinds and numbers.
     """
-    for name in _PLUGIN_VARIABLES:
-        environ.pop(name, None)
-    provider = _load_provider() if is_tracing_configured(environ) else None
+    if _tracer is None:
+        yield Span()
+        return
+    from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
+
+    context = TraceContextTextMapPropagator().extract({"traceparent": parent}) if parent else None
+    # OpenTelemetry would record the text of an exception, so only its class is recorded here.
+    with _tracer.start_as_current_span(
+        name, context, attributes=attributes, record_exception=False, set_status_on_exception=False
+    ) as recorded:
+        current = Span(recorded)
+        try:
+            yield current
+        except BaseException as error:
+            current.set_error(type(error).__name__)
+            raise
+
+
+@contextmanager
+def export_spans() -> Iterator[None]:
+    """Export the spans of the block, if the standard ``OTEL_*`` variables name a collector.
+
+    An invalid variable or an unreachable collector never fails the block.
+    """
+    global _tracer
+    provider = _load_provider()
     if provider is None:
         yield
         return
-    spans.set_tracer(provider.get_tracer(SERVICE, version(SERVICE)))
+    _tracer = provider.get_tracer(_SERVICE_NAME)
     try:
         yield
     finally:
-        spans.set_tracer(None)
+        _tracer = None
+        # shutdown() has no timeout, and keeps retrying an unreachable collector.
         flush = threading.Thread(target=provider.shutdown, name="flush spans", daemon=True)
         flush.start()
         flush.join(_FLUSH_TIMEOUT)
 
 
 def _load_provider() -> TracerProvider | None:
-    for handler in logging.getLogger().handlers:
-        handler.addFilter(_drop_sdk_traceback)
+    if not any(os.environ.get(name) for name in _ENDPOINT_VARIABLES):
+        return None
     try:
         return _create_provider()
     except ImportError:
         _log.warning("tracing is off: a collector is configured, but apply-ledger[otlp] is not installed")
-    except Exception as exc:  # noqa: BLE001 - the SDK raises many exception types for invalid variables
-        _log.warning("tracing is off: an OTEL_ variable is invalid", error=type(exc).__name__)
+    except ValueError:
+        _log.warning("tracing is off: an OTEL_ variable is invalid")
     return None
 
 
 def _create_provider() -> TracerProvider:
-    """Create the provider. The SDK is imported here because it is optional and slow to load."""
     from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
     from opentelemetry.sdk.resources import Resource
     from opentelemetry.sdk.trace import TracerProvider
     from opentelemetry.sdk.trace.export import BatchSpanProcessor
 
-    resource = Resource.create()
-    if str(resource.attributes[_SERVICE_NAME]).startswith("unknown_service"):
-        resource = resource.merge(Resource({_SERVICE_NAME: SERVICE}))
+    resource = Resource.create({"service.name": os.environ.get("OTEL_SERVICE_NAME", _SERVICE_NAME)})
     provider = TracerProvider(resource=resource, shutdown_on_exit=False)
     provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
     return provider
-
-
-def _drop_sdk_traceback(record: logging.LogRecord) -> bool:
-    """Remove tracebacks from the SDK's log records, where they would look like a crash of the command."""
-    if record.name.startswith("opentelemetry"):
-        record.exc_info = record.exc_text = None
-    return True

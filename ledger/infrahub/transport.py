@@ -17,7 +17,7 @@ from typing import Any, Protocol
 
 import httpx
 
-from ledger.core import spans
+from ledger.core import tracing
 from ledger.core.errors import ConfigurationError
 from ledger.core.tls import create_tls_context
 from ledger.infrahub.responses import Ending, Exchange, FailedExchange, Shape, parse_body
@@ -93,7 +93,7 @@ class Transport:
         method = method.upper()
         content = None if payload is None else _encode(payload)
         may_write = payload is not None and not is_query(payload.get("query", ""))
-        with spans.span("request", attributes={"http.request.method": method}) as span:
+        with tracing.span("request", attributes={"http.request.method": method}) as span:
             request = httpx.Request(method, url, headers=_HEADERS | headers | span.headers(), content=content)
             exchange = await self._exchange(request, may_write=may_write)
 

@@ -90,10 +90,6 @@ class InboxQueries(BindingQueries):
         self._session.notifier.notify(binding_id)
         return build_record(Receipt, receipt)
 
-    async def submit_commits(self, binding_id: int, commits: Sequence[PlanCommit]) -> list[Receipt]:
-        """Submit several commits in order. See :meth:`submit_commit` for the errors."""
-        return [await self.submit_commit(binding_id, commit) for commit in commits]
-
     async def _validate_commits(self, binding_id: int, commits: Sequence[PlanCommit]) -> BindingRow:
         """Validate commits against their binding and return its row."""
         row = await self.get_binding(commits[0].binding)

@@ -11,6 +11,7 @@ from ledger.store.coverage import pool_next_lines
 from ledger.store.database import Session
 from ledger.store.inbox import InboxQueries
 from ledger.store.live_projections import LiveProjectionQueries
+from ledger.store.metrics import MetricQueries
 from ledger.store.objects import ObjectHistoryQueries
 from ledger.store.ownership import OwnershipQueries
 from ledger.store.pages import PageQueries
@@ -31,6 +32,7 @@ class Ledger(
     LiveProjectionQueries,
     OwnershipQueries,
     RelayQueries,
+    MetricQueries,
     WorkerQueries,
 ):
     """A pooled connection to the ledger. Use it as an async context manager, or call :meth:`close`.

@@ -5,47 +5,18 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Collection, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent, StoredEvent
 from ledger.events.encoding import decode_position
-from ledger.projections.registry import PROJECTIONS
 from ledger.store.database import PAGE_SIZE, Session, read_ahead
 from ledger.store.errors import StoreError
 from ledger.store.records import BindingRow, InFlight, OutcomeRow, build_record
 
 _COUNT_BATCH_SIZE = 1_000_000
 """Positions counted per statement, so that a long log does not hit the statement timeout."""
-
-
-@dataclass(frozen=True, slots=True)
-class BindingState:
-    """The metrics of one binding.
-
-    Attributes:
-        oldest_open_command: The age of the oldest open command in seconds, or 0.
-        checkpoint_position: The position of the latest checkpoint event, or 0.
-        checkpoint_age: The age of that event in seconds, or None.
-    """
-
-    binding: DestinationBinding
-    head_position: int
-    open_commands: int
-    oldest_open_command: float
-    checkpoint_position: int
-    checkpoint_age: float | None
-
-
-@dataclass(frozen=True, slots=True)
-class ProjectionLag:
-    """The number of events of a binding that a projection has not processed."""
-
-    binding: DestinationBinding
-    projection: str
-    events: int
 
 
 class BindingQueries:
@@ -150,29 +121,6 @@ class BindingQueries:
                 return
             yield [OutcomeRow._make(row) for row in rows]
             after = rows[-1]["position"]
-
-    async def list_binding_states(self) -> list[BindingState]:
-        """Return the metrics of each binding, oldest first."""
-        return [
-            BindingState(
-                binding=DestinationBinding(url=row["url"], branch=row["branch"]),
-                head_position=row["head_position"],
-                open_commands=row["commands"],
-                oldest_open_command=row["oldest"],
-                checkpoint_position=row["checkpoint_position"],
-                checkpoint_age=row["checkpoint_age"],
-            )
-            for row in await self._session.fetch_all("binding_states")
-        ]
-
-    async def list_projection_lags(self) -> list[ProjectionLag]:
-        """Return the lag of each projection on each binding."""
-        names = [projection.name for projection in PROJECTIONS]
-        versions = [projection.version for projection in PROJECTIONS]
-        return [
-            ProjectionLag(DestinationBinding(url=row["url"], branch=row["branch"]), row["projection"], row["lag"])
-            for row in await self._session.fetch_all("projection_lags", names, versions)
-        ]
 
     async def _require_binding(self, binding_id: int) -> BindingRow:
         row = await self.get_binding_by_id(binding_id)

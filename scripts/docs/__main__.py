@@ -5,30 +5,16 @@ from __future__ import annotations
 import argparse
 import sys
 from collections.abc import Callable, Sequence
-from functools import partial
 from pathlib import Path
 
-from scripts.docs import (
-    classification,
-    cli,
-    contract,
-    document_schema,
-    errors,
-    field_failures,
-    log_events,
-    messages,
-    metrics,
-    openapi,
-    rules,
-)
+from scripts.docs import classification, cli, contract, document_schema, errors, metrics, openapi, rules
 from scripts.paths import ROOT
 
-_MODULES = (classification, cli, contract, errors, field_failures, log_events, metrics, openapi, rules)
+_MODULES = (classification, cli, contract, errors, metrics, openapi, rules)
 
 GENERATORS: dict[Path, Callable[[], str]] = {
     **{module.PAGE: module.render for module in _MODULES},
     document_schema.PAGE: document_schema.render,
-    **{messages.FOLDER / name: partial(messages.render, name) for name in messages.DOCUMENTS},
 }
 
 
@@ -43,7 +29,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         if path.exists() and path.read_text(encoding="utf-8") == text:
             continue
         if check:
-            sys.stdout.write(f"{path.relative_to(ROOT)} is out of date. Run `make generate`.\n")
+            sys.stdout.write(f"{path.relative_to(ROOT)} is out of date. Run `make docs`.\n")
             exit_code = 1
         else:
             path.write_text(text, encoding="utf-8")

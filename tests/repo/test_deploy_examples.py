@@ -14,18 +14,17 @@ from typing import Any, get_args
 import pytest
 import yaml
 
+from ledger.app import monitoring
 from ledger.app.settings import PREFIX, Settings, load_settings
 from ledger.cli.main import main
 from ledger.core.exit_codes import ExitCode
-from ledger.metrics.catalog import METRICS
-from ledger.metrics.declarations import Metric
 from ledger.store.syncs import SyncState
 from scripts.paths import ROOT
 
 FOLDER = ROOT / "examples/deploy"
 UNITS = sorted(FOLDER.glob("*.service"))
 
-SERIES: Mapping[str, Metric] = {name: metric for metric in METRICS for name in metric.series}
+SERIES = {monitoring.PREFIX + name: metric for name, metric in monitoring.METRICS.items()}
 _IDENTIFIER = re.compile(r"[a-zA-Z_][a-zA-Z0-9_]*")
 _SELECTOR = re.compile(r"(apply_ledger_\w+)(?:\{([^}]*)\})?")
 _MATCHER = re.compile(r'(\w+)(?:=~|!~|!=|=)"([^"]*)"')
@@ -60,18 +59,14 @@ def test_panel_uses_existing_series_and_labels(panel: dict[str, Any]) -> None:
 
 
 def check_expression(expression: str, template_labels: set[str]) -> None:
-    assert set(re.findall(r'state!?="(\w+)"', expression)) <= set(get_args(SyncState))
+    assert set(re.findall(r'sync_state\{state!?="(\w+)"', expression)) <= set(get_args(SyncState))
     selected = _SELECTOR.findall(expression)
     assert selected, expression
     assert set(re.findall(r"apply_ledger_\w+", expression)) <= set(SERIES), expression
     labels: set[str] = set(_TARGET_LABELS)
     for name, matchers in selected:
-        label_values = {label.name: label.values for label in SERIES[name].labels}
-        labels |= set(label_values)
-        for label, pattern in _MATCHER.findall(matchers):
-            assert label in label_values, (name, label)
-            for value in pattern.split("|") if label_values[label] else ():
-                assert value in label_values[label], (name, label, value)
+        labels |= set(SERIES[name].labels)
+        assert {label for label, _ in _MATCHER.findall(matchers)} <= set(SERIES[name].labels), name
     for grouped in _GROUPED.findall(expression):
         assert set(_IDENTIFIER.findall(grouped)) <= labels, expression
     group_labels = [set(_IDENTIFIER.findall(grouped)) for grouped in _GROUPED.findall(expression)]

@@ -13,7 +13,6 @@ import asyncpg
 import pytest
 from pydantic import SecretStr
 
-from consumers.intake.handler import MessageHandler, ReceivedMessage
 from consumers.writer.ports import postgres_connector
 from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
@@ -26,12 +25,10 @@ from ledger.core.errors import UsageError
 from ledger.events.catalog import PlanDecided
 from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.destination import InfrahubOpener
-from ledger.kafka.commit_message import encode_commit
 from ledger.plan import read_saved_plan
 from ledger.review.changes import get_field_changes
 from ledger.store import errors
 from ledger.store.ledger import ApiLedger
-from ledger.store.records import MessageLocation
 from tests.integration.producers.test_later_days import open_branch
 from tests.security.roles.calls import append, claim, control, event
 from tests.security.roles.test_attacks import try_statement
@@ -112,24 +109,6 @@ async def site(sandbox: RunningSandbox, tmp_path: Path, private_dsns: dict[str, 
         await admin.register_binding(site.pipeline.binding)
         site.token = await site.create_token("grace")
         yield site
-
-
-async def test_kafka_message_can_claim_neither_approval_nor_identity(site: Site) -> None:
-    message = encode_commit(site.plan("run", actor="scheduler", authenticated=True))
-    handler = MessageHandler(site.admin, [site.pipeline.binding])
-    bodies = [
-        message.value.replace(b'"actor"', b'"approved_by":"grace","actor"'),
-        message.value.replace(b'"on_crash"', b'"require_approval":"never","on_crash"'),
-        message.value,
-        message.value,
-    ]
-    for offset, body in enumerate(bodies):
-        received = ReceivedMessage(MessageLocation("commits", 0, offset), message.key, body, message.headers)
-        assert bool(await handler.handle(received)) == (body == message.value)
-    await site.assert_unwritten()
-    stored = await site.ledger.get_run_commit(1, "run")
-    assert stored is not None
-    assert not stored.authenticated
 
 
 async def test_committer_has_no_function_that_gets_around_approval(site: Site) -> None:

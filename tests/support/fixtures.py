@@ -11,7 +11,6 @@ import pytest
 import structlog
 
 from ledger.core.binding import DestinationBinding
-from scripts.servers.kafka_broker import KafkaCluster, broker_jars
 from tests.e2e.live.infrahub import LiveBranch, LiveInfrahub, get_live_infrahub
 from tests.support.servers.postgres import PostgresServer
 
@@ -35,13 +34,6 @@ def _reset_logging() -> Iterator[None]:
     """Detach structlog from the test's captured stderr, which is closed afterwards."""
     yield
     structlog.reset_defaults()
-
-
-@pytest.fixture(scope="session")
-def kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaCluster]:
-    """Run a shared broker. Tests must use their own topics and groups."""
-    with KafkaCluster(broker_jars(), tmp_path_factory.mktemp("kafka")) as running:
-        yield running
 
 
 @pytest.fixture(scope="session")

@@ -10,7 +10,6 @@ import pytest
 
 from ledger.core.tls import create_tls_context
 from ledger.infrahub.transport import create_destination_tls_context
-from ledger.kafka.broker import BrokerSecurity
 from scripts.paths import ROOT
 from tests.support.fakes.scripted_infrahub import lab_settings
 
@@ -21,10 +20,6 @@ CONTEXTS: dict[str, Callable[[], ssl.SSLContext]] = {
     "destination with a file": lambda: create_destination_tls_context(
         lab_settings(url="https://infrahub.test", ca_file=CERTIFICATE)
     ),
-    "brokers": lambda: BrokerSecurity(protocol="SSL").build_client_options()["ssl_context"],
-    "brokers with a file": lambda: BrokerSecurity(protocol="SSL", ca_file=CERTIFICATE).build_client_options()[
-        "ssl_context"
-    ],
 }
 
 

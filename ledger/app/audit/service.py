@@ -38,7 +38,6 @@ from ledger.audit.history.objects import AttributeBlame, ObjectHistory, require_
 from ledger.audit.history.window import Bound, resolve_lower_bound, resolve_upper_bound
 from ledger.audit.model.source import AuditSource
 from ledger.audit.verification.compare import compare_copies
-from ledger.audit.verification.topic import TopicAudit
 from ledger.audit.verification.verify import is_normalised
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, UsageError
@@ -126,33 +125,6 @@ class Audit:
     async def verify_proof(self, path: Path, *, keys: Sequence[str] = ()) -> ProofReport:
         """Verify a proof file without the database."""
         return check_proof(_read_file(path, MAX_PROOF_BYTES), load_trusted_keys(keys, self.keys))
-
-    async def verify_topic(self, *, url: str | None = None, branch: str | None = None) -> TopicAudit:
-        """Verify the hash chain on the Kafka events topic, without the database.
-
-        Unreadable messages are reported whatever the filter, because they could belong to any binding.
-
-        Raises:
-            NothingToVerifyError: The topic has no matching event.
-        """
-        from consumers.relay.topic_reader import read_topic
-
-        url = None if url is None else parse_url_option(url)
-        audit = TopicAudit()
-        with self._track("verifying", "messages") as progress:
-            await read_topic(self._context.settings.kafka.build_relay_settings(), audit.feed, progress=progress)
-        for chain_url, chain_branch in list(audit.bindings):
-            if url not in (None, chain_url) or branch not in (None, chain_branch):
-                del audit.bindings[chain_url, chain_branch]
-        if audit.is_intact and not audit.bindings:
-            raise NothingToVerifyError(
-                "The events topic has no matching events to verify.",
-                checked="the events topic",
-                expected="at least one matching event",
-                found=f"none among {audit.messages:,} messages",
-                next_action="check the topic name, --url and --branch, and that `apply-ledger work` is running",
-            )
-        return audit
 
     async def compare(
         self, against: Path, *, export: Path | None = None, url: str | None = None, branch: str | None = None

@@ -16,15 +16,12 @@ from ledger.app.audit.models import CopyComparison, Verification, VerificationIn
 from ledger.audit.checkpoints.proof_check import ProofReport
 from ledger.audit.model.report import LEVEL_UNITS, Status, VerifyReport
 from ledger.audit.verification.compare import Difference
-from ledger.audit.verification.topic import TopicAudit
 from ledger.cli.output import (
     OutputFormat,
     format_timestamp,
     get_stdout_console,
     print_findings,
     print_line,
-    stderr,
-    write_document,
     write_result,
     write_rows,
 )
@@ -81,22 +78,6 @@ def print_report(report: VerifyReport, info: VerificationInfo) -> None:
         print_findings(level.findings, console=console)
         if omitted := level.total - len(level.findings):
             print_line(f"… and {omitted:,} more findings of the {level.level} check", "red")
-
-
-def write_topic_audit(audit: TopicAudit, output: OutputFormat) -> None:
-    """Write the result of verifying the events topic."""
-    rows = [chain.to_dict() for chain in audit.bindings.values()]
-    if output is OutputFormat.JSON:
-        document = {"bindings": rows, "messages": audit.messages, "unreadable": audit.total_unreadable}
-        write_document(document | {"findings": [finding.model_dump(mode="json") for finding in audit.findings]})
-    else:
-        columns = ("url", "branch", "events", "repeats", "breaks", "first_break_position", "head_position", "head_hash")
-        write_rows(rows, form=output, stream="verify-topic", columns=columns, spare=("head_hash", "repeats"))
-    print_findings(audit.findings)
-    if audit.is_intact:
-        stderr.print(
-            "Verification passed. To check that the topic is complete, compare its head with `apply-ledger verify`."
-        )
 
 
 def write_comparison(result: CopyComparison, output: OutputFormat) -> None:

@@ -243,7 +243,7 @@ async def test_service_projects_at_start_and_after_appends(monkeypatch: pytest.M
     component, stop = projector.OwnershipProjector(), asyncio.Event()
     running = asyncio.create_task(component.run_until("dsn", stop))
     await updates.get()
-    component.watch(lambda _: None)([B_FIRST])
+    component.notice([B_FIRST])
     await updates.get()
     stop.set()
     await running

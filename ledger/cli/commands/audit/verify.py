@@ -11,7 +11,7 @@ import typer
 from ledger.cli.invocation import call_app
 from ledger.cli.options import BranchOption, OutputOption, UrlOption, allow_only
 from ledger.cli.output import OutputFormat, print_warning, write_rows
-from ledger.cli.terminal.verification import write_comparison, write_proof_report, write_topic_audit, write_verification
+from ledger.cli.terminal.verification import write_comparison, write_proof_report, write_verification
 from ledger.core.exit_codes import ExitCode
 
 
@@ -25,9 +25,6 @@ def verify(
     context: typer.Context,
     url: UrlOption = None,
     branch: BranchOption = None,
-    from_kafka: Annotated[
-        bool, typer.Option("--from-kafka", help="Verify the events topic instead of the database.")
-    ] = False,
     checkpoint: Annotated[
         list[Path] | None, typer.Option("--checkpoint", help="A checkpoint file that the ledger must extend.")
     ] = None,
@@ -49,17 +46,12 @@ def verify(
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Check the hash chain, the stored plans and the outcomes. Exit with code 9 if anything was altered."""
-    allow_only(context, "--from-kafka", "--url", "--branch")
     allow_only(context, "--proof", "--key")
     allow_only(context, "--against", "--export", "--url", "--branch")
     allow_only(context, "--export", "--key", "--checkpoint", "--against")
     allow_only(context, "--ownership", "--url", "--branch", "--key", "--checkpoint")
     keys, checkpoints = key or [], checkpoint or []
-    if from_kafka:
-        topic = call_app(context, lambda app: app.audit.verify_topic(url=url, branch=branch))
-        write_topic_audit(topic, output)
-        intact = topic.is_intact
-    elif proof is not None:
+    if proof is not None:
         report = call_app(context, lambda app: app.audit.verify_proof(proof, keys=keys))
         write_proof_report(report, output)
         intact = not report.findings

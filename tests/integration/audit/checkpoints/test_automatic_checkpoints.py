@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from consumers.service.checkpoints import CheckpointPolicy, CheckpointScheduler
+from consumers.checkpoints import CheckpointPolicy, CheckpointScheduler
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.checkpoints.verifier import load_trusted_checkpoint
 from ledger.audit.model.errors import CannotSignError

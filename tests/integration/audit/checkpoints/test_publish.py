@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from consumers.service.checkpoints import CheckpointPolicy, CheckpointScheduler
+from consumers.checkpoints import CheckpointPolicy, CheckpointScheduler
 from ledger.audit.checkpoints.checkpoint import Checkpoint
 from ledger.audit.checkpoints.merkle import EMPTY_ROOT
 from ledger.audit.checkpoints.note_files import publish_and_save, write_note

@@ -12,11 +12,9 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from consumers.service.metrics import ServiceMetrics
 from ledger.audit.history.objects import ObjectHistory, require_histories
 from ledger.audit.history.state import iter_state_changes, iter_states
 from ledger.core.schema import parse_schema
-from ledger.events.catalog import NewEvent
 from ledger.events.commit import Policy
 from ledger.infrahub.cascades import read_graph_for_review
 from ledger.infrahub.objects import PeerPointer
@@ -199,7 +197,3 @@ async def test_api_dashboard_tables_and_metrics_show_the_cascade(
         assert (manual in page, "not restorable" in page, "not executed" in page) == (True, True, False)
         assert "This object was deleted with" in (await client.get(manual)).text
     assert json.loads(encode_old_and_new(scene.delete.record(), None)[0]) == {"cascade": document["cascade"]}
-    metrics = ServiceMetrics()
-    events = [NewEvent(event.event_id, event.kind, event.body) for event in await scene.real.events()]
-    metrics.create_append_observer(scene.real.binding)(events)
-    assert metrics.registry.get_sample_value("apply_ledger_deleted_objects_total", dict(scene.real.binding)) == 3

@@ -1,0 +1,199 @@
+"""The intake, which moves plan commits from Kafka into the inbox. It never applies them.
+
+The lease decides who writes, and the inbox ignores duplicates, so rebalances and redeliveries are harmless (G2, G7).
+The intake only has to skip nothing (G10): it commits an offset after the messages before it are stored or recorded as
+refused. After any error it gives up its consumer. The service then starts a new one at the committed offsets.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Iterable
+
+import structlog
+from aiokafka import AIOKafkaConsumer, ConsumerRebalanceListener, ConsumerRecord, TopicPartition
+from aiokafka.errors import NoOffsetForPartitionError, OffsetOutOfRangeError
+
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ApplyLedgerError, RefusalError, UnavailableError
+from ledger.core.tracing import span
+from ledger.kafka.client import call_brokers, open_consumer
+from ledger.kafka.messages import Message, decode_commit, encode_key
+from ledger.kafka.settings import KafkaSettings
+from ledger.kafka.topics import fetch_topic_id
+from ledger.store.errors import LedgerPermissionError, LedgerSetupError, LedgerUnavailableError
+from ledger.store.ledger import Ledger
+from ledger.store.records import MessageLocation
+
+_log = structlog.get_logger(__name__)
+
+_LEDGER_ERRORS = (LedgerUnavailableError, LedgerPermissionError, LedgerSetupError, LedgerSetupError)
+"""Problems of the ledger, for which a message must not be refused."""
+
+_POLL_TIMEOUT_MS = 500
+
+_Batches = dict[TopicPartition, list[ConsumerRecord[bytes, bytes]]]
+
+
+class Intake:
+    """Stores the commits for the declared destinations, and records every other message as refused."""
+
+    def __init__(self, settings: KafkaSettings, ledger: Ledger, bindings: Iterable[DestinationBinding]) -> None:
+        self._settings = settings
+        self._ledger = ledger
+        self._bindings_by_key = {encode_key(binding): binding.normalised() for binding in bindings}
+
+    async def run(self, on_ready: Callable[[], None]) -> None:
+        """Consume the commit topic until cancelled. Call ``on_ready`` after each successful poll.
+
+        Raises:
+            UnavailableError: The brokers or the ledger are unavailable, or the topic is missing or was re-created.
+            ApplyLedgerError: Messages expired before they were read, or the ledger is misconfigured.
+        """
+        rebalances = _RebalanceCounter()
+        async with open_consumer(self._settings, rebalances) as consumer:
+            reader = _TopicReader(self._settings, consumer, rebalances)
+            while True:
+                batches = await reader.poll()
+                for partition, records in batches.items():
+                    for record in records:
+                        location = MessageLocation(record.topic, record.partition, record.offset)
+                        await self.handle(Message(record.key, record.value, record.headers), location)
+                    await reader.commit(partition, records[-1].offset + 1)
+                on_ready()
+
+    async def handle(self, message: Message, location: MessageLocation) -> None:
+        """Store a commit in the inbox, or record why it was refused. Handling a message twice has no effect.
+
+        Raises:
+            ApplyLedgerError: The ledger could not store the result. Handle the message again.
+        """
+        try:
+            await self._submit(message)
+        except _LEDGER_ERRORS:
+            raise
+        except ApplyLedgerError as error:
+            await self._refuse(message, location, error)
+        except Exception as error:  # noqa: BLE001 - one message must not block the topic
+            _log.exception("internal error while handling a message", location=str(location))
+            internal_error = ApplyLedgerError(
+                f"An internal error ({type(error).__name__}) occurred while the message was handled.",
+                next_action="report the traceback in the worker's log",
+            )
+            await self._refuse(message, location, internal_error)
+
+    async def _submit(self, message: Message) -> None:
+        commit = decode_commit(message)
+        binding = self._bindings_by_key.get(encode_key(commit.binding))
+        if binding is None:
+            raise RefusalError(
+                f"Destination {commit.binding.normalised()} is not declared in the worker's settings.",
+                checked="the commit's destination",
+                expected="a declared destination",
+                found=str(commit.binding.normalised()),
+                next_action="declare the destination, or commit to its declared URL instead of an alias",
+            )
+        with span("intake", parent=commit.traceparent, attributes={"apply_ledger.run_id": commit.run_id}):
+            binding_id = await self._ledger.register_binding(binding)
+            await self._ledger.submit_commit(binding_id, commit)
+
+    async def _refuse(self, message: Message, location: MessageLocation, error: ApplyLedgerError) -> None:
+        # The body may contain a secret, so only its digest is kept.
+        digest = hashlib.sha256(message.value or b"")
+        origin = f"message {location} (sha256 {digest.hexdigest()})"
+        findings = []
+        for finding in error.findings:
+            details = {
+                "checked": f"{finding.checked or 'the commit'} in {origin}",
+                "expected": finding.expected or "a commit that the inbox accepts",
+                "found": finding.found or finding.message,
+            }
+            findings.append(finding.model_copy(update=details))
+
+        declared = self._bindings_by_key.get(message.key or b"")
+        binding = None if declared is None else await self._ledger.get_binding(declared)
+        is_new = await self._ledger.refuse_message(location, digest=digest.digest(), findings=findings, binding=binding)
+        if is_new:
+            _log.warning("message refused", location=str(location), error=error.message)
+
+
+class _RebalanceCounter(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka has no types
+    def __init__(self) -> None:
+        self.count = 0
+
+    async def on_partitions_revoked(self, _revoked: object) -> None:
+        self.count += 1
+
+    async def on_partitions_assigned(self, _assigned: object) -> None:
+        self.count += 1
+
+
+class _TopicReader:
+    """Reads the commit topic from the group's offsets, unless those belong to an earlier topic of the same name.
+
+    An offset of a deleted topic would skip the first messages of its successor. So each offset is committed together
+    with the topic's id, and the reader positions itself after every rebalance instead of leaving that to aiokafka.
+    """
+
+    def __init__(self, settings: KafkaSettings, consumer: AIOKafkaConsumer, rebalances: _RebalanceCounter) -> None:
+        self._settings = settings
+        self._consumer = consumer
+        self._rebalances = rebalances
+        self._positioned_at_rebalance: int | None = None
+        self._topic_id: str | None = None
+
+    async def poll(self) -> _Batches:
+        """Return the next messages of each partition, if there are any."""
+        async with call_brokers(self._settings, f"read '{self._settings.commits_topic}'"):
+            rebalance = self._rebalances.count
+            if self._positioned_at_rebalance != rebalance:
+                await self._check_topic_id()
+                await self._seek_to_committed_offsets()
+                self._positioned_at_rebalance = rebalance
+
+            batches: _Batches = {}
+            out_of_range = False
+            try:
+                batches = await self._consumer.getmany(timeout_ms=_POLL_TIMEOUT_MS)
+            except NoOffsetForPartitionError:
+                self._positioned_at_rebalance = None
+            except OffsetOutOfRangeError:
+                out_of_range = True
+            await self._check_topic_id()
+
+        if self._rebalances.count != rebalance:
+            return {}  # aiokafka has chosen the offsets of this fetch. The next poll repeats it from ours.
+        if out_of_range:
+            raise ApplyLedgerError(
+                f"Messages were deleted from Kafka topic '{self._settings.commits_topic}' before they were read.",
+                next_action=f"reset the offsets of group '{self._settings.group}', and commit the missing runs again",
+            )
+        return batches
+
+    async def commit(self, partition: TopicPartition, offset: int) -> None:
+        """Record that all messages before ``offset`` are handled."""
+        async with call_brokers(self._settings, "commit an offset"):
+            await self._consumer.commit({partition: (offset, self._topic_id)})
+
+    async def _check_topic_id(self) -> None:
+        topic = self._settings.commits_topic
+        topic_id = await fetch_topic_id(self._consumer._client, topic)
+        if self._topic_id not in (None, topic_id):
+            raise UnavailableError(
+                f"Kafka topic '{topic}' was deleted and created again.",
+                next_action="commit again the runs that were still unread on the old topic",
+            )
+        self._topic_id = topic_id
+
+    async def _seek_to_committed_offsets(self) -> None:
+        partitions = list(self._consumer.assignment())
+        # The public committed() drops the metadata that holds the topic's id.
+        committed = await self._consumer._coordinator.fetch_committed_offsets(partitions)
+        for partition in partitions:
+            offset, topic_id = committed.get(partition, (-1, ""))
+            # An offset without an id was set by an operator, and is trusted.
+            belongs_to_old_topic = topic_id not in ("", self._topic_id)
+            if offset < 0 or belongs_to_old_topic:
+                first_offsets = await self._consumer.beginning_offsets([partition])
+                offset = first_offsets[partition]
+            self._consumer.seek(partition, offset)

@@ -1,1 +1,0 @@
-"""The intake, which moves plan commits from Kafka into the inbox. It never applies them."""

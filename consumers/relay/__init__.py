@@ -1,1 +1,0 @@
-"""The relay, which publishes the ledger's events to Kafka."""

@@ -1,1 +1,0 @@
-"""The worker process: writers, intake and relay, with metrics and health checks."""

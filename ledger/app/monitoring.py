@@ -1,0 +1,175 @@
+"""The ``/metrics``, ``/healthz`` and ``/readyz`` endpoints of a worker.
+
+All metrics but ``component_up`` are read from the ledger when Prometheus asks for them. So every worker reports the
+same values, and the writers know nothing about metrics.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Literal, get_args
+
+from prometheus_client import CONTENT_TYPE_LATEST, Metric, generate_latest
+from prometheus_client.registry import Collector
+from starlette.applications import Starlette
+from starlette.requests import Request
+from starlette.responses import JSONResponse, Response
+from starlette.routing import Route
+
+from ledger.app.supervisor import Component
+from ledger.core.errors import ApplyLedgerError
+from ledger.store.ledger import Ledger
+from ledger.store.syncs import SyncState
+
+PREFIX = "apply_ledger_"
+
+_SCRAPE_TIMEOUT = 8.0
+"""Seconds to wait for the database. Prometheus gives up after ten by default."""
+
+
+@dataclass(frozen=True, slots=True)
+class MetricType:
+    """The declaration of a metric. ``docs/reference/metrics.md`` is generated from these."""
+
+    kind: Literal["gauge", "counter"]
+    labels: tuple[str, ...]
+    description: str
+
+
+_BINDING = ("url", "branch")
+
+METRICS = {
+    "component_up": MetricType("gauge", ("component",), "1 while a component of this worker can do its work."),
+    "database_up": MetricType("gauge", (), "1 if the ledger answered. If it did not, the metrics below are absent."),
+    "head_position": MetricType("gauge", _BINDING, "Position of the last event."),
+    "lease_held": MetricType("gauge", _BINDING, "1 while a writer holds the lease."),
+    "open_commands": MetricType("gauge", _BINDING, "Commits, resumes and stops that have not completed."),
+    "oldest_open_command_age_seconds": MetricType("gauge", _BINDING, "Age of the oldest open command, or 0."),
+    "checkpoint_position": MetricType("gauge", _BINDING, "Position of the event of the newest checkpoint, or 0."),
+    "checkpoint_age_seconds": MetricType("gauge", _BINDING, "Age of the newest checkpoint. Absent if there is none."),
+    "relay_position": MetricType("gauge", _BINDING, "Position of the last event on Kafka. Absent without a relay."),
+    "open_conflicts": MetricType("gauge", _BINDING, "Values on which a source disagrees with the field's owner."),
+    "sync_state": MetricType("gauge", (*_BINDING, "sync", "state"), "1 for the current state of a sync."),
+    "sync_last_success_timestamp_seconds": MetricType(
+        "gauge", (*_BINDING, "sync"), "Unix time of a sync's last successful pass, or 0."
+    ),
+    "operations_total": MetricType("counter", (*_BINDING, "outcome"), "Operation outcomes since the first scrape."),
+    "runs_total": MetricType("counter", (*_BINDING, "state"), "Runs that ended since the first scrape."),
+    "refused_messages_total": MetricType("counter", (), "Messages on the commit topic that were refused."),
+}
+
+_COUNTED_EVENTS = {
+    "operation.applied": ("operations_total", "applied"),
+    "operation.skipped": ("operations_total", "skipped"),
+    "operation.failed": ("operations_total", "failed"),
+    "operation.unknown": ("operations_total", "unknown"),
+    "run.applied": ("runs_total", "applied"),
+    "run.failed": ("runs_total", "failed"),
+    "run.interrupted": ("runs_total", "interrupted"),
+    "run.stopped": ("runs_total", "stopped"),
+    "plan.refused": ("runs_total", "refused"),
+}
+"""The counter and the value of its last label, by event kind."""
+
+
+class _Scrape(Collector):
+    """The samples of one response."""
+
+    def __init__(self) -> None:
+        self._metrics: dict[str, Metric] = {}
+        for name, declared in METRICS.items():
+            family = PREFIX + name.removesuffix("_total")
+            self._metrics[name] = Metric(family, declared.description, declared.kind)
+
+    def add(self, name: str, value: float | None, *label_values: str) -> None:
+        """Add a sample, unless its value is None."""
+        if value is not None:
+            labels = dict(zip(METRICS[name].labels, label_values, strict=True))
+            self._metrics[name].add_sample(PREFIX + name, labels, value)
+
+    def collect(self) -> Iterator[Metric]:
+        return iter(self._metrics.values())
+
+
+class Monitor:
+    """Reports the health of a worker's components and the state of the ledger."""
+
+    def __init__(self, get_ledger: Callable[[], Awaitable[Ledger]], components: Sequence[Component]) -> None:
+        self._get_ledger = get_ledger
+        self._components = components
+        self._counted_up_to: dict[int, int] = {}
+        self._event_counts: dict[int, Counter[str]] = {}
+        self._is_first_scrape = True
+        self._scraping = asyncio.Lock()
+
+    def build_app(self) -> Starlette:
+        """Return the ASGI application that serves the three endpoints."""
+        routes = [
+            Route("/metrics", self._serve_metrics),
+            Route("/healthz", lambda _request: JSONResponse({"ok": True})),
+            Route("/readyz", self._serve_readiness),
+        ]
+        return Starlette(routes=routes)
+
+    async def _serve_readiness(self, _request: Request) -> Response:
+        is_ready = not any(component.problem for component in self._components)
+        states = {component.name: component.problem or "running" for component in self._components}
+        return JSONResponse({"ok": is_ready, "components": states}, status_code=200 if is_ready else 503)
+
+    async def _serve_metrics(self, _request: Request) -> Response:
+        scrape = _Scrape()
+        try:
+            async with asyncio.timeout(_SCRAPE_TIMEOUT), self._scraping:
+                ledger = await self._get_ledger()
+                await self._add_bindings(scrape, ledger)
+                await _add_syncs(scrape, ledger)
+                scrape.add("refused_messages_total", await ledger.count_refused_messages())
+            scrape.add("database_up", 1)
+        except (ApplyLedgerError, TimeoutError):
+            scrape = _Scrape()  # A part of the values would look like the whole.
+            scrape.add("database_up", 0)
+        for component in self._components:
+            scrape.add("component_up", 0 if component.problem else 1, component.name)
+        return Response(generate_latest(scrape), media_type=CONTENT_TYPE_LATEST)
+
+    async def _add_bindings(self, scrape: _Scrape, ledger: Ledger) -> None:
+        conflicts = await ledger.count_open_conflicts()
+        for state in await ledger.list_binding_states():
+            labels = (state.binding.url, state.binding.branch)
+            scrape.add("head_position", state.head_position, *labels)
+            scrape.add("lease_held", state.lease_held, *labels)
+            scrape.add("open_commands", state.open_commands, *labels)
+            scrape.add("oldest_open_command_age_seconds", state.oldest_open_command_age, *labels)
+            scrape.add("checkpoint_position", state.checkpoint_position, *labels)
+            scrape.add("checkpoint_age_seconds", state.checkpoint_age, *labels)
+            scrape.add("relay_position", state.relay_position, *labels)
+            scrape.add("open_conflicts", conflicts.get(state.binding, 0), *labels)
+
+            counts = await self._count_events(ledger, state.id, state.head_position)
+            for kind, (name, label) in _COUNTED_EVENTS.items():
+                scrape.add(name, counts[kind], *labels, label)
+        self._is_first_scrape = False
+
+    async def _count_events(self, ledger: Ledger, binding_id: int, head_position: int) -> Counter[str]:
+        """Count a binding's events by kind. Only those since the last scrape are read, however long the log is."""
+        if self._is_first_scrape:
+            self._counted_up_to[binding_id] = head_position
+        after = self._counted_up_to.get(binding_id, 0)
+        counts = self._event_counts.setdefault(binding_id, Counter())
+        counts.update(await ledger.count_events_by_kind(binding_id, after=after, until=head_position))
+        self._counted_up_to[binding_id] = head_position
+        return counts
+
+
+async def _add_syncs(scrape: _Scrape, ledger: Ledger) -> None:
+    for sync in await ledger.list_syncs():
+        if not (sync.schedule or sync.last_check):
+            continue
+        labels = (sync.url, sync.branch, sync.name)
+        last_success = sync.last_success.timestamp() if sync.last_success else 0
+        scrape.add("sync_last_success_timestamp_seconds", last_success, *labels)
+        for state in get_args(SyncState):
+            scrape.add("sync_state", state == sync.state, *labels, state)

@@ -1,0 +1,211 @@
+"""Connections to Kafka.
+
+aiokafka waits for ever for unreachable brokers, and a producer whose send has failed is rejected from then on, because
+its sequence numbers have a gap. So there is one rule: every call has a deadline, and a client is discarded after any
+error. Messages that a discarded client had queued may still arrive. Their senders repeat them, and readers ignore
+duplicates (G7).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import ssl
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from typing import Any
+
+from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRebalanceListener
+from aiokafka.admin import AIOKafkaAdminClient
+from aiokafka.errors import KafkaError, UnknownTopicOrPartitionError
+
+from ledger.core.errors import ConfigurationError, UnavailableError
+from ledger.core.tls import create_tls_context
+from ledger.kafka.messages import MAX_MESSAGE_BYTES
+from ledger.kafka.settings import KafkaSettings
+
+_CLIENT_ERRORS = (KafkaError, OSError, TimeoutError)
+
+_CLOSE_TIMEOUT = 2.0
+"""Seconds that a client gets to say goodbye to the brokers."""
+
+_METADATA_MAX_AGE_MS = 10_000
+"""How soon a consumer notices new partitions. aiokafka's default is five minutes."""
+
+
+@asynccontextmanager
+async def call_brokers(settings: KafkaSettings, action: str) -> AsyncIterator[None]:
+    """Limit a block to ``settings.timeout``, and explain its Kafka errors.
+
+    Args:
+        settings: The brokers and the timeout.
+        action: Completes the sentence "Could not ...".
+
+    Raises:
+        UnavailableError: The brokers are unreachable, rejected a request or did not answer in time.
+    """
+    # A wrong password, a bad certificate and a closed port raise the same error. Only aiokafka's log has the reason.
+    client_log = _LastMessage()
+    logging.getLogger("aiokafka").addHandler(client_log)
+    try:
+        async with asyncio.timeout(settings.timeout):
+            yield
+    except UnknownTopicOrPartitionError as exc:
+        raise UnavailableError(
+            f"Could not {action}, because the Kafka topic does not exist.",
+            next_action="create it with `apply-ledger kafka init`",
+        ) from exc
+    except _CLIENT_ERRORS as exc:
+        reason = type(exc).__name__
+        if client_log.message:
+            reason += f": {client_log.message}"
+        raise UnavailableError(
+            f"Could not {action} at the Kafka brokers {settings.brokers} ({reason}).",
+            next_action="check the brokers, the topic and the [kafka] settings; it is safe to try again",
+        ) from exc
+    finally:
+        logging.getLogger("aiokafka").removeHandler(client_log)
+
+
+@asynccontextmanager
+async def open_producer(settings: KafkaSettings) -> AsyncIterator[AIOKafkaProducer]:
+    """Connect an idempotent producer that waits for all in-sync replicas.
+
+    Raises:
+        ConfigurationError: No brokers are configured, or a password or certificate file cannot be read.
+        UnavailableError: No broker accepted the connection.
+    """
+    producer = AIOKafkaProducer(
+        enable_idempotence=True, acks="all", max_request_size=MAX_MESSAGE_BYTES, **_build_options(settings)
+    )
+    try:
+        async with call_brokers(settings, "connect"):
+            await producer.start()
+        yield producer
+    finally:
+        await _close_producer(producer)
+
+
+@asynccontextmanager
+async def open_consumer(
+    settings: KafkaSettings, listener: ConsumerRebalanceListener
+) -> AsyncIterator[AIOKafkaConsumer]:
+    """Join the consumer group of the commit topic. The caller chooses where to start, and commits the offsets.
+
+    Raises the same errors as :func:`open_producer`.
+    """
+    consumer = AIOKafkaConsumer(
+        group_id=settings.group,
+        enable_auto_commit=False,
+        auto_offset_reset="none",  # Any other value would silently skip messages that have expired.
+        metadata_max_age_ms=_METADATA_MAX_AGE_MS,
+        max_poll_records=100,
+        **_build_options(settings),
+    )
+    consumer.subscribe([settings.commits_topic], listener=listener)
+    try:
+        async with call_brokers(settings, f"subscribe to '{settings.commits_topic}'"):
+            await consumer.start()
+        yield consumer
+    finally:
+        await _close_consumer(consumer)
+
+
+@asynccontextmanager
+async def open_admin(settings: KafkaSettings) -> AsyncIterator[AIOKafkaAdminClient]:
+    """Connect a client that manages topics. Raises the same errors as :func:`open_producer`."""
+    admin = AIOKafkaAdminClient(**_build_options(settings))
+    try:
+        async with call_brokers(settings, "connect"):
+            await admin.start()
+        yield admin
+    finally:
+        await admin.close()
+
+
+class _LastMessage(logging.Handler):
+    def __init__(self) -> None:
+        super().__init__(logging.WARNING)
+        self.message = ""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self.message = record.getMessage()
+
+
+def _build_options(settings: KafkaSettings) -> dict[str, Any]:
+    if settings.brokers is None:
+        raise ConfigurationError(
+            "No Kafka brokers are configured.",
+            next_action="set APPLY_LEDGER_KAFKA__BROKERS to host:port, or `brokers` in the table [kafka]",
+        )
+    request_timeout = settings.timeout / 3  # This leaves the client time for two retries.
+    options: dict[str, Any] = {
+        "bootstrap_servers": settings.brokers,
+        "client_id": "apply-ledger",
+        "request_timeout_ms": round(request_timeout * 1000),
+        "security_protocol": settings.security_protocol,
+    }
+    if settings.uses_sasl:
+        options["sasl_mechanism"] = settings.sasl_mechanism
+        options["sasl_plain_username"] = settings.username
+        options["sasl_plain_password"] = _read_password(settings)
+    if settings.uses_tls:
+        options["ssl_context"] = _load_certificates(settings)
+    return options
+
+
+def _read_password(settings: KafkaSettings) -> str:
+    if settings.password_file is None:
+        return settings.password.get_secret_value() if settings.password else ""
+    try:
+        return settings.password_file.read_text(encoding="utf-8").strip()
+    except (OSError, UnicodeDecodeError) as exc:
+        raise ConfigurationError(
+            f"Cannot read the Kafka password from {settings.password_file}.",
+            next_action="make the file readable for this user, or correct kafka.password_file",
+        ) from exc
+
+
+def _load_certificates(settings: KafkaSettings) -> ssl.SSLContext:
+    try:
+        context = create_tls_context(settings.ca_file)
+        if settings.cert_file is not None:
+            # The empty password prevents a terminal prompt for an encrypted key.
+            context.load_cert_chain(settings.cert_file, settings.key_file, password="")
+    except OSError as exc:
+        raise ConfigurationError(
+            f"Cannot load the certificates for Kafka: {exc.strerror or exc}.",
+            next_action="check that ca_file, cert_file and key_file are readable PEM files without a passphrase",
+        ) from exc
+    return context
+
+
+async def _close_producer(producer: AIOKafkaProducer) -> None:
+    with suppress(*_CLIENT_ERRORS):
+        async with asyncio.timeout(_CLOSE_TIMEOUT):
+            await producer.stop()
+    # A stop() that timed out leaves sockets and tasks behind, and no public method cancels the tasks.
+    await producer.client.close()
+    leftovers = _find_tasks_of(producer._sender) + _find_tasks_of(producer._message_accumulator)
+    for task in leftovers:
+        task.cancel()
+    await asyncio.gather(*leftovers, return_exceptions=True)
+
+
+def _find_tasks_of(owner: object) -> list[asyncio.Task[Any]]:
+    """Return the tasks that are running a method of ``owner``."""
+    tasks = []
+    for task in asyncio.all_tasks():
+        frame = getattr(task.get_coro(), "cr_frame", None)
+        if frame is not None and frame.f_locals.get("self") is owner:
+            tasks.append(task)
+    return tasks
+
+
+async def _close_consumer(consumer: AIOKafkaConsumer) -> None:
+    # Without a broker, stop() can hang or raise a CancelledError of its own. A separate task contains both.
+    stopping = asyncio.create_task(consumer.stop())
+    await asyncio.wait([stopping], timeout=_CLOSE_TIMEOUT)
+    stopping.cancel()
+    await asyncio.gather(stopping, return_exceptions=True)
+    await consumer._client.close()  # No public method closes the sockets after an aborted stop().

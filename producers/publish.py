@@ -1,0 +1,26 @@
+"""Publishing of plan commits to Kafka."""
+
+from __future__ import annotations
+
+from ledger.events.commit import PlanCommit
+from ledger.kafka.client import call_brokers, open_producer
+from ledger.kafka.messages import encode_commit
+from ledger.kafka.settings import KafkaSettings
+from ledger.store.records import MessageLocation
+
+
+async def publish_commit(settings: KafkaSettings, commit: PlanCommit) -> MessageLocation:
+    """Publish a commit, and return its topic, partition and offset once all in-sync replicas have it.
+
+    Raises:
+        RefusalError: The commit is too large. Nothing was sent.
+        UnavailableError: The brokers did not acknowledge the commit, which may still be on the topic. Publishing it
+            again is safe, because the inbox ignores duplicates (G7).
+    """
+    message = encode_commit(commit)
+    action = f"publish run {commit.run_id} to '{settings.commits_topic}'"
+    async with open_producer(settings) as producer, call_brokers(settings, action):
+        sent = await producer.send_and_wait(
+            settings.commits_topic, key=message.key, value=message.value, headers=list(message.headers)
+        )
+    return MessageLocation(sent.topic, sent.partition, sent.offset)

@@ -1,0 +1,78 @@
+#!/usr/bin/env bash
+# Work with a real Infrahub. Unless APPLY_LEDGER_TEST_INFRAHUB_ADDRESS names one, it is installed and started here.
+#
+#   live.sh test [PYTEST ARGUMENTS]    run the live tests, as `make live` does
+#   live.sh sources [ARGUMENTS]        sync a real NetBox and Nautobot
+#   live.sh bench [ARGUMENTS]          compare with infrahub-sync
+#   live.sh start | stop               keep the local server running between commands
+set -eu
+cd "$(dirname "$0")/.."
+home=.state/infrahub
+python=.venv/bin/python
+isolated=(bash scripts/isolate.sh .state/live)
+server=("${isolated[@]}" "$python" -m scripts.servers.infrahub)
+schema=(--schema examples/data/schema.yml)
+external=${APPLY_LEDGER_TEST_INFRAHUB_ADDRESS:-}
+
+install_server() {
+    bash scripts/require.sh infrahub
+    "$python" -m scripts.servers.infrahub install "$home" # Not isolated, because it needs the user's proxies.
+}
+
+with_server() {
+    if [ -n "$external" ]; then
+        "${isolated[@]}" "$@"
+    else
+        install_server
+        "${server[@]}" run "$home" "${schema[@]}" --limit 1200 -- "$@"
+    fi
+}
+
+install_source() {
+    SOURCE_PYTHON=$("$python" -m scripts.servers.infrahub.installation) bash scripts/servers/source.sh install "$1" .state/sources
+}
+
+# Each program of a comparison has an environment of its own, with only its own dependencies.
+create_environment() {
+    [ -d "$1" ] && return
+    "$python" -m venv "$1"
+    "$1/bin/python" -m pip install --quiet --require-hashes --requirement "$2"
+}
+
+action=${1:-}
+shift || true
+case $action in
+test)
+    arguments=(-m live)
+    if [ -n "$external" ] && [ -z "${APPLY_LEDGER_TEST_INFRAHUB_MAIN:-}" ]; then
+        echo "tests/contract writes to the default branch, and is left out. APPLY_LEDGER_TEST_INFRAHUB_MAIN=yes runs it."
+        arguments+=(--ignore tests/contract)
+    fi
+    with_server "$python" -m pytest "${arguments[@]}" "$@"
+    ;;
+sources)
+    install_source netbox
+    install_source nautobot
+    schema=() # The example schema conflicts with the schema library.
+    [ -n "$external" ] || "${server[@]}" stop "$home"
+    with_server "$python" -m tests.live.sources --home .state/sources "$@"
+    ;;
+bench)
+    create_environment .state/infrahub-sync benchmarks/live/requirements.txt
+    create_environment .state/apply-ledger requirements.lock
+    .state/apply-ledger/bin/python -m pip install --quiet --no-deps --no-build-isolation --editable .
+    install_source netbox
+    with_server "$python" -m benchmarks.live "$@"
+    ;;
+start)
+    install_server
+    "${server[@]}" start "$home" "${schema[@]}" --limit 1200
+    ;;
+stop)
+    "${server[@]}" stop "$home"
+    ;;
+*)
+    sed -n '2,7s/^# \?//p' "$0" >&2
+    exit 64
+    ;;
+esac

@@ -1,0 +1,59 @@
+#!/usr/bin/env bash
+# Install the system packages that some tests need, unless they are present.
+# Usage: require.sh [postgresql-15] [kafka] [chromium] [infrahub]
+set -eu
+cd "$(dirname "$0")/.."
+
+as_root() {
+    if [ "$(id -u)" = 0 ]; then
+        "$@"
+    elif sudo -n true 2>/dev/null; then
+        sudo -n "$@"
+    else
+        echo "This step needs root. Run: sudo $*" >&2
+        exit 1
+    fi
+}
+
+install() {
+    as_root sh -c "apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends $*" >/dev/null
+}
+
+# The oldest supported version. The other tests use the embedded one.
+require_postgresql_15() {
+    [ -x /usr/lib/postgresql/15/bin/initdb ] || install postgresql-15
+}
+
+# Maven fetches the broker's jars.
+require_kafka() {
+    local java_version
+    java_version=$(java -version 2>&1 | sed -nE '1s/.*"([0-9]+).*/\1/p')
+    if [ "${java_version:-0}" -lt 17 ] || ! command -v mvn >/dev/null; then
+        install openjdk-17-jre-headless maven
+    fi
+}
+
+require_chromium() {
+    command -v chromium >/dev/null || install chromium fonts-dejavu-core
+}
+
+# Infrahub needs Python 3.12 or 3.13, and its database needs Java.
+require_infrahub() {
+    require_kafka
+    local find_python=(.venv/bin/python -m scripts.servers.infrahub.installation)
+    if "${find_python[@]}" >/dev/null 2>&1; then
+        return
+    fi
+    local package
+    package=$(apt-cache search --names-only '^python3\.1[23]-venv$' | sed -n '1s/ .*//p')
+    if [ -n "$package" ]; then
+        install "$package"
+    elif command -v uv >/dev/null; then
+        uv python install 3.12
+    fi
+    "${find_python[@]}" >/dev/null # This explains what is missing.
+}
+
+for requirement in "$@"; do
+    "require_${requirement//-/_}"
+done

@@ -1,0 +1,106 @@
+"""The relay publishes every event, in order, with what a reader needs to verify the chain."""
+
+from __future__ import annotations
+
+import pytest
+from aiokafka import AIOKafkaProducer
+from aiokafka.errors import KafkaTimeoutError
+
+from consumers.relay import Relay
+from ledger.core.errors import UnavailableError
+from ledger.kafka.messages import encode_key
+from ledger.store.errors import FencedError, LeaseHeldError
+from ledger.store.ledger import Ledger
+from tests.kafka.topics import Topic, keep_running, make_commits
+from tests.support.ledgers.store import BINDING
+from tests.support.waiting import until_true
+
+OTHER = BINDING.model_copy(update={"branch": "other"})
+
+
+async def append_events(ledger: Ledger, count: int) -> int:
+    """Fill the log up to ``count`` events, and return the binding's id."""
+    binding_id = await ledger.register_binding(BINDING)
+    for commit in make_commits(BINDING, count):
+        await ledger.submit_commit(binding_id, commit)
+    return binding_id
+
+
+async def read_positions(topic: Topic) -> list[int]:
+    return [int(dict(message.headers)["ledger_position"]) for message in await topic.read()]
+
+
+async def wait_for_cursors(ledger: Ledger) -> None:
+    async def is_relayed() -> bool:
+        return all(state.relay_position == state.head_position for state in await ledger.list_binding_states())
+
+    await until_true(is_relayed)
+
+
+@pytest.mark.broker
+async def test_events_of_all_bindings_are_published_as_they_are_stored(
+    topic: Topic, ledger: Ledger, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("consumers.relay._BATCH_SIZE", 2)
+    async with keep_running(Relay(topic.settings, ledger)), keep_running(Relay(topic.settings, ledger)):
+        binding_id = await append_events(ledger, 5)
+        await ledger.submit_commit(await ledger.register_binding(OTHER), make_commits(OTHER, 1)[0])
+        await wait_for_cursors(ledger)
+
+    messages = await topic.read()
+    published = [message for message in messages if message.key == encode_key(BINDING)]
+    stored = [event async for event in ledger.iter_events(binding_id)]
+    assert len(messages) == 6
+    for message, event in zip(published, stored, strict=True):
+        headers = {name: value.decode() for name, value in message.headers}
+        assert message.value == event.body
+        assert (headers["ledger_prev_hash"], headers["ledger_hash"]) == (event.prev_hash.hex(), event.hash.hex())
+        assert "ledger_operation_id" not in headers
+
+
+@pytest.mark.broker
+async def test_unacknowledged_batch_is_published_again(
+    topic: Topic, ledger: Ledger, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def fail(*_arguments: object, **_options: object) -> None:
+        raise KafkaTimeoutError
+
+    relay = Relay(topic.settings, ledger)
+    await append_events(ledger, 2)
+    async with keep_running(relay):
+        await wait_for_cursors(ledger)
+    await append_events(ledger, 4)
+    with monkeypatch.context() as outage:
+        outage.setattr(AIOKafkaProducer, "send", fail)
+        with pytest.raises(UnavailableError, match="publish events"):
+            await relay.run(on_ready=lambda: pytest.fail("The relay ignored the error."))
+
+    async with keep_running(relay):
+        await wait_for_cursors(ledger)
+    assert await read_positions(topic) == [1, 2, 3, 4]
+
+
+@pytest.mark.broker
+async def test_recreated_topic_receives_all_events_again(topic: Topic, ledger: Ledger) -> None:
+    async def is_refilled() -> bool:
+        return len(await topic.read()) >= 3
+
+    await append_events(ledger, 3)
+    async with keep_running(Relay(topic.settings, ledger)):
+        await wait_for_cursors(ledger)
+        await topic.recreate()
+        await until_true(is_refilled)
+    assert await read_positions(topic) == [1, 2, 3]
+
+
+async def test_relay_that_lost_its_claim_cannot_move_the_cursor(ledger: Ledger) -> None:
+    binding_id = await append_events(ledger, 1)
+    (event,) = [event async for event in ledger.iter_events(binding_id)]
+    frozen = await ledger.claim_relay(binding_id, "events", owner="first", ttl=600)
+    with pytest.raises(LeaseHeldError):
+        await ledger.claim_relay(binding_id, "events", owner="second", ttl=600)
+    await ledger.release_relay(frozen)
+    await ledger.claim_relay(binding_id, "events", owner="second", ttl=600)
+
+    with pytest.raises(FencedError):
+        await ledger.advance_relay(frozen, position=1, hash_=event.hash, ttl=600)

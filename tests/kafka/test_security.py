@@ -1,0 +1,103 @@
+"""SASL and TLS connections, and the settings for them."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from pydantic import SecretStr, ValidationError
+
+from ledger.core.errors import ConfigurationError, UnavailableError
+from ledger.kafka.settings import KafkaSettings
+from ledger.kafka.topics import check_topics, create_topics
+from producers.publish import publish_commit
+from scripts.servers.kafka_broker import KafkaCluster, broker_jars
+from tests.support.ledgers.store import make_commit
+
+PASSWORD = "canary-77d1-scram-password"
+
+
+@pytest.fixture(scope="module")
+def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaSettings]:
+    """Run a broker with SCRAM and a self-signed certificate, and yield the settings that reach it."""
+    folder = tmp_path_factory.mktemp("kafka")
+    keystore = ["-alias", "broker", "-keystore", "broker.p12", "-storepass", "changeit"]
+    subject = ["-dname", "CN=127.0.0.1", "-ext", "SAN=IP:127.0.0.1", "-ext", "BC=ca:true"]
+    for action in (["-genkeypair", "-keyalg", "RSA", *subject], ["-exportcert", "-rfc", "-file", "ca.pem"]):
+        subprocess.run(["keytool", *action, *keystore], cwd=folder, check=True, capture_output=True)
+    (folder / "password").write_text(f"{PASSWORD}\n")
+    properties = {
+        "sasl.enabled.mechanisms": "SCRAM-SHA-512",
+        "listener.name.tls.scram-sha-512.sasl.jaas.config": (
+            "org.apache.kafka.common.security.scram.ScramLoginModule required;"
+        ),
+        "listener.name.tls.ssl.keystore.location": str(folder / "broker.p12"),
+        "listener.name.tls.ssl.keystore.type": "PKCS12",
+        "listener.name.tls.ssl.keystore.password": "changeit",
+    }
+    listeners = {"PLAINTEXT": "PLAINTEXT", "TLS": "SASL_SSL"}
+    with KafkaCluster(
+        broker_jars(), folder, listeners=listeners, scram={"ledger": PASSWORD}, properties=properties
+    ) as cluster:
+        yield KafkaSettings(
+            brokers=cluster.bootstrap("TLS"),
+            security_protocol="SASL_SSL",
+            username="ledger",
+            password_file=folder / "password",
+            ca_file=folder / "ca.pem",
+        )
+
+
+@pytest.mark.broker
+async def test_topics_are_created_once_and_take_commits(secured: KafkaSettings) -> None:
+    with pytest.raises(ConfigurationError, match="kafka init"):
+        await check_topics(secured)
+    assert [topic.name for topic in await create_topics(secured)] == ["plan-commits", "ledger-events"]
+    assert await create_topics(secured) == []
+    assert (await publish_commit(secured, make_commit())).offset == 0
+
+
+@pytest.mark.broker
+@pytest.mark.rules("G12")
+async def test_wrong_password_is_reported_but_not_shown(secured: KafkaSettings) -> None:
+    wrong = secured.model_copy(update={"password_file": None, "password": SecretStr("canary-another")})
+    with pytest.raises(UnavailableError, match="uthentication failed") as refused:
+        await publish_commit(wrong, make_commit())
+    assert "canary" not in str(refused.value)
+
+
+@pytest.mark.broker
+async def test_unknown_certificate_is_rejected(secured: KafkaSettings) -> None:
+    with pytest.raises(UnavailableError, match="CERTIFICATE_VERIFY_FAILED"):
+        await publish_commit(secured.model_copy(update={"ca_file": None}), make_commit())
+
+
+@pytest.mark.parametrize(
+    ("values", "problem"),
+    [
+        ({"security_protocol": "SASL_SSL", "username": "a"}, "needs a username and a password"),
+        ({"username": "a", "password": "b"}, "does not use a username"),
+        ({"password": "b", "password_file": "file"}, "not both"),
+        ({"ca_file": "ca.pem"}, "does not use certificate files"),
+        ({"security_protocol": "SSL", "key_file": "key.pem"}, "requires cert_file"),
+    ],
+)
+def test_settings_that_the_protocol_would_ignore_are_rejected(values: dict[str, Any], problem: str) -> None:
+    with pytest.raises(ValidationError, match=problem):
+        KafkaSettings(**values)
+
+
+@pytest.mark.parametrize(
+    ("values", "problem"),
+    [
+        ({"brokers": None}, "APPLY_LEDGER_KAFKA__BROKERS"),
+        ({"security_protocol": "SSL", "cert_file": Path("missing")}, "Cannot load the certificates"),
+        ({"security_protocol": "SASL_SSL", "username": "a", "password_file": Path("missing")}, "Cannot read"),
+    ],
+)
+async def test_incomplete_settings_are_reported_before_connecting(values: dict[str, Any], problem: str) -> None:
+    with pytest.raises(ConfigurationError, match=problem):
+        await check_topics(KafkaSettings.model_validate({"brokers": "127.0.0.1:9"} | values))

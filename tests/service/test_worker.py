@@ -1,0 +1,90 @@
+"""The worker process: health, metrics, tracing and supervision."""
+
+from __future__ import annotations
+
+import asyncio
+
+import httpx
+import pytest
+
+from ledger.app.monitoring import Monitor
+from ledger.app.supervisor import Component, run_components
+from ledger.core.errors import ConfigurationError, UnavailableError
+from ledger.store.ledger import Ledger
+from scripts.servers.kafka_broker import free_ports
+from tests.service.span_collector import span_collector
+from tests.service.workers import run_worker
+from tests.support.harness.cli import CommandLine
+
+OUTAGE = UnavailableError("The database is down.", next_action="wait")
+
+
+def test_worker_applies_and_counts_while_it_reports_unreachable_brokers(cli: CommandLine) -> None:
+    cli.source({"name": "a"}, {"name": "b"})
+    planned = cli.plan()
+    cli.variables["APPLY_LEDGER_KAFKA__BROKERS"] = f"127.0.0.1:{free_ports(1)[0]}"
+    with run_worker(cli) as worker:
+        cli.variables.clear()
+        worker.wait_until(lambda: worker.read_metric("database_up"))
+        assert cli.run("commit", planned["run"], "--expected-checksum", planned["plan_checksum"]).returncode == 0
+        worker.wait_until(lambda: worker.read_metric("runs_total", branch=cli.branch, state="applied"))
+
+        assert worker.read_metric("operations_total", branch=cli.branch, outcome="applied") == 2
+        assert worker.read_metric("open_commands", branch=cli.branch) == 0
+        assert worker.read_metric("component_up", component="intake") == 0
+        worker.wait_until(lambda: "Could not connect" in worker.get("/readyz").json()["components"]["relay"])
+        assert worker.get("/readyz").status_code == 503
+
+
+def test_worker_without_components_says_so(cli: CommandLine) -> None:
+    result = cli.run("work", "--no-writers", "--no-schedules")
+    assert result.returncode == 1
+    assert "nothing to run" in result.stderr
+
+
+async def test_database_outage_is_a_metric() -> None:
+    async def fail() -> Ledger:
+        raise OUTAGE
+
+    transport = httpx.ASGITransport(Monitor(fail, []).build_app())
+    async with httpx.AsyncClient(transport=transport) as client:
+        response = await client.get("http://worker/metrics")
+    samples = [line for line in response.text.splitlines() if not line.startswith("#")]
+    assert samples == ["apply_ledger_database_up 0.0"]
+
+
+async def test_outage_restarts_a_component_and_any_other_error_stops_all(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ledger.app.supervisor._RESTART_DELAY", 0)
+    errors = [OUTAGE, OUTAGE, ConfigurationError("The login is wrong.", next_action="correct it")]
+    finished: list[bool] = []
+
+    async def fail(_stop: asyncio.Event) -> None:
+        raise errors.pop(0)
+
+    async def finish_work(stop: asyncio.Event) -> None:
+        await stop.wait()
+        finished.append(True)
+
+    with pytest.raises(ConfigurationError):
+        await run_components([Component("failing", fail), Component("writer", finish_work)], asyncio.Event())
+    assert finished == [True]
+
+
+@pytest.mark.rules("G12")
+def test_one_trace_covers_commit_run_operations_and_requests(cli: CommandLine) -> None:
+    cli.source({"name": "a", "description": "canary-of-a-row"})
+    planned = cli.plan()
+    with span_collector() as collector:
+        cli.variables |= {"OTEL_EXPORTER_OTLP_ENDPOINT": collector.url, "TRACEPARENT": f"00-{'c' * 32}-{'d' * 16}-01"}
+        assert cli.apply(planned).returncode == 0
+
+    (commit,), (run,), (operation,) = (collector.named(name) for name in ("commit", "apply", "create"))
+    assert (commit.parent_id, run.parent_id, operation.parent_id) == ("d" * 16, commit.span_id, run.span_id)
+    assert operation.span_id in [request.parent_id for request in collector.named("request")]
+    assert "canary" not in repr(collector.spans)
+
+
+def test_invalid_tracing_variable_does_not_prevent_writes(cli: CommandLine) -> None:
+    cli.source({"name": "a"})
+    cli.variables |= {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:9", "OTEL_BSP_MAX_QUEUE_SIZE": "-1"}
+    assert cli.summary(cli.apply(cli.plan()), 0)["applied"] == 1

@@ -1,0 +1,56 @@
+"""A real ``apply-ledger work`` process."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from subprocess import Popen
+
+import httpx
+from prometheus_client.parser import text_string_to_metric_families
+
+from scripts.servers.kafka_broker import free_ports
+from tests.support.harness.cli import CommandLine
+
+
+@dataclass(frozen=True)
+class Worker:
+    """A worker and its monitoring port."""
+
+    process: Popen[str]
+    port: int
+
+    def get(self, path: str) -> httpx.Response:
+        return httpx.get(f"http://127.0.0.1:{self.port}{path}", trust_env=False, timeout=60)
+
+    def read_metric(self, name: str, **labels: str) -> float | None:
+        for family in text_string_to_metric_families(self.get("/metrics").text):
+            for sample in family.samples:
+                if sample.name == f"apply_ledger_{name}" and labels.items() <= sample.labels.items():
+                    return sample.value
+        return None
+
+    def wait_until(self, condition: Callable[[], object]) -> None:
+        while True:
+            assert self.process.poll() is None, self.process.communicate()
+            with suppress(httpx.TransportError):
+                if condition():
+                    return
+            time.sleep(0.05)
+
+
+@contextmanager
+def run_worker(cli: CommandLine) -> Iterator[Worker]:
+    """Run a worker during the block, and check that SIGTERM ends it cleanly."""
+    (port,) = free_ports(1)
+    worker = Worker(cli.start("work", "--metrics-port", str(port)), port)
+    try:
+        worker.wait_until(lambda: worker.get("/healthz").is_success)
+        yield worker
+    finally:
+        worker.process.terminate()
+        _, errors = worker.process.communicate()
+    assert worker.process.returncode == 0, errors
+    assert "Traceback" not in errors, errors
