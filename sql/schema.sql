@@ -219,7 +219,6 @@ insert into ledger.event_kind (kind, by_writer, by_control) values
     ('run.failed',            true,  false),
     ('run.interrupted',       true,  false),
     ('ownership.transferred', false, true),
-    ('plan.sealed',           false, true),
     ('checkpoint.published',  false, true);
 
 -- There is no foreign key to the binding, because an append has already locked that row.

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from benchmarks.cases import apply, audit, million, plan_rows, storage
+from benchmarks.cases import apply, million, plan_rows, storage
 from benchmarks.model import Case
 
 CASES: tuple[Case, ...] = (
     apply.CASE,
-    audit.CASE,
     million.CASE,
     plan_rows.CASE,
     storage.CASE,

@@ -118,16 +118,14 @@ def all_runs_applied() -> bool:
 
 
 def verify(relay: Worker) -> None:
-    """Verify the ledger and the event topic, and compare their heads."""
+    """Verify the ledger, and wait until the relay has published all of it."""
     reports = {report["branch"]: report for report in run_json("verify")}
     wait_until(
         lambda: all(relay.read_gauge("relay_position", name) >= reports[name]["head_position"] for name in BRANCHES),
         "the relay",
     )
-    topic = {report["branch"]: report for report in run_json("verify", "--from-kafka")["bindings"]}
     for branch in BRANCHES:
-        require(topic[branch]["head_hash"] == reports[branch]["head_hash"], f"the heads of {branch} differ.")
-        print_line(f"{branch}: {reports[branch]['events']:,} events, intact and identical in both", "green")
+        print_line(f"{branch}: {reports[branch]['head_position']:,} events, intact and relayed to Kafka", "green")
 
 
 def check_destination(sandbox: Sandbox, branch: str, plans: Sequence[Document]) -> None:

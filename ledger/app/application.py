@@ -14,7 +14,6 @@ from ledger.app.settings import Settings, load_settings
 
 if TYPE_CHECKING:
     from ledger.app.approvals import Approvals
-    from ledger.app.audit.service import Audit
     from ledger.app.database import Database
     from ledger.app.doctor import Doctor
     from ledger.app.ownership import OwnershipService
@@ -95,13 +94,6 @@ class Application:
         from ledger.app.ownership import OwnershipService
 
         return OwnershipService(self.context)
-
-    @cached_property
-    def audit(self) -> Audit:
-        """Verify the ledger, query its history and produce evidence."""
-        from ledger.app.audit.service import Audit
-
-        return Audit(self.context)
 
     @cached_property
     def doctor(self) -> Doctor:

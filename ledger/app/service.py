@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
-from consumers.checkpoints import CheckpointPolicy, CheckpointScheduler
+from consumers.checkpoints import CheckpointScheduler
 from consumers.intake import Intake
 from consumers.relay import Relay
 from consumers.writer.balancing import LoadBalancer
@@ -18,7 +18,7 @@ from ledger.app.monitoring import Monitor
 from ledger.app.notifications import Notifier
 from ledger.app.projector import OwnershipProjector
 from ledger.app.supervisor import Component, Run, run_components
-from ledger.audit.checkpoints.keys import KeyFolder
+from ledger.audit.keys import KeyFolder
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.core.http_server import get_listener_url, open_listener, serve_until
 from ledger.store.ledger import Ledger
@@ -117,19 +117,13 @@ async def _build_writers(context: Context) -> list[Component]:
 def _build_checkpoints(context: Context) -> Component:
     settings = context.settings
     keys = KeyFolder(settings.checkpoint_keys)
-    keys.load_signing_keys()  # Report a missing key at startup instead of at the first checkpoint.
-    policy = CheckpointPolicy(
-        settings.checkpoint_events,
-        settings.checkpoint_seconds,
-        keys.load_signing_keys,
-        settings.checkpoint_dir,
-        known=keys.load_public_keys,
+    scheduler = CheckpointScheduler(
+        keys, settings.checkpoint_dir, settings.checkpoint_events, settings.checkpoint_seconds
     )
-    scheduler = CheckpointScheduler(policy, lambda: [destination.binding for destination in settings.destination])
     context.reporter.info(f"Publishing checkpoints to {settings.checkpoint_dir}")
 
     async def run(stop: asyncio.Event) -> None:
-        await scheduler.run_until(await context.get_ledger(), stop)
+        await scheduler.run(await context.get_ledger(), stop)
 
     return Component("checkpoints", run, lambda: scheduler.problem)
 

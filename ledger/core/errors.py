@@ -136,6 +136,12 @@ class UnavailableError(ApplyLedgerError):
     exit_code = ExitCode.BUSY
 
 
+class TamperingError(ApplyLedgerError):
+    """Recorded data was changed: the log, a stored plan or a projection contradicts itself or a checkpoint."""
+
+    exit_code = ExitCode.TAMPERED
+
+
 class RefusalError(ApplyLedgerError):
     """A plan or its commit was refused. All four parts of the explanation are required (G11)."""
 

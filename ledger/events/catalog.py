@@ -10,10 +10,11 @@ import uuid
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Literal, NamedTuple
+from typing import Annotated, Literal, NamedTuple
 
 from pydantic import AliasChoices, BaseModel, ConfigDict, Field
 
+from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding, Remedy
 from ledger.events.approval_policy import ApprovalPolicy
 from ledger.events.commit import NAMESPACE, FreshnessMode, PlanCommit, Policy, SourceName
@@ -165,31 +166,24 @@ class RunEnded(Body):
     last_ordinal: int | None
 
 
-class PlanSealed(Body):
-    """The Merkle root (RFC 6962) of a stored plan's lines.
+class Checkpoint(Body):
+    """A signed head of a binding's log: the body of ``checkpoint.published``, and the content of a checkpoint file.
 
-    It allows proving that one line belongs to the plan without revealing the others.
+    ``signatures`` maps each public key (``NAME:HEX``) to its Ed25519 signature of the other fields' canonical JSON.
     """
 
-    plan_checksum: str
-    operations_count: int
-    lines_root: str
-
-
-class CheckpointPublished(Body):
-    """An earlier head was signed and published. ``note`` is the signed text.
-
-    ``frontier`` lists the roots of the tree's complete subtrees from left to right, so that the tree can be extended
-    without reading earlier events.
-    """
-
-    position: int
-    head_hash: str
-    tree_root: str
-    frontier: list[str]
+    format: Literal["apply-ledger-checkpoint/1"] = "apply-ledger-checkpoint/1"
+    url: str
+    branch: str
+    position: int = Field(ge=1, lt=2**63)
+    head_hash: str = Field(pattern=r"^[0-9a-f]{64}$")
     signed_at: str
-    keys: list[str]
-    note: str
+    signatures: dict[str, Annotated[str, Field(pattern=r"^[0-9a-f]{128}$")]]
+
+    @property
+    def binding(self) -> DestinationBinding:
+        """The destination whose log was signed."""
+        return DestinationBinding(url=self.url, branch=self.branch)
 
 
 DEFAULT_MAX_DELETES = 100
@@ -259,8 +253,7 @@ BODIES: Mapping[str, type[Body]] = {
     "run.applied": RunEnded,
     "run.failed": RunEnded,
     "run.interrupted": RunEnded,
-    "plan.sealed": PlanSealed,
-    "checkpoint.published": CheckpointPublished,
+    "checkpoint.published": Checkpoint,
     "policy.changed": PolicyChanged,
     "ownership.transferred": OwnershipTransferred,
     "approval.requested": ApprovalRequested,

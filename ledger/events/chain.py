@@ -75,11 +75,6 @@ class ChainVerifier:
         self.events += 1
         return breaks
 
-    def advance(self, events: int, position: int, head: bytes) -> None:
-        """Continue after events that the caller has verified with all checks of :meth:`feed`."""
-        self.position, self.head = position, head
-        self.events += events
-
     def _check_position(self, event: StoredEvent) -> list[ChainBreak]:
         breaks = []
         if (event.url, event.branch) != (self.url, self.branch):

@@ -8,8 +8,6 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.events.catalog import TERMINAL_KINDS, StoredEvent, WriterOpened
 from ledger.projections.fold import (
-    AppliedBatch,
-    BatchTarget,
     Fold,
     Key,
     Projection,
@@ -95,10 +93,5 @@ def _get_fields_to_update(kind: str) -> list[str]:
     return []
 
 
-def _batch_step(batch: AppliedBatch, _target: BatchTarget) -> list[int]:
-    """Skip all but the last event, because an outcome changes only the position and the time."""
-    return [len(batch) - 1]
-
-
-BINDING_FOLD = Fold(model=BindingStatus, key=_get_key, step=_step, batch_step=_batch_step)
+BINDING_FOLD = Fold(model=BindingStatus, key=_get_key, step=_step)
 BINDINGS = Projection(name="bindings", version=1, folds=(BINDING_FOLD,))

@@ -7,18 +7,17 @@ version, which is stored next to the old one.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC
-from typing import Any, Generic, NamedTuple, Protocol, Self, TypeVar
+from typing import Any, Generic, NamedTuple, Self, TypeVar
 
 from pydantic import BaseModel, ConfigDict, ValidationError
 
+from ledger.core.errors import TamperingError
 from ledger.events.catalog import BODIES, SCHEMA_VERSION, Body, StoredEvent
 from ledger.events.commit import format_utc
-from ledger.events.encoding import decode_event
 from ledger.plan.canonical import canonical_json_bytes
-from ledger.projections.errors import UnreadableBodyError, UnreadableDocumentError
 
 
 class Key(NamedTuple):
@@ -46,72 +45,17 @@ class State(BaseModel):
 
     @classmethod
     def read(cls, document: str, binding_id: int, key: Key) -> Self:
-        """Parse a stored document. Raise ``UnreadableDocumentError`` if it is malformed."""
+        """Parse a stored document. Raise ``TamperingError`` if it is malformed."""
         try:
             return cls.model_validate_json(document)
-        except ValidationError as exc:
-            fields = sorted({".".join(map(str, error["loc"])) or "(root)" for error in exc.errors()})
-            raise UnreadableDocumentError(
+        except ValidationError:
+            raise TamperingError(
                 f"The projection document of {key.describe(binding_id)} is malformed.",
-                checked=f"the document of {key.describe(binding_id)} in the projections ({cls.__name__})",
-                expected="a valid document",
-                found=f"invalid fields: {', '.join(fields)}",
-                next_action="run 'apply-ledger verify', find out who changed it, then run 'apply-ledger rebuild'",
+                next_action="find out who changed it, then run `apply-ledger rebuild`",
             ) from None  # The validation error would quote stored values.
 
 
 S = TypeVar("S", bound=State)
-
-
-@dataclass(frozen=True, slots=True)
-class AppliedBatch:
-    """Consecutive ``operation.applied`` events of one run, each the first attempt at the plan's next operation.
-
-    Attributes:
-        operation_ids: The operation id of each event, in ASCII.
-        hashes: The verified hash of each event.
-        encoded: The bytes that each hash covers.
-    """
-
-    run_id: str
-    writer_epoch: int
-    first_position: int
-    first_ordinal: int
-    operation_ids: Sequence[bytes]
-    hashes: Sequence[bytes]
-    encoded: Sequence[bytes]
-
-    def __len__(self) -> int:
-        return len(self.hashes)
-
-    @property
-    def last_position(self) -> int:
-        """The position of the last event."""
-        return self.first_position + len(self) - 1
-
-    def decode(self, index: int) -> StoredEvent:
-        """Decode the event at ``index``."""
-        return decode_event(self.encoded[index], self.hashes[index])
-
-
-class BatchTarget(Protocol):
-    """The documents that a fold updates when it applies a batch."""
-
-    def get(self, subject: str) -> State | None:
-        """Return the document of a subject, if it has one."""
-        ...
-
-    def put(self, subject: str, state: State) -> None:
-        """Replace the document of a subject."""
-        ...
-
-    def list_open_items(self, subject: str) -> list[str]:
-        """Return the items of a subject whose documents can still change."""
-        ...
-
-    def add_final_items(self, subject: str, documents: Iterable[tuple[bytes, bytes]]) -> None:
-        """Add ``(item, canonical JSON)`` pairs that no later event can change."""
-        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,19 +66,11 @@ class Fold(Generic[S]):
         model: The document class.
         key: Returns the key of the document that an event updates, or None to ignore the event.
         step: Returns the updated document. It is called at most once per event.
-        batch_step: A shortcut that gives the same documents as calling ``step`` for each event of a batch. It returns
-            the indexes of the events that still need ``step``.
     """
 
     model: type[S]
     key: Callable[[StoredEvent], Key | None]
     step: Callable[[S | None, StoredEvent], S]
-    batch_step: Callable[[AppliedBatch, BatchTarget], Iterable[int]] | None = None
-
-    def apply_batch(self, batch: AppliedBatch, target: BatchTarget) -> Iterable[StoredEvent]:
-        """Apply a batch without decoding it, and return the events that the caller must still apply one by one."""
-        remaining = range(len(batch)) if self.batch_step is None else self.batch_step(batch, target)
-        return map(batch.decode, remaining)
 
     def apply(self, state: S | None, event: StoredEvent) -> S:
         """Return the document after ``event``, unchanged if it already includes the event."""
@@ -158,15 +94,12 @@ def is_recognised(event: StoredEvent) -> bool:
 
 
 def parse_body(event: StoredEvent) -> Body:
-    """Parse the body of a recognised event. Raise ``UnreadableBodyError`` if it is invalid."""
+    """Parse the body of a recognised event. Raise ``TamperingError`` if it is invalid."""
     try:
         return BODIES[event.kind].model_validate_json(event.body)
     except ValueError as exc:
-        raise UnreadableBodyError(
+        raise TamperingError(
             f"Event {event.position} of {event.url} [{event.branch}] has an invalid {event.kind} body.",
-            checked=f"the body of event {event.position} of {event.url} [{event.branch}]",
-            expected=f"a body of {event.kind}, version {event.schema_version}",
-            found="an invalid body",
             next_action="run 'apply-ledger verify'",
         ) from exc
 

@@ -6,15 +6,12 @@ running totals. It lists unsuccessful operations individually, since a run stops
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict
 
 from ledger.events.catalog import OUTCOME_KINDS, OperationFailed, OperationUnknown, StoredEvent
 from ledger.projections.fold import (
-    AppliedBatch,
-    BatchTarget,
     Fold,
     Key,
     Projection,
@@ -150,15 +147,5 @@ def _get_outcome_changes(before: RunLine, event: StoredEvent) -> dict[str, Any]:
     return {"unsettled": (*others, operation)}
 
 
-def _batch_step(batch: AppliedBatch, target: BatchTarget) -> Iterable[int]:
-    """Add the batch to the run's count, unless it could resolve a failed or unknown operation."""
-    line = target.get(batch.run_id)
-    if not isinstance(line, RunLine) or line.unsettled or line.position >= batch.first_position:
-        return range(len(batch))
-    changes = {"position": batch.last_position, "applied": line.applied + len(batch)}
-    target.put(batch.run_id, line.model_copy(update=changes))
-    return ()
-
-
-RUN_LINE_FOLD = Fold(model=RunLine, key=_get_key, step=_step, batch_step=_batch_step)
+RUN_LINE_FOLD = Fold(model=RunLine, key=_get_key, step=_step)
 RUN_LINES = Projection(name="run_lines", version=1, folds=(RUN_LINE_FOLD,))

@@ -10,25 +10,8 @@ from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict
 
-from ledger.events.catalog import (
-    OUTCOME_KINDS,
-    OperationFailed,
-    OperationUnknown,
-    PlanCommitted,
-    StoredEvent,
-)
-from ledger.plan.canonical import canonical_json_bytes
-from ledger.projections.fold import (
-    AppliedBatch,
-    BatchTarget,
-    Fold,
-    Key,
-    Projection,
-    State,
-    format_recorded_at,
-    is_recognised,
-    parse_body,
-)
+from ledger.events.catalog import OUTCOME_KINDS, OperationFailed, OperationUnknown, PlanCommitted, StoredEvent
+from ledger.projections.fold import Fold, Key, Projection, State, format_recorded_at, is_recognised, parse_body
 
 Outcome = Literal["applied", "skipped", "failed", "unknown"]
 _OUTCOMES: Mapping[str, Outcome] = {
@@ -49,11 +32,6 @@ _STATES: Mapping[str, str] = {
     "plan.superseded": "superseded",
 }
 SUCCESSES: frozenset[Outcome] = frozenset({"applied", "skipped"})
-_APPLIED_ONCE = (
-    b'{"attempts":[{"attempt":1,"error":null,"outcome":"applied","position":%d}],'
-    b'"operation_id":"%b","ordinal":%d,"position":%d,"run_id":%b}'
-)
-"""The canonical JSON of an :class:`OperationState` that was applied on its first attempt."""
 
 
 class _FrozenModel(BaseModel):
@@ -219,30 +197,8 @@ def _build_attempt(number: int, event: StoredEvent) -> Attempt:
     return Attempt(attempt=number, outcome=outcome, position=event.position, error=error)
 
 
-def _run_batch_step(_batch: AppliedBatch, _target: BatchTarget) -> list[int]:
-    """Skip the batch, because outcomes do not change a run's document."""
-    return []
-
-
-def _operation_batch_step(batch: AppliedBatch, target: BatchTarget) -> list[int]:
-    """Write the final document of each operation that has no earlier attempt."""
-    attempted = {item.encode() for item in target.list_open_items(batch.run_id)}
-    run_id = canonical_json_bytes(batch.run_id)
-    documents, remaining = [], []
-    for index, operation_id in enumerate(batch.operation_ids):
-        if operation_id in attempted:
-            remaining.append(index)
-        else:
-            position, ordinal = batch.first_position + index, batch.first_ordinal + index
-            documents.append((operation_id, _APPLIED_ONCE % (position, operation_id, ordinal, position, run_id)))
-    target.add_final_items(batch.run_id, documents)
-    return remaining
-
-
-RUN_FOLD = Fold(model=RunState, key=_get_run_key, step=_run_step, batch_step=_run_batch_step)
-OPERATION_FOLD = Fold(
-    model=OperationState, key=_get_operation_key, step=_operation_step, batch_step=_operation_batch_step
-)
+RUN_FOLD = Fold(model=RunState, key=_get_run_key, step=_run_step)
+OPERATION_FOLD = Fold(model=OperationState, key=_get_operation_key, step=_operation_step)
 RUNS = Projection(name="runs", version=1, folds=(RUN_FOLD, OPERATION_FOLD))
 
 

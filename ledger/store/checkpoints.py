@@ -1,35 +1,17 @@
-"""Queries for checkpoints and plan seals."""
+"""Queries for checkpoints and verification."""
 
 from __future__ import annotations
 
-import uuid
-from collections.abc import AsyncIterator, Sequence
-from dataclasses import dataclass
-from datetime import datetime
-from typing import Any
+from collections.abc import Sequence
 
-from ledger.events.catalog import NewEvent
+from ledger.events.catalog import NewEvent, StoredEvent
 from ledger.store.database import Session
-from ledger.store.log import encode_events
+from ledger.store.log import encode_events, parse_event
 from ledger.store.records import AppendResult
-
-_PAGE_SIZE = 10_000
-_MAX_POSITION = 2**63 - 1
-
-
-@dataclass(frozen=True, slots=True)
-class CheckpointEvent:
-    """A ``plan.sealed`` or ``checkpoint.published`` event."""
-
-    position: int
-    event_id: uuid.UUID
-    kind: str
-    recorded_at: datetime
-    body: bytes
 
 
 class CheckpointQueries:
-    """The checkpoint methods of ``Ledger``."""
+    """The checkpoint and verification methods of ``Ledger``."""
 
     _session: Session
 
@@ -46,53 +28,27 @@ class CheckpointQueries:
         row = await self._session.fetch_one("append_control", binding_id, encode_events(events), expected_head)
         return AppendResult(row["first_position"], row["last_position"], row["head_hash"])
 
-    async def iter_checkpoint_events(
-        self, binding_id: int, *, after: int = 0, until: int
-    ) -> AsyncIterator[CheckpointEvent]:
-        """Yield the seal and checkpoint events in ``(after, until]``."""
-        while True:
-            rows = await self._session.fetch_all("checkpoint_events", binding_id, after, until, _PAGE_SIZE)
-            for row in rows:
-                yield _parse_checkpoint(row)
-            if len(rows) < _PAGE_SIZE:
-                return
-            after = rows[-1]["position"]
+    async def list_checkpoint_events(
+        self, binding_id: int, *, until: int | None = None, limit: int
+    ) -> list[StoredEvent]:
+        """Return the latest ``checkpoint.published`` events up to a position, newest first."""
+        return [
+            parse_event(row) for row in await self._session.fetch_all("checkpoint_events", binding_id, until, limit)
+        ]
 
-    async def get_last_checkpoint(self, binding_id: int) -> CheckpointEvent | None:
-        """Return the latest checkpoint, or None."""
-        row = await self._session.fetch_one("last_checkpoint", binding_id)
-        return None if row is None else _parse_checkpoint(row)
+    async def get_last_checkpoint_event(self, binding_id: int, *, until: int | None = None) -> StoredEvent | None:
+        """Return the latest ``checkpoint.published`` event up to a position, or None."""
+        events = await self.list_checkpoint_events(binding_id, until=until, limit=1)
+        return events[0] if events else None
 
-    async def get_last_checkpoints(self, binding_ids: Sequence[int]) -> dict[int, CheckpointEvent]:
-        """Return the latest checkpoint of each binding that has one, by ID."""
-        rows = await self._session.fetch_all("last_checkpoints", list(binding_ids))
-        return {row["binding_id"]: _parse_checkpoint(row) for row in rows}
+    async def count_surplus_events(self, binding_id: int) -> int:
+        """Return how many more events a binding has than its head position allows."""
+        return int(await self._session.fetch_value("count_surplus_events", binding_id))
 
-    async def list_checkpoints(
-        self, binding_id: int, *, before: int | None = None, limit: int
-    ) -> Sequence[CheckpointEvent]:
-        """Return the checkpoints before a position, newest first."""
-        rows = await self._session.fetch_all(
-            "checkpoints_page", binding_id, _MAX_POSITION if before is None else before, limit
-        )
-        return [_parse_checkpoint(row) for row in rows]
+    async def find_altered_commits(self, binding_id: int) -> list[int]:
+        """Return the positions of the commits whose copy in the inbox is missing or different."""
+        return [row["position"] for row in await self._session.fetch_all("altered_commits", binding_id)]
 
-    async def iter_event_hashes(
-        self, binding_id: int, *, after: int = 0, until: int
-    ) -> AsyncIterator[tuple[int, bytes]]:
-        """Yield the position and hash of each event in ``(after, until]``."""
-        while after < until:
-            rows = await self._session.fetch_all("event_hashes", binding_id, after, until, _PAGE_SIZE)
-            if not rows:
-                return
-            for row in rows:
-                yield row["position"], row["hash"]
-            after = rows[-1]["position"]
-
-    async def list_verified_plans(self, binding_id: int) -> list[str]:
-        """Return the checksums of the plans that were verified for a binding."""
-        return [row["plan_checksum"].hex() for row in await self._session.fetch_all("verified_plans", binding_id)]
-
-
-def _parse_checkpoint(row: Any) -> CheckpointEvent:
-    return CheckpointEvent(row["position"], row["event_id"], row["kind"], row["recorded_at"], row["body"].encode())
+    async def find_unguarded_tables(self) -> list[str]:
+        """Return the tables whose append-only triggers were disabled (G8)."""
+        return [row["name"] for row in await self._session.fetch_all("unguarded_tables")]

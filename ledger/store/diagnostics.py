@@ -43,7 +43,6 @@ class DatabaseDiagnostics:
             Check("durability", self._check_durability, needs=("database", "encoding", "migrations")),
             Check("roles", self._check_roles, needs=("database", "migrations")),
             Check("append-only", self._check_triggers, needs=("database", "encoding", "migrations", "durability")),
-            Check("unique keys", self._check_unique_keys, needs=("database", "encoding", "migrations", "durability")),
             Check("database clock", self._check_clock, needs=("database",)),
         )
 
@@ -113,19 +112,6 @@ class DatabaseDiagnostics:
                 tables=unguarded,
             )
         return good("append-only triggers are enabled")
-
-    async def _check_unique_keys(self) -> Diagnosis:
-        async with await self._open_ledger() as ledger:
-            missing = await ledger.find_missing_keys()
-        if missing:
-            tables = sorted({table for table, _ in missing})
-            return failure(
-                f"unique keys are missing or invalid on {', '.join(tables)} ({len(missing)} in total)",
-                "run `apply-ledger verify` to list the keys and any duplicate rows, then restore a backup or"
-                " recreate each unique index",
-                keys=[{"table": table, "columns": columns} for table, columns in missing],
-            )
-        return good("all unique keys are present and valid")
 
     async def _open_ledger(self) -> Ledger:
         return await Ledger.open(

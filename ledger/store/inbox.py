@@ -5,8 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import uuid
-from collections.abc import AsyncIterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Sequence
 from typing import Any
 
 from pydantic import ValidationError
@@ -21,45 +20,6 @@ from ledger.store.records import BindingRow, CommandKind, CommitRow, MessageLoca
 
 _AUDIT_PAGE_SIZE = 20_000
 """Commands per audit page. It is large because each page scans all inbox IDs of the binding."""
-
-
-@dataclass(frozen=True, slots=True)
-class AuditedCommand:
-    """An inbox row and the related events of its run, read in one snapshot.
-
-    Attributes:
-        row_number: The row's rank by ``inbox_id``, starting at 1.
-        body: The command's body. Set only for a resume, or if the run ended with an unknown outcome.
-        position: The head when the command arrived. For a commit, the position of its event.
-        committed_at: The position of the run's ``plan.committed`` event.
-        first_kind: The kind of the first lifecycle event between this command and the next resume.
-        first_body: The body of that event, if this command is a resume.
-        end_kind: The kind of the last terminal event in the same range.
-        unknown_body: The body of the ``operation.unknown`` event directly before it, if any.
-    """
-
-    inbox_id: int
-    row_number: int
-    kind: str
-    run_id: str
-    state: str
-    body: bytes | None
-    position: int
-    committed_at: int | None
-    first_kind: str | None
-    first_body: bytes | None
-    end_kind: str | None
-    unknown_body: bytes | None
-
-
-@dataclass(frozen=True, slots=True)
-class UnmatchedEvent:
-    """A commit, start or refusal event without a matching command in the inbox."""
-
-    position: int
-    kind: str
-    run_id: str
-    body: bytes
 
 
 class InboxQueries(BindingQueries):
@@ -221,22 +181,6 @@ class InboxQueries(BindingQueries):
             position=row["position"],
         )
 
-    async def iter_audited_commands(self, binding_id: int) -> AsyncIterator[AuditedCommand]:
-        """Yield all commands of a binding in order, with their related events."""
-        after = 0
-        while True:
-            rows = await self._session.fetch_all("audited_commands", binding_id, after, _AUDIT_PAGE_SIZE)
-            for row in rows:
-                yield _parse_audited_command(row)
-            if len(rows) < _AUDIT_PAGE_SIZE:
-                return
-            after = rows[-1]["inbox_id"]
-
-    async def find_unmatched_events(self, binding_id: int) -> list[UnmatchedEvent]:
-        """Return the events that have no command. These include a writer's automatic resumptions."""
-        rows = await self._session.fetch_all("unmatched_events", binding_id)
-        return [UnmatchedEvent(row["position"], row["kind"], row["run_id"], row["body"].encode()) for row in rows]
-
     async def _submit(
         self, binding_id: int, command_id: uuid.UUID | None, kind: CommandKind, run_id: str, body: dict[str, Any]
     ) -> Receipt:
@@ -309,8 +253,3 @@ def _build_commit_arguments(row: BindingRow, commit: PlanCommit) -> tuple[Any, .
 def parse_command(row: Any) -> RunCommand:
     """Convert an inbox row to a command."""
     return build_record(RunCommand, row, body=json.loads(row["body"]))
-
-
-def _parse_audited_command(row: Any) -> AuditedCommand:
-    bodies = {name: row[name].encode() for name in ("body", "first_body", "unknown_body") if row[name] is not None}
-    return AuditedCommand(**(dict(row) | bodies))

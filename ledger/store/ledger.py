@@ -10,7 +10,6 @@ from ledger.store.connection import Timeouts
 from ledger.store.coverage import pool_next_lines
 from ledger.store.database import Session
 from ledger.store.inbox import InboxQueries
-from ledger.store.live_projections import LiveProjectionQueries
 from ledger.store.metrics import MetricQueries
 from ledger.store.objects import ObjectHistoryQueries
 from ledger.store.ownership import OwnershipQueries
@@ -29,7 +28,6 @@ class Ledger(
     PlanQueries,
     ObjectHistoryQueries,
     CheckpointQueries,
-    LiveProjectionQueries,
     OwnershipQueries,
     RelayQueries,
     MetricQueries,
@@ -85,18 +83,6 @@ class Ledger(
             await session.close()
             raise
         return ledger
-
-    async def find_unguarded_tables(self) -> list[str]:
-        """Return the tables whose triggers or foreign keys were disabled or altered (G8)."""
-        return [row["name"] for row in await self._session.fetch_all("unguarded_tables")]
-
-    async def find_orphaned_rows(self) -> list[tuple[str, int]]:
-        """Return ``(table, binding ID)`` for rows that refer to an unregistered binding (G8)."""
-        return [(row["name"], row["id"]) for row in await self._session.fetch_all("orphaned_rows")]
-
-    async def find_missing_keys(self) -> list[tuple[str, str]]:
-        """Return ``(table, columns)`` for each unique key without a valid index (G8)."""
-        return [(row["name"], row["columns"]) for row in await self._session.fetch_all("missing_keys")]
 
     async def pool_next_coverage(self, binding_id: int, run_id: str, checksum: str) -> None:
         """Store the coverage lines that the objects written by a run will have in later plans. Repeating is safe."""

@@ -3,20 +3,15 @@
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Collection, Sequence
-from contextlib import aclosing
+from collections.abc import AsyncIterator, Collection, Sequence
 from datetime import datetime
 from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent, StoredEvent
-from ledger.events.encoding import decode_position
-from ledger.store.database import PAGE_SIZE, Session, read_ahead
+from ledger.store.database import PAGE_SIZE, Session
 from ledger.store.errors import StoreError
 from ledger.store.records import BindingRow, InFlight, OutcomeRow, build_record
-
-_COUNT_BATCH_SIZE = 1_000_000
-"""Positions counted per statement, so that a long log does not hit the statement timeout."""
 
 
 class BindingQueries:
@@ -71,39 +66,12 @@ class BindingQueries:
                 return
             after = rows[-1]["position"]
 
-    async def iter_encoded_events(
-        self, binding_id: int, *, after: int = 0, until: int
-    ) -> AsyncGenerator[tuple[Sequence[bytes], Sequence[bytes]], None]:
-        """Yield batches of ``(encoded events, stored hashes)`` in order. See :mod:`ledger.events.encoding`."""
-
-        def fetch_page(position: int) -> Awaitable[list[Any]]:
-            return self._session.fetch_all("hashed_events", binding_id, position, until, PAGE_SIZE)
-
-        async with aclosing(read_ahead(fetch_page, after, lambda rows: decode_position(rows[-1][0]))) as pages:
-            async for rows in pages:
-                encoded, hashes = zip(*rows, strict=True)
-                yield encoded, hashes
-
     async def list_events_of_kinds(
         self, binding_id: int, after: int, until: int, kinds: Collection[str], limit: int | None = PAGE_SIZE
     ) -> list[StoredEvent]:
         """Return the events of these kinds in ``(after, until]``. Applied and skipped operations are never included."""
         rows = await self._session.fetch_all("events_of_kinds", binding_id, after, until, sorted(kinds), limit)
         return [parse_event(row) for row in rows]
-
-    async def count_events(self, binding_id: int, *, after: int, until: int) -> int:
-        """Count the rows in ``(after, until]`` plus those with an invalid position.
-
-        An audit uses this count to detect rows that pagination skipped.
-        """
-        count = int(await self._session.fetch_value("count_misplaced_events", binding_id))
-        for first in range(after, until, _COUNT_BATCH_SIZE):
-            count += int(
-                await self._session.fetch_value(
-                    "count_events", binding_id, first, min(first + _COUNT_BATCH_SIZE, until)
-                )
-            )
-        return count
 
     async def get_recorded_at(self, binding_id: int, position: int) -> datetime | None:
         """Return the UTC timestamp of the event at ``position``, or None."""

@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapp
 from typing import Any, TypeVar
 
 from ledger.core.binding import DestinationBinding
+from ledger.core.errors import TamperingError
 from ledger.events.catalog import StoredEvent
 from ledger.ownership.model import ObjectOwnership, Ownership
 from ledger.plan.canonical import canonical_json_text, object_key
-from ledger.projections.errors import ProjectionDriftedError
 from ledger.projections.ownership.documents import (
     CONFLICTS,
     IDENTITIES,
@@ -40,7 +40,7 @@ class OwnershipQueries(BindingQueries):
     """The ownership methods of ``Ledger``.
 
     Results include every run that has ended: what the stored projection lacks is folded in memory. The returned
-    mappings parse a document on each access. Any method raises a ``ProjectionError`` if stored data was edited.
+    mappings parse a document on each access. Any method raises a ``TamperingError`` if stored data was edited.
     """
 
     _session: Session
@@ -193,12 +193,9 @@ class _StoredOwnership(BindingQueries, PlanQueries):
         """Return the position of a cursor row, after checking that the log has its event."""
         position: int = cursor["position"] if cursor else 0
         if position and await self.find_last_event(position) != tuple(cursor):
-            raise ProjectionDriftedError(
+            raise TamperingError(
                 f"Projection {OWNERSHIP.name} of binding {self._binding_id} does not match the event log.",
-                checked=f"the projection {OWNERSHIP.name} of binding {self._binding_id}",
-                expected=f"event {position} with hash {cursor['hash'].hex()[:16]}",
-                found="no such event",
-                next_action="run 'apply-ledger verify' and, if the log is intact, 'apply-ledger rebuild'",
+                next_action="run `apply-ledger verify` and, if the log is intact, `apply-ledger rebuild`",
             )
         return position
 

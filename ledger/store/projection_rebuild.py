@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from typing import Any
 
-from ledger.projections.errors import ProjectionCollisionError, RebuildBusyError
+from ledger.core.errors import UnavailableError
 from ledger.projections.fold import Projection
 from ledger.projections.registry import PROJECTIONS
 from ledger.store.connection import Timeouts, connect
@@ -61,8 +61,8 @@ async def rebuild(
         page_size: The number of events per transaction.
 
     Raises:
-        RebuildBusyError: Another rebuild is running.
-        ProjectionDriftedError: The log has a gap or a broken link.
+        UnavailableError: Another rebuild is running.
+        TamperingError: The log has a gap or a broken link.
     """
     async with (
         _hold_rebuild_lock(projector_dsn),
@@ -136,11 +136,8 @@ async def _can_catch_up(connection: Any, live: ProjectionSlot, before: Cursor, a
 async def _lock_cursor(connection: Any, slot: ProjectionSlot) -> Cursor:
     row = await connection.fetchrow(get_query("lock_projection_cursor"), *slot.arguments)
     if row is None:
-        raise ProjectionCollisionError(
+        raise UnavailableError(
             f"The cursor of projection {slot.projection.name} disappeared during the rebuild.",
-            checked=f"the projection {slot.projection.name} of binding {slot.binding_id}",
-            expected="a cursor",
-            found="none",
             next_action="run the rebuild again",
         )
     return Cursor(row["position"], row["hash"])
@@ -172,11 +169,8 @@ async def _hold_rebuild_lock(dsn: str) -> AsyncIterator[None]:
             await connection.transaction().start()
             locked = await connection.fetchval(get_query("try_lock_rebuild"))
         if not locked:
-            raise RebuildBusyError(
+            raise UnavailableError(
                 "Another process is already rebuilding the projections.",
-                checked="the rebuild lock",
-                expected="a free lock",
-                found="a held lock",
                 next_action="wait for it to finish",
             )
         yield

@@ -14,10 +14,9 @@ from typing import Any, Self
 
 from tenacity import AsyncRetrying, retry_if_exception_type, stop_after_attempt, wait_random_exponential
 
-from ledger.core.errors import ApplyLedgerError
+from ledger.core.errors import ApplyLedgerError, TamperingError, UnavailableError
 from ledger.events.catalog import StoredEvent
 from ledger.projections.binding_status import BINDINGS, BindingStatus
-from ledger.projections.errors import ProjectionCollisionError, ProjectionDriftedError, ProjectionError
 from ledger.projections.fold import Fold, Key, Projection, State
 from ledger.projections.ownership.fold import OWNERSHIP
 from ledger.projections.registry import PROJECTIONS
@@ -30,6 +29,10 @@ from ledger.store.sql_files import get_query
 
 LIVE = "live"
 PAGE_SIZE = 2000
+
+
+class ProjectionCollisionError(UnavailableError):
+    """Another process is updating the same projection."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,16 +99,15 @@ class ProjectionStore:
         If a binding fails, the others are still updated before the first error is raised.
 
         Raises:
-            ProjectionDriftedError: The log does not continue from a projection's cursor.
+            TamperingError: The log does not continue from a projection's cursor, or stored data was edited.
             ProjectionCollisionError: Another projector kept moving the same cursor.
-            UnreadableBodyError, UnreadableDocumentError, UnreadableValueError: Stored data was edited.
         """
         processed = 0
         first_error: ApplyLedgerError | None = None
         for row in await self.session.fetch_all("bindings", None, None, None):
             try:
                 processed += await self._catch_up_binding(row, page_size)
-            except (ProjectionError, UnreadableValueError) as exc:
+            except (TamperingError, ProjectionCollisionError, UnreadableValueError) as exc:
                 first_error = first_error or exc
         if first_error is not None:
             raise first_error
@@ -264,18 +266,13 @@ def _require_same_log(target: ProjectionSlot, reached: Cursor, head_position: in
 def _collision_error(target: ProjectionSlot) -> ProjectionCollisionError:
     return ProjectionCollisionError(
         f"Another process is updating projection {target.projection.name} of binding {target.binding_id}.",
-        checked="the projection cursor",
-        expected="an unchanged cursor",
-        found="a concurrent update",
         next_action="try again",
     )
 
 
-def _drift_error(target: ProjectionSlot, expected: str, found: str) -> ProjectionDriftedError:
-    return ProjectionDriftedError(
-        f"Projection {target.projection.name} of binding {target.binding_id} does not match the event log.",
-        checked=f"the projection {target.projection.name} of binding {target.binding_id}",
-        expected=expected,
-        found=found,
-        next_action="run 'apply-ledger verify' and, if the log is intact, 'apply-ledger rebuild'",
+def _drift_error(target: ProjectionSlot, expected: str, found: str) -> TamperingError:
+    return TamperingError(
+        f"Projection {target.projection.name} of binding {target.binding_id} does not match the event log:"
+        f" expected {expected}, found {found}.",
+        next_action="run `apply-ledger verify` and, if the log is intact, `apply-ledger rebuild`",
     )

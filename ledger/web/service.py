@@ -16,8 +16,7 @@ from ledger.app.reviews import Reviews
 from ledger.app.schedules import Schedules
 from ledger.app.settings import Settings
 from ledger.app.submit import Submitter
-from ledger.audit.model.report import VerifyReport
-from ledger.audit.verification.verify import verify_binding
+from ledger.audit.verify import VerifyReport, verify_binding
 from ledger.core.errors import ForbiddenError
 
 

@@ -20,30 +20,6 @@ from ledger.event e join ledger.binding b on b.id = e.binding_id
 where e.binding_id = $1 and e.position > $2 and ($3::bigint is null or e.position <= $3)
 order by e.position limit $4;
 
--- name: hashed_events
--- Like events, as the hash encoding and the stored hash. The reader hashes and decodes these bytes itself, so the query
--- need not be trusted. Adding 262,968 hours converts from PostgreSQL's epoch (2000) to the Unix epoch. An out-of-range
--- timestamp is sent as the largest value.
-select '\x01'::bytea || e.prev_hash
-    || int8send(octet_length(b.url)) || textsend(b.url) || int8send(octet_length(b.branch)) || textsend(b.branch)
-    || '\x0000000000000008'::bytea || int8send(e.position)
-    || '\x0000000000000010'::bytea || uuid_send(e.event_id)
-    || int8send(octet_length(e.kind)) || textsend(e.kind)
-    || '\x0000000000000004'::bytea || int4send(e.schema_version)
-    || coalesce('\x0000000000000008'::bytea || int8send(e.writer_epoch), '\xffffffffffffffff')
-    || coalesce(int8send(octet_length(e.run_id)) || textsend(e.run_id), '\xffffffffffffffff')
-    || coalesce(int8send(octet_length(e.operation_id)) || textsend(e.operation_id), '\xffffffffffffffff')
-    || coalesce('\x0000000000000008'::bytea || int8send(e.ordinal), '\xffffffffffffffff')
-    || coalesce('\x0000000000000004'::bytea || int4send(e.attempt), '\xffffffffffffffff')
-    || '\x0000000000000008'::bytea
-    || case when e.recorded_at < '9999-12-01 00:00:00+00' then timestamptz_send(e.recorded_at + interval '262968 hours')
-            else '\x7fffffffffffffff' end
-    || int8send(octet_length(e.body)) || textsend(e.body),
-    e.hash
-from ledger.event e join ledger.binding b on b.id = e.binding_id
-where e.binding_id = $1 and e.position > $2 and ($3::bigint is null or e.position <= $3)
-order by e.position limit $4;
-
 -- name: events_of_run
 -- Like events, for one run. A range instead of "=" forces the run index.
 select b.url, b.branch, e.position, e.event_id, e.kind, e.schema_version, e.run_id, e.operation_id, e.ordinal,

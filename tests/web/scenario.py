@@ -10,11 +10,11 @@ It adds rejected messages, a worker, a checkpoint and these runs to the audit sc
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
-from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-
-from ledger.audit.checkpoints.publish import publish_checkpoint
-from ledger.audit.checkpoints.signed_note import SigningKey
+from ledger.audit.checkpoint import publish_checkpoint
+from ledger.audit.keys import KeyFolder
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
 from ledger.events.catalog import OperationFailed, OperationUnknown, PlanRefused, Truncation, new_event
@@ -71,8 +71,10 @@ async def record_dashboard_scenario(recording: Recorder) -> None:
         await ledger.refuse_message(location, digest=bytes(32), findings=[_make_finding(text)], binding=None)
     await ledger.send_heartbeat("worker-1", host=PICTURE, serves=[other_binding], held=1, ttl=86_400.0)
     row = next(row for row in await ledger.list_bindings() if row.id == recording.binding_id)
-    key = SigningKey("shown", Ed25519PrivateKey.from_private_bytes(bytes(range(32))))
-    await publish_checkpoint(ledger, row, [key])
+    with TemporaryDirectory() as folder:
+        keys = KeyFolder(Path(folder))
+        keys.create("shown")
+        await publish_checkpoint(ledger, row, keys, Path(folder))
 
 
 async def _record_hostile_run(recording: Recorder) -> None:

@@ -153,7 +153,7 @@ async def test_verification_reports_an_edited_event(postgres: PostgresServer) ->
                 await admin.execute("update ledger.event set recorded_at = '2020-01-01' where binding_id = 2")
 
             assert "verification failed" in (await user.send("/verification", form)).text
-            assert (await client.post(f"{BASE}/bindings/2/verify")).json()["holds"] is False
+            assert (await client.post(f"{BASE}/bindings/2/verify")).json()["is_intact"] is False
             assert "does not match" in await _read(site, "/bindings/2/events/1")
             assert "does not match" not in intact_event
 

@@ -14,7 +14,7 @@ from typing import Annotated, Any, Generic, Literal, TypeVar
 from pydantic import BaseModel, ConfigDict, Field
 from pydantic.json_schema import SkipJsonSchema
 
-from ledger.audit.model.records import try_parse_object
+from ledger.audit.records import try_parse_object
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import StoredEvent
 from ledger.events.commit import format_utc

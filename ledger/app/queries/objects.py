@@ -16,7 +16,7 @@ from ledger.audit.history.lookup import find_objects
 from ledger.audit.history.nodes import Node, NodeFinder
 from ledger.audit.history.object_pages import load_blame_summary, load_history_page
 from ledger.audit.history.objects import Result, get_outcome_name
-from ledger.audit.model.records import get_text, try_parse_object
+from ledger.audit.records import get_text, try_parse_object
 from ledger.core.errors import NotFoundError
 from ledger.events.commit import format_utc
 from ledger.plan.canonical import object_key

@@ -27,7 +27,7 @@ from ledger.app.queries.runs import (
     load_run_views,
 )
 from ledger.audit.history.before_images import find_coverage
-from ledger.audit.model.records import is_canonical, try_parse_object
+from ledger.audit.records import is_canonical, try_parse_object
 from ledger.core.errors import NotFoundError
 from ledger.events.catalog import StoredEvent
 from ledger.events.chain import event_hash

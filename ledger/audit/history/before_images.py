@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ledger.audit.model.records import get_text, try_parse_object
+from ledger.audit.records import get_text, try_parse_object
 from ledger.plan.records import get_sort_key
 from ledger.store.ledger import Ledger
 

@@ -8,9 +8,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ledger.audit.history.nodes import Node, NodeFinder
-from ledger.audit.model.errors import NeverWrittenError
-from ledger.audit.model.records import try_parse_object
-from ledger.core.errors import UsageError
+from ledger.audit.records import try_parse_object
+from ledger.core.errors import NotFoundError, UsageError
 from ledger.core.text import with_close_match
 from ledger.plan.canonical import object_key
 from ledger.plan.describe import format_identity, format_object, is_reference
@@ -106,15 +105,12 @@ async def require_known_kind(ledger: Ledger, rows: Sequence[BindingRow], kind: s
     """Check that recent plans contain ``kind``, so that a typo is not mistaken for an empty result.
 
     Raises:
-        NeverWrittenError: The kind is unknown.
+        NotFoundError: The kind is unknown.
     """
     kinds = await list_known_kinds(ledger, rows)
     if kinds and kind not in kinds:
-        raise NeverWrittenError(
-            f"No recently committed plan contains an object of kind {kind!r}.",
-            checked=f"the kind {kind} on {', '.join(str(row.binding) for row in rows)}",
-            expected="a kind from a committed plan",
-            found=with_close_match(kind, kinds),
+        raise NotFoundError(
+            f"No recently committed plan contains an object of kind {with_close_match(kind, kinds)}.",
             next_action="use the kind's name from the destination schema, as listed by `apply-ledger show RUN`",
         )
 

@@ -13,7 +13,7 @@ from itertools import groupby, pairwise
 from typing import Any, NamedTuple
 
 from ledger.audit.history.before_images import find_coverage
-from ledger.audit.model.records import get_text, try_parse_json, try_parse_object
+from ledger.audit.records import get_text, try_parse_json, try_parse_object
 from ledger.events.commit import format_utc
 from ledger.ownership.model import ObjectOwnership
 from ledger.plan.canonical import object_key

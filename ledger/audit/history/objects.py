@@ -18,8 +18,8 @@ from ledger.audit.history.before_images import find_coverage
 from ledger.audit.history.lookup import describe_near_matches, find_objects
 from ledger.audit.history.nodes import Node, NodeFinder
 from ledger.audit.history.outcomes import find_relationships, get_written_fields
-from ledger.audit.model.errors import NeverWrittenError
-from ledger.audit.model.records import get_text, try_parse_json, try_parse_object
+from ledger.audit.records import get_text, try_parse_json, try_parse_object
+from ledger.core.errors import NotFoundError
 from ledger.events.commit import format_utc
 from ledger.plan.canonical import object_key
 from ledger.plan.describe import format_object, format_value
@@ -360,28 +360,24 @@ async def require_histories(
     """Return the history of each node that :func:`find_objects` finds.
 
     Raises:
-        NeverWrittenError: No object matches, or a partial identity matches unrelated objects.
+        NotFoundError: No object matches, or a partial identity matches unrelated objects.
     """
     nodes, matches = await find_objects(ledger, rows, kind, identities)
     if nodes and not matches:
         return [await load_node_history(ledger, row, node) for row, node in nodes]
-    bindings = ", ".join(str(row.binding) for row in rows) or "any destination"
     if kind is None or list(identities[0]) == ["id"]:
-        raise NeverWrittenError(
+        raise NotFoundError(
             f"The ledger has no record of a {kind or 'node'} with the id {format_value(identities[0].get('id'))}.",
-            checked=f"the node ids on {bindings}",
-            expected="a node that a source wrote or claimed",
-            found="none",
             next_action="check the id, or name the object by its kind and identity",
         )
     name = format_object(kind, identities[0])
-    raise NeverWrittenError(
-        f"{name} matches {len(matches):,} objects." if len(matches) > 1 else f"The ledger has no record of {name}.",
-        checked=f"the object {name} on {bindings}",
-        expected="an operation on it that was attempted",
-        found=_format_matches(kind, matches)
-        if len(matches) > 1
-        else await describe_near_matches(ledger, rows, kind, identities[0]),
+    if len(matches) > 1:
+        message = f"{name} matches {len(matches):,} objects: {_format_matches(kind, matches)}."
+    else:
+        near_matches = await describe_near_matches(ledger, rows, kind, identities[0])
+        message = f"The ledger has no record of {name} (found: {near_matches})."
+    raise NotFoundError(
+        message,
         next_action="check the kind and identity with `apply-ledger show RUN`, and write a reference as site=lab or"
         " site.name=lab",
     )

@@ -6,9 +6,9 @@ from collections.abc import AsyncIterator, Collection, Mapping
 from itertools import groupby
 from typing import Any, NamedTuple
 
-from ledger.audit.model.errors import StoredPlanMissingError
-from ledger.audit.model.records import get_text, try_parse_json
-from ledger.audit.model.source import Progress
+from ledger.audit import Progress
+from ledger.audit.records import get_text, try_parse_json
+from ledger.core.errors import TamperingError
 from ledger.events.commit import format_utc
 from ledger.plan.records import asserted_fields
 from ledger.store.ledger import Ledger
@@ -37,8 +37,7 @@ async def iter_outcomes(
     """Yield each applied, unknown or skipped outcome up to position ``until`` with its plan line, in log order.
 
     Raises:
-        StoredPlanMissingError: A run has outcomes but no stored plan.
-        StoreError: The database cannot be read.
+        TamperingError: A run has outcomes but no stored plan.
     """
     async for page in ledger.iter_outcome_pages(row.id, until=until):
         relevant = (event for event in page if event.kind in _STATE_KINDS and event.ordinal is not None)
@@ -92,14 +91,11 @@ def _decode_outcome(event: OutcomeRow, object_key: bytes) -> OperationOutcome:
 
 
 async def fetch_plan_checksum(ledger: Ledger, row: BindingRow, run_id: str) -> str:
-    """Return the checksum of a run's plan, or raise ``StoredPlanMissingError``."""
+    """Return the checksum of a run's plan, or raise ``TamperingError``."""
     artifact = await ledger.get_artifact(row.id, run_id)
     if artifact is None:
-        raise StoredPlanMissingError(
+        raise TamperingError(
             f"Run {run_id} has outcomes, but its plan is missing from the ledger.",
-            checked=f"the stored plan of run {run_id}",
-            expected="the plan that was applied",
-            found="none",
             next_action="run `apply-ledger verify`",
         )
     return artifact.checksum

@@ -5,12 +5,11 @@ It contains only what was written through this ledger, and is not a copy of the 
 
 from __future__ import annotations
 
-import asyncio
-import json
-from collections.abc import AsyncGenerator, Iterable
-from dataclasses import dataclass, field, replace
+from collections.abc import Iterable
+from dataclasses import dataclass, field
 from typing import Any
 
+from ledger.audit import Progress
 from ledger.audit.history.outcomes import (
     OperationOutcome,
     fetch_plan_checksum,
@@ -18,17 +17,12 @@ from ledger.audit.history.outcomes import (
     get_written_fields,
     iter_outcomes,
 )
-from ledger.audit.history.spill import NodeSpill
-from ledger.audit.model.records import get_text, try_parse_json, try_parse_object
-from ledger.audit.model.source import Progress
+from ledger.audit.records import get_text, try_parse_json, try_parse_object
 from ledger.plan import canonical
 from ledger.plan.canonical import same_bytes
 from ledger.plan.records import parse_cascade
 from ledger.store.ledger import Ledger
 from ledger.store.records import BindingRow
-
-_YIELD_INTERVAL = 1000
-"""Number of objects between yields to the event loop, which allow cancellation."""
 
 _Entry = tuple[OperationOutcome, dict[str, Any]]
 """An outcome and its parsed plan line."""
@@ -88,10 +82,6 @@ class ObjectState:
             "in_doubt": in_doubt,
             "delete_recorded": self.delete_recorded,
         }
-
-    def copy(self) -> ObjectState:
-        """Return a snapshot that later outcomes do not affect."""
-        return replace(self, fields=dict(self.fields), in_doubt=dict(self.in_doubt))
 
     def apply(self, outcome: OperationOutcome, operation: dict[str, Any]) -> None:
         """Update the state with the object's next outcome."""
@@ -175,33 +165,20 @@ class StateChange:
         }
 
 
-async def iter_states(
-    ledger: Ledger,
-    row: BindingRow,
-    *,
-    until: int,
-    kind: str | None = None,
-    include_deleted: bool = False,
-    progress: Progress | None = None,
-) -> AsyncGenerator[ObjectState, None]:
-    """Yield the state of each object at position ``until``, sorted by object key and optionally filtered by kind.
+async def list_states(
+    ledger: Ledger, row: BindingRow, *, until: int, kind: str | None = None, progress: Progress | None = None
+) -> list[ObjectState]:
+    """Return the state of each object at position ``until``, sorted by object key and optionally filtered by kind.
 
     Raises:
-        StoredPlanMissingError: A run has outcomes but no stored plan.
-        StoreError: The database cannot be read.
+        TamperingError: A run has outcomes but no stored plan.
     """
-    with NodeSpill() as spill:
-        await _spill_outcomes(ledger, row, until, spill, progress)
-        for index, (object_key, records) in enumerate(spill.iter_objects()):
-            await _yield_periodically(index)
-            state = ObjectState(object_key)
-            for _, record in records:
-                state.apply(*_decode_record(record))
-            if (state.is_asserted or (include_deleted and state.is_deleted)) and kind in (None, state.kind):
-                yield state
+    nodes = await _group_outcomes(ledger, row, until, progress)
+    states = [_replay(node, until) for node in nodes]
+    return [state for state in states if state.is_asserted and kind in (None, state.kind)]
 
 
-async def iter_state_changes(
+async def list_state_changes(
     ledger: Ledger,
     row: BindingRow,
     *,
@@ -209,44 +186,41 @@ async def iter_state_changes(
     second: int,
     kind: str | None = None,
     progress: Progress | None = None,
-) -> AsyncGenerator[StateChange, None]:
-    """Yield each object whose state differs between two positions, sorted by object key.
+) -> list[StateChange]:
+    """Return each object whose state differs between two positions, sorted by object key.
 
-    ``second`` may be the earlier position. Raises the same errors as :func:`iter_states`.
+    ``second`` may be the earlier position. Raises the same errors as :func:`list_states`.
     """
     low, high = sorted((first, second))
-    with NodeSpill() as spill:
-        await _spill_outcomes(ledger, row, high, spill, progress)
-        for index, (object_key, records) in enumerate(spill.iter_objects()):
-            await _yield_periodically(index)
-            older, newer = _replay_pair(object_key, records, low)
-            if (
-                kind in (None, newer.kind)
-                and (change := _diff_states(older, newer, backwards=second < first)) is not None
-            ):
-                yield change
+    changes = []
+    for node in await _group_outcomes(ledger, row, high, progress):
+        older, newer = _replay(node, low), _replay(node, high)
+        change = _diff_states(older, newer, backwards=second < first)
+        if change is not None and kind in (None, newer.kind):
+            changes.append(change)
+    return changes
 
 
-async def _yield_periodically(index: int) -> None:
-    if index % _YIELD_INTERVAL == 0:
-        await asyncio.sleep(0)
+@dataclass(slots=True)
+class _Node:
+    """The outcomes of one node. It is listed under the key of its last applied outcome, or else of its first one."""
+
+    object_key: bytes
+    entries: list[_Entry] = field(default_factory=list)
 
 
-def _replay_pair(object_key: bytes, records: Iterable[tuple[int, bytes]], low: int) -> tuple[ObjectState, ObjectState]:
-    """Return an object's state at position ``low`` and after all its records."""
-    state = ObjectState(object_key)
-    older: ObjectState | None = None
-    for position, record in records:
-        if older is None and position > low:
-            older = state.copy()
-        state.apply(*_decode_record(record))
-    return older or state, state
+def _replay(node: _Node, until: int) -> ObjectState:
+    state = ObjectState(node.object_key)
+    for outcome, operation in sorted(node.entries, key=lambda entry: entry[0].position):
+        if outcome.position <= until:
+            state.apply(outcome, operation)
+    return state
 
 
 def _diff_states(older: ObjectState, newer: ObjectState, *, backwards: bool) -> StateChange | None:
     if newer.is_deleted and not older.is_deleted and (older.is_asserted or not newer.is_created):
         return StateChange(newer, older) if backwards else StateChange(older, newer)
-    if newer is older or (not newer.is_asserted and newer.delete_recorded is None):
+    if newer == older or (not newer.is_asserted and newer.delete_recorded is None):
         return None
     start, end = (newer, older) if backwards else (older, newer)
     change = StateChange(start if start.is_asserted else None, end)
@@ -255,43 +229,73 @@ def _diff_states(older: ObjectState, newer: ObjectState, *, backwards: bool) -> 
     return change if differs or start.delete_in_doubt != end.delete_in_doubt else None
 
 
-async def _spill_outcomes(
-    ledger: Ledger, row: BindingRow, until: int, spill: NodeSpill, progress: Progress | None
-) -> None:
-    """Spill each outcome under its node, as two JSON lines: the outcome and its plan line."""
-    unconfirmed: dict[bytes, list[tuple[int, bytes]]] = {}
+async def _group_outcomes(ledger: Ledger, row: BindingRow, until: int, progress: Progress | None) -> list[_Node]:
+    """Return the outcomes up to a position, grouped by node and sorted by object key."""
+    index = _NodeIndex()
+    unconfirmed: dict[bytes, list[_Entry]] = {}
     deletes = _DeleteTargets(ledger, row)
     async for outcome, line in iter_outcomes(ledger, row, until=until, progress=progress):
         key, operation = bytes.fromhex(outcome.object_key), try_parse_object(line) or {}
         if "cascade" in operation:
-            _spill_cascade(spill, outcome, operation)
+            index.add_cascade(outcome, operation)
             continue
-        record = json.dumps(outcome).encode() + b"\n" + line
-        applied, identity = outcome.kind == "operation.applied", operation.get("identity")
-        node = outcome.node_id or get_text(operation, "destination_id") or spill.get_holder(key)
-        if node is None and outcome.kind == "operation.unknown":
+        node_id = outcome.node_id or get_text(operation, "destination_id") or index.get_holder(key)
+        if node_id is None and outcome.kind == "operation.unknown":
             # The create belongs to the next node with this identity.
-            unconfirmed.setdefault(key, []).append((outcome.position, record))
+            unconfirmed.setdefault(key, []).append((outcome, operation))
             continue
-        node = node or await deletes.find_node(outcome.run_id or "", operation) or key.hex()
+        node_id = node_id or await deletes.find_node(outcome.run_id or "", operation) or key.hex()
+        identity = operation.get("identity")
         if outcome.kind != "operation.unknown" and isinstance(identity, dict):
-            spill.set_holder(key, node, identity)
-        for position, data in (*unconfirmed.pop(key, ()), (outcome.position, record)):
-            spill.put(node, key, position, data, applied=applied)
-    for key, records in unconfirmed.items():
-        for position, data in records:
-            spill.put(key.hex(), key, position, data, applied=False)
-
-
-def _spill_cascade(spill: NodeSpill, outcome: OperationOutcome, operation: dict[str, Any]) -> None:
-    """Spill an executed delete as one delete of each object that it removes."""
-    for item in parse_cascade(operation):
-        key = canonical.object_key(item.kind, item.identity)
-        own = outcome._replace(node_id=item.id, object_key=key.hex())
-        line = {"action": "delete", "kind": item.kind, "identity": item.identity}
-        spill.put(item.id, key, outcome.position, f"{json.dumps(own)}\n{json.dumps(line)}".encode(), applied=False)
+            index.set_holder(key, node_id, identity)
+        node = index.add(node_id, key, [*unconfirmed.pop(key, ()), (outcome, operation)])
         if outcome.kind == "operation.applied":
-            spill.release(item.id)
+            node.object_key = key
+    for key, entries in unconfirmed.items():
+        index.add(key.hex(), key, entries)
+    return sorted(index.nodes.values(), key=lambda node: node.object_key)
+
+
+@dataclass(slots=True)
+class _NodeIndex:
+    """Nodes by id, and which node has each object key.
+
+    A node has one key for each set of identifying fields, because sources can identify it differently.
+    """
+
+    nodes: dict[str, _Node] = field(default_factory=dict)
+    _holders: dict[bytes, str] = field(default_factory=dict)
+    _keys: dict[str, dict[frozenset[str], bytes]] = field(default_factory=dict)
+
+    def add(self, node_id: str, object_key: bytes, entries: Iterable[_Entry]) -> _Node:
+        node = self.nodes.setdefault(node_id, _Node(object_key))
+        node.entries.extend(entries)
+        return node
+
+    def add_cascade(self, outcome: OperationOutcome, operation: dict[str, Any]) -> None:
+        """Add an executed delete as one delete of each object that it removes."""
+        for item in parse_cascade(operation):
+            key = canonical.object_key(item.kind, item.identity)
+            own_outcome = outcome._replace(node_id=item.id, object_key=key.hex())
+            self.add(item.id, key, [(own_outcome, {"action": "delete", "kind": item.kind, "identity": item.identity})])
+            if outcome.kind == "operation.applied":
+                for held_key in self._keys.pop(item.id, {}).values():
+                    self._release(held_key, item.id)
+
+    def get_holder(self, object_key: bytes) -> str | None:
+        return self._holders.get(object_key)
+
+    def set_holder(self, object_key: bytes, node_id: str, fields: Iterable[str]) -> None:
+        """Give a key to a node, which loses its previous key with the same identifying ``fields``."""
+        keys, names = self._keys.setdefault(node_id, {}), frozenset(fields)
+        if names in keys:
+            self._release(keys[names], node_id)
+        keys[names] = object_key
+        self._holders[object_key] = node_id
+
+    def _release(self, object_key: bytes, node_id: str) -> None:
+        if self._holders.get(object_key) == node_id:
+            del self._holders[object_key]
 
 
 @dataclass(slots=True)
@@ -311,9 +315,3 @@ class _DeleteTargets:
                     record = try_parse_json(line)
                     self._nodes[get_text(record, "operation_id")] = get_text(record, "destination_id")
         return self._nodes.get(get_text(operation, "operation_id"))
-
-
-def _decode_record(record: bytes) -> _Entry:
-    outcome, _, line = record.partition(b"\n")
-    operation = try_parse_json(line)
-    return OperationOutcome(*json.loads(outcome)), operation if isinstance(operation, dict) else {}

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from ledger.audit.model.records import try_parse_object
+from ledger.audit.records import try_parse_object
 from ledger.store.pages import LifecycleEvent
 
 

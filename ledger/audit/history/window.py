@@ -41,10 +41,7 @@ def parse_bound(text: str, *, option: str, upper: bool = False) -> Bound:
     except (ValueError, OverflowError):  # OverflowError: out of range after conversion to UTC.
         raise UsageError(
             f"The value {text!r} of {option} is not a position or a timestamp.",
-            checked=option,
-            expected="a position, or a time such as 2026-11-29, 2026-11-29T18:05 or 2026-11-29T18:05:00+01:00",
-            found=text,
-            next_action="look up positions and times with `apply-ledger replay`",
+            next_action="pass a position from `apply-ledger replay`, or a time such as 2026-11-29T18:05:00+01:00",
         ) from None
 
 

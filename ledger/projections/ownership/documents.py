@@ -8,10 +8,10 @@ from typing import Any, Generic, Protocol, TypeVar
 
 from pydantic import BaseModel, Field, ValidationError
 
+from ledger.core.errors import TamperingError
 from ledger.events.precedence import Precedence
 from ledger.ownership.model import ObjectOwnership
 from ledger.plan.canonical import canonical_json_text
-from ledger.projections.errors import UnreadableDocumentError
 
 M = TypeVar("M", bound=BaseModel)
 
@@ -90,16 +90,13 @@ class Subject(Generic[M]):
     model: type[M]
 
     def parse(self, item: str, text: str) -> M:
-        """Parse a document. Raise ``UnreadableDocumentError`` if it is malformed."""
+        """Parse a document. Raise ``TamperingError`` if it is malformed."""
         try:
             return self.model.model_validate_json(text)
         except ValidationError:
-            raise UnreadableDocumentError(
+            raise TamperingError(
                 f"The document {self.name}/{item} of the ownership projection is malformed.",
-                checked="the ownership projection",
-                expected="a valid document",
-                found="invalid fields",
-                next_action="run 'apply-ledger verify', find out who changed it, then run 'apply-ledger rebuild'",
+                next_action="find out who changed it, then run `apply-ledger rebuild`",
             ) from None  # The validation error would quote stored values.
 
 

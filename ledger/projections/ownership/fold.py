@@ -62,7 +62,7 @@ async def fold_event(log: Log, binding_id: int, event: StoredEvent, store: Docum
     """Update the documents in ``store`` with the next event. Only :data:`FOLDED_KINDS` have an effect.
 
     Raises:
-        UnreadableBodyError, UnreadableDocumentError: Stored data was edited.
+        TamperingError: Stored data was edited.
     """
     if event.kind not in FOLDED_KINDS or not is_recognised(event):
         return

@@ -13,6 +13,7 @@ from fastapi import APIRouter, Query, Response
 from pydantic import Field
 
 from ledger.app.queries.models import EventView, Page, RefusedMessageView, serialize_event
+from ledger.audit.verify import VerifyReport
 from ledger.events.catalog import StoredEvent
 from ledger.web.auth import CAN_AUDIT
 from ledger.web.parameters import MAX_BIGINT, BindingId, EventPosition, Pagination, RunId
@@ -79,10 +80,9 @@ async def list_refused_messages(service: Service, query: Annotated[Pagination, Q
 
 
 @router.post("/bindings/{binding_id}/verify")
-async def verify_binding(service: Service, binding_id: BindingId) -> dict[str, Any]:
-    """Return the report of `apply-ledger verify`. The status is 200 even if the report has findings."""
-    report = await service.verify(binding_id)
-    return report.to_dict()
+async def verify_binding(service: Service, binding_id: BindingId) -> VerifyReport:
+    """Return the report of `apply-ledger verify`. The status is 200 even if the report has problems."""
+    return await service.verify(binding_id)
 
 
 def _respond_with_events(events: Sequence[StoredEvent], cursor: str | None) -> Response:

@@ -11,21 +11,13 @@ from fastapi import APIRouter, Form, Query, Request
 from pydantic import AfterValidator, Field
 from starlette.responses import Response
 
-from ledger.audit.model.records import try_parse_json
-from ledger.audit.model.report import VerifyReport
+from ledger.audit.records import try_parse_json
+from ledger.audit.verify import VerifyReport
 from ledger.core.text import escape_json
 from ledger.events.catalog import BODIES
-from ledger.web.auth import (
-    CAN_AUDIT,
-    CAN_READ,
-    CSRF_CHECK,
-)
+from ledger.web.auth import CAN_AUDIT, CAN_READ, CSRF_CHECK
 from ledger.web.dashboard.rendering import PageQuery, render
-from ledger.web.parameters import (
-    MAX_BIGINT,
-    BindingId,
-    EventPosition,
-)
+from ledger.web.parameters import MAX_BIGINT, BindingId, EventPosition
 from ledger.web.service import Service, WebService
 
 router = APIRouter()

@@ -17,25 +17,14 @@ from ledger.app.queries.reader import OperationFilter, RunFilter
 from ledger.app.queries.runs import RunStateName, RunView, parse_findings
 from ledger.app.reviews import ReviewFilter
 from ledger.audit.history.timeline import format_policy
-from ledger.audit.model.records import try_parse_object
+from ledger.audit.records import try_parse_object
 from ledger.core.errors import Finding
 from ledger.events.catalog import StoredEvent, Truncation
 from ledger.plan.canonical import object_key
 from ledger.plan.records import asserted_fields, get_removed_fields
-from ledger.web.auth import (
-    CAN_READ,
-    CurrentCaller,
-)
+from ledger.web.auth import CAN_READ, CurrentCaller
 from ledger.web.dashboard.rendering import PageQuery, render
-from ledger.web.parameters import (
-    BindingFilter,
-    BindingId,
-    Cursor,
-    KindName,
-    Ordinal,
-    RunId,
-    SourceName,
-)
+from ledger.web.parameters import BindingFilter, BindingId, Cursor, KindName, Ordinal, RunId, SourceName
 from ledger.web.service import Service
 
 router = APIRouter(dependencies=[CAN_READ])

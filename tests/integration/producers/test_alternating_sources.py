@@ -11,6 +11,7 @@ import pytest
 import yaml
 
 from ledger.app import Application
+from ledger.app.audit import verify
 from ledger.events.commit import Policy
 from tests.support.plans.planning import LIBRARY, NETBOX, write_config
 from tests.support.servers.sandbox import RunningSandbox
@@ -45,7 +46,7 @@ async def test_sources_are_silent_after_first_round(app: Application, sandbox: R
         totals.add((len(sandbox.journal.entries()), binding.head_position))
     assert len(totals) == 1
     assert ("mx480", "juniper-mx480") in [(item.owner_value, item.value) for item in await app.ownership.conflicts()]
-    assert (await app.audit.verify()).is_intact
+    assert (await verify(app.context)).is_intact
 
 
 async def test_day1_prunes_what_only_netbox_had(app: Application, sandbox: RunningSandbox, tmp_path: Path) -> None:
@@ -71,4 +72,4 @@ async def test_day1_prunes_what_only_netbox_had(app: Application, sandbox: Runni
     assert (await app.syncs.run(day1, prune=True)).outcome == "unchanged"
     taken_over = await app.plans.create(library, prune=True)
     assert (taken_over.counts["update"], taken_over.deletes_count) == (1, 0)
-    assert (await app.audit.verify()).is_intact
+    assert (await verify(app.context)).is_intact

@@ -12,7 +12,7 @@ import pytest
 from ledger.app.settings import DestinationSettings, Settings
 from ledger.app.tokens import Role
 from ledger.audit.history.objects import load_history, require_histories
-from ledger.audit.history.state import iter_states
+from ledger.audit.history.state import list_states
 from ledger.plan.model import PlannedOperation
 from ledger.store.ledger import Ledger
 from tests.support.harness.real_writer import TOKEN, RealWriter
@@ -67,7 +67,7 @@ async def test_swap_and_clear_send_and_record_only_the_changes(real: RealWriter)
     blame = {item["name"]: (item.get("before"), item["value"]) for item in history.blame()["attributes"]}
     assert (blame["asset"], blame["parent"]) == ((None, "2"), (parent.value, None))
     assert blame["name"] == (None, "a"), "only the create sent the name"
-    states = {state.node_id: state.fields async for state in iter_states(real.ledger, row, until=row.head_position)}
+    states = {state.node_id: state.fields for state in await list_states(real.ledger, row, until=row.head_position)}
     assert states[a] == {"name": "a", "asset": "2", "parent": None}
 
 
@@ -105,8 +105,8 @@ async def test_every_identity_finds_the_node(real: RealWriter) -> None:
     assert await find("LabSite", **A) == [(second, 1), (first, 3)]
     for site in ("a", "b", SITE_B.value):
         assert await find("LabRack", name="r", site=site) == [(rack_id, 1)]
-    states = iter_states(real.ledger, row, until=row.head_position, kind="LabSite")
-    assert {state.node_id: state.fields async for state in states} == {
+    states = await list_states(real.ledger, row, until=row.head_position, kind="LabSite")
+    assert {state.node_id: state.fields for state in states} == {
         first: B | {"asset": "1", "code": "X"},
         second: A,
     }

@@ -12,7 +12,7 @@ from typing import Any
 import httpx
 import pytest
 
-from ledger.audit.verification.verify import verify_binding
+from ledger.audit.verify import verify_binding
 from ledger.core.exit_codes import ExitCode
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.store.ledger import Ledger

@@ -18,7 +18,7 @@ from ledger.events.catalog import RunResumed
 from ledger.events.commit import Policy
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.claims import ClaimChange
-from ledger.plan.coverage import COVERAGE_ACTIONS, CoverageLine
+from ledger.plan.coverage import CoverageLine, summarise_coverage
 from ledger.plan.manifest import encode_checksum_body, plan_checksum
 from ledger.plan.model import PlannedOperation
 from tests.support.ledgers.events import BRANCH, URL
@@ -62,7 +62,6 @@ def make_covered_plan(
     covered += [_build_line("none", name, destination_id=f"node-{name}") for name in unchanged]
     covered.sort(key=lambda line: line.order)
     coverage = tuple(line.line() for line in covered)
-    counts = {action: sum(line.action == action for line in covered) for action in COVERAGE_ACTIONS}
     document = {
         "format_version": 3,
         "run_id": run_id,
@@ -73,7 +72,7 @@ def make_covered_plan(
         "operations_count": len(ordered),
         "delete_operations_computed": True,
         "destination_binding": {"url": URL, "branch": BRANCH},
-        "coverage": {"digest": hashlib.sha256(b"".join(coverage)).hexdigest(), "counts": counts},
+        "coverage": summarise_coverage(coverage).model_dump(),
     }
     claim_lines = tuple(change.line() for change in sorted(claims or (), key=lambda change: change.node))
     if claims is not None:

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import hashlib
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -30,6 +29,7 @@ from ledger.events.catalog import (
 )
 from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
 from ledger.plan.canonical import canonical_json_bytes, object_key, operation_id
+from ledger.plan.coverage import summarise_coverage
 from ledger.plan.manifest import artifact_digest, encode_checksum_body, plan_checksum
 from ledger.plan.model import PlannedOperation
 from ledger.store.ledger import Ledger
@@ -95,7 +95,7 @@ def make_plan(run_id: str = RUN, *, creates: int = 3, deletes: int = 1, source: 
         "operations_count": len(operations),
         "delete_operations_computed": True,
         "destination_binding": {"url": URL, "branch": BRANCH},
-        "coverage": {"digest": hashlib.sha256(b"".join(coverage)).hexdigest(), "counts": {}},
+        "coverage": summarise_coverage(coverage).model_dump(),
     }
     checksum = plan_checksum(document, lines)
     manifest = canonical_json_bytes({**document, "plan_checksum": checksum})
@@ -205,7 +205,14 @@ class Recorder:
         return await self.event("run.resumed", body, plan.run_id, n=f"resume-{ordinal}")
 
     async def outcome(
-        self, plan: RecordedPlan, ordinal: int, outcome: str, *, attempt: int = 1, node_id: str | None = None
+        self,
+        plan: RecordedPlan,
+        ordinal: int,
+        outcome: str,
+        *,
+        attempt: int = 1,
+        node_id: str | None = None,
+        omitted_fields: Sequence[str] = (),
     ) -> AppendResult:
         """Append the outcome of one attempt. By default, the id of a new node follows from its identity."""
         operation = plan.operations[ordinal % len(plan.operations)]
@@ -213,7 +220,7 @@ class Recorder:
         is_plain = list(operation.identity) == ["name"] and re.fullmatch(r"[a-z0-9-]{1,40}", name)
         node_id = node_id or operation.destination_id or f"node-{name if is_plain else operation.operation_id}"
         bodies: Mapping[str, Body] = {
-            "applied": OperationApplied(node_id=node_id, sent_ms=1, duration_ms=2),
+            "applied": OperationApplied(node_id=node_id, sent_ms=1, duration_ms=2, omitted_fields=list(omitted_fields)),
             "skipped": OperationSkipped(reason="recorded delete"),
             "failed": OperationFailed(error="PeerNotFoundError", message="no such peer", next_action="plan again"),
             "unknown": OperationUnknown(error="ReadTimeout", message="no answer", sent=True, next_action="resume"),

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from ledger.audit.history.before_images import find_coverage
-from ledger.audit.verification.verify import verify_binding
+from ledger.audit.verify import verify_binding
 from ledger.plan.canonical import canonical_json_bytes, operation_id
 from ledger.plan.coverage import CoverageLine, MappingEntry, Providers, encode_coverage
 from ledger.plan.manifest import encode_checksum_body, plan_checksum

@@ -12,8 +12,8 @@ from typing import Any
 import asyncpg
 import pytest
 
-from ledger.audit.model.records import event_to_dict
-from ledger.audit.verification.verify import verify_binding
+from ledger.audit.records import event_to_dict
+from ledger.audit.verify import verify_binding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import NewEvent

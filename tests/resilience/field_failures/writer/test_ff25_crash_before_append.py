@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from consumers.writer.failpoints import Failpoint
-from ledger.audit.verification.verify import verify_binding
+from ledger.audit.verify import verify_binding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
@@ -74,7 +74,7 @@ async def get_in_flight(real: RealWriter) -> InFlight | None:
 
 async def assert_verifies(real: RealWriter) -> None:
     """Assert that the ledger verifies, even while a command is still open."""
-    assert (await verify_binding(real.ledger, real.binding)).findings == ()
+    assert (await verify_binding(real.ledger, real.binding)).problems == []
 
 
 async def assert_converged(real: RealWriter) -> None:

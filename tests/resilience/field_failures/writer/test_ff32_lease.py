@@ -13,12 +13,12 @@ import pytest
 from consumers.writer.errors import LeaseLostError
 from consumers.writer.failpoints import Failpoint
 from consumers.writer.lease import suspend_clock
-from ledger.audit.verification.verify import verify_binding
+from ledger.audit.verify import verify_binding
 from ledger.core.binding import DestinationBinding
+from ledger.core.errors import UnavailableError
 from ledger.core.exit_codes import ExitCode
 from ledger.infrahub.destination import InfrahubOpener, OpenDestination
 from ledger.infrahub.transport import DispatchGuard
-from ledger.projections.errors import RebuildBusyError
 from ledger.store.errors import FencedError, LeaseHeldError, LedgerSetupError
 from ledger.store.migrate import migrate
 from ledger.store.projection_rebuild import rebuild
@@ -207,7 +207,7 @@ async def _assert_rebuilds_exclusive(dsn: str, admin_dsn: str) -> None:
         await admin.execute("lock table ledger.projection_cursor")
         first = asyncio.create_task(rebuild(dsn, allow_unsafe_fsync=True))
         await until(lambda: observer.fetchval(waiting))
-        with pytest.raises(RebuildBusyError):
+        with pytest.raises(UnavailableError):
             await rebuild(dsn, allow_unsafe_fsync=True)
         await lock.rollback()
         assert await first

@@ -47,7 +47,7 @@ def _read_coverage(run: PlannedRun) -> dict[str, CoverageLine]:
     return {line.identity["name"]: line for line in lines}
 
 
-@pytest.mark.rules("C40", "C41", "C42", "C44", "C45")
+@pytest.mark.rules("C40", "C41", "C42", "C43", "C44", "C45", "C46")
 async def test_plan_table_lists_changes(tmp_path: Path) -> None:
     run = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), _make_destination(), tmp_path)
     rows = pq.read_table(run.run_dir / "plan.parquet").to_pylist()
@@ -60,6 +60,8 @@ async def test_plan_table_lists_changes(tmp_path: Path) -> None:
     new = json.loads(site["new_value"])
     assert {name: new[name] for name in difference} == {name: value.desired for name, value in difference.items()}
     assert {row["old_value"] for row in rows if row["action"] != "update"} == {""}
+    reserved = ("dest_id", "attribute", "owner", "skip_reason", "conflict_class")
+    assert {row[name] for row in rows for name in reserved} == {""}
 
 
 @pytest.mark.rules("A1", "A2", "C1", "C4", "C6", "C7", "C8", "C10", "C20", "H3")

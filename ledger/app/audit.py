@@ -1,0 +1,208 @@
+"""Verify the ledger and produce evidence: checkpoints and exports.
+
+``url`` and ``branch`` select bindings, and a filter that matches none raises ``UsageError``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from ledger.app.context import Context, describe_ledger
+from ledger.app.lookup import select_binding, select_bindings
+from ledger.audit.checkpoint import (
+    PublishedCheckpoint,
+    find_signers,
+    parse_checkpoint_event,
+    publish_checkpoint,
+    read_checkpoint,
+)
+from ledger.audit.export import ExportManifest, export_binding, verify_export
+from ledger.audit.keys import KeyFolder, PublicKey, load_public_key
+from ledger.audit.verify import VerifyReport, verify_binding
+from ledger.core.errors import ConfigurationError, NotFoundError, TamperingError
+from ledger.events.catalog import Checkpoint
+from ledger.store.projection_rebuild import rebuild
+from ledger.store.projections import ProjectionStore
+from ledger.store.records import BindingRow
+
+
+@dataclass(frozen=True, slots=True)
+class Verification:
+    """The result of verifying a ledger or an export.
+
+    Attributes:
+        subject: What was read, for display.
+        reports: One report per binding.
+    """
+
+    subject: str
+    reports: list[VerifyReport]
+
+    @property
+    def is_intact(self) -> bool:
+        """Whether every check of every binding passed."""
+        return all(report.is_intact for report in self.reports)
+
+
+@dataclass(frozen=True, slots=True)
+class RebuiltProjection:
+    """One rebuilt projection of one binding. ``equal`` is None if there was no live one to compare with."""
+
+    projection: str
+    binding: str
+    position: int
+    documents: int
+    equal: bool | None
+    digest: str
+
+
+async def verify(
+    context: Context,
+    *,
+    url: str | None = None,
+    branch: str | None = None,
+    checkpoints: Sequence[Path] = (),
+    keys: Sequence[str] = (),
+) -> Verification:
+    """Verify the hash chain, plans, outcomes and approvals. A failed check is reported in the result, not raised.
+
+    Args:
+        context: The open application.
+        url: Verify only the bindings of this server.
+        branch: Verify only the bindings of this branch.
+        checkpoints: Checkpoint files that the log must extend.
+        keys: The trusted public keys, or paths of key files. Defaults to the installation's keys.
+
+    Raises:
+        NotFoundError: The ledger is empty.
+        ConfigurationError: A key cannot be read, or none of the keys signed a checkpoint.
+        TamperingError: The binding of a checkpoint is missing, or the address of a binding was edited.
+    """
+    trusted_keys = _load_trusted_keys(context, keys)
+    trusted_checkpoints = [_load_trusted_checkpoint(path, trusted_keys) for path in checkpoints]
+    ledger = await context.get_existing_ledger()
+    rows = await select_bindings(ledger, url, branch)
+    _require_genuine_bindings(rows, trusted_checkpoints)
+    if not rows:
+        raise NotFoundError(
+            "The ledger is empty, so there is nothing to verify.",
+            next_action="check APPLY_LEDGER_DATA_DIR and APPLY_LEDGER_DSN",
+        )
+    reports = []
+    for row in rows:
+        own_checkpoints = [checkpoint for checkpoint in trusted_checkpoints if checkpoint.binding == row.binding]
+        with context.reporter.progress("events") as show:
+            report = await verify_binding(
+                ledger, row.binding, checkpoints=own_checkpoints, keys=trusted_keys, progress=partial(show, "verifying")
+            )
+        reports.append(report)
+    return Verification(describe_ledger(context.settings), reports)
+
+
+async def verify_exported(
+    context: Context, folder: Path, *, checkpoints: Sequence[Path] = (), keys: Sequence[str] = ()
+) -> Verification:
+    """Verify an export without the database. See :func:`verify` for the arguments."""
+    trusted_keys = _load_trusted_keys(context, keys)
+    trusted_checkpoints = [_load_trusted_checkpoint(path, trusted_keys) for path in checkpoints]
+    with context.reporter.progress("events") as show:
+        report = await verify_export(
+            folder, checkpoints=trusted_checkpoints, keys=trusted_keys, progress=partial(show, "verifying")
+        )
+    return Verification(f"the export in {folder}, apart from its Parquet tables", [report])
+
+
+async def export(
+    context: Context, folder: Path, *, url: str | None = None, branch: str | None = None
+) -> ExportManifest:
+    """Export the events, plans and latest checkpoint of one binding to a new or empty folder."""
+    ledger = await context.get_existing_ledger()
+    row = await select_binding(ledger, url, branch)
+    with context.reporter.progress("events") as show:
+        return await export_binding(ledger, row, folder, progress=partial(show, "exporting"))
+
+
+async def publish_checkpoints(
+    context: Context, folder: Path | None = None, *, url: str | None = None, branch: str | None = None
+) -> list[PublishedCheckpoint]:
+    """Sign the head of each binding that has events. ``folder`` defaults to the ``checkpoint_dir`` setting.
+
+    Raises:
+        ConfigurationError: There is no usable signing key.
+        TamperingError: A log does not extend an earlier checkpoint.
+    """
+    keys = KeyFolder(context.settings.checkpoint_keys)
+    ledger = await context.get_existing_ledger()
+    return [
+        await publish_checkpoint(ledger, row, keys, folder or context.settings.checkpoint_dir)
+        for row in await select_bindings(ledger, url, branch)
+        if row.head_position > 0
+    ]
+
+
+async def list_checkpoints(
+    context: Context, *, url: str | None = None, branch: str | None = None, limit: int = 20
+) -> list[Checkpoint]:
+    """Return the latest checkpoints that the log records, newest first. They are not verified."""
+    ledger = await context.get_existing_ledger()
+    events = []
+    for row in await select_bindings(ledger, url, branch):
+        events += await ledger.list_checkpoint_events(row.id, limit=limit)
+    events.sort(key=lambda event: event.recorded_at, reverse=True)
+    return [parse_checkpoint_event(event) for event in events[:limit]]
+
+
+async def rebuild_projections(context: Context) -> list[RebuiltProjection]:
+    """Recompute all projections from the events, compare them with the live ones and replace those (G9)."""
+    ledger = await context.get_existing_ledger()
+    dsn = (await context.get_dsns()).projector
+    async with await ProjectionStore.open(dsn) as projections:
+        try:
+            await projections.catch_up()
+        except TamperingError as exc:  # Expected after a restore from backup. The rebuild repairs it.
+            context.reporter.warning(exc.message)
+    results = await rebuild(dsn)
+    names = {row.id: str(row.binding) for row in await ledger.list_bindings()}
+    return [
+        RebuiltProjection(
+            item.projection, names[item.binding_id], item.position, item.documents, item.equal, item.digest
+        )
+        for item in results
+    ]
+
+
+def _load_trusted_keys(context: Context, keys: Sequence[str]) -> list[PublicKey]:
+    if keys:
+        return [load_public_key(key) for key in keys]
+    return KeyFolder(context.settings.checkpoint_keys).list_keys()
+
+
+def _load_trusted_checkpoint(path: Path, keys: Sequence[PublicKey]) -> Checkpoint:
+    """Read a checkpoint. A wrong key is an error of the caller, so it must not be reported as a tampered ledger."""
+    checkpoint = read_checkpoint(path)
+    if not find_signers(checkpoint, keys):
+        raise ConfigurationError(
+            f"The checkpoint {path} has no valid signature by a trusted key.",
+            next_action="pass the signer's public key with --key; if you did, the file was changed",
+        )
+    return checkpoint
+
+
+def _require_genuine_bindings(rows: Sequence[BindingRow], checkpoints: Sequence[Checkpoint]) -> None:
+    """Detect a binding that was removed, or that was given an address under which it would escape verification."""
+    bindings = [row.binding for row in rows]
+    for binding in bindings:
+        if binding != binding.normalised():
+            raise TamperingError(
+                f"The address of the binding {binding} is not one that apply-ledger would store.",
+                next_action="compare the table ledger.binding with a backup",
+            )
+    for checkpoint in checkpoints:
+        if checkpoint.binding not in bindings:
+            raise TamperingError(
+                f"A checkpoint belongs to {checkpoint.binding}, which is not among the bindings to verify.",
+                next_action="check --url, --branch and the ledger's address; otherwise the binding was removed",
+            )

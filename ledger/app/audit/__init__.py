@@ -1,1 +1,0 @@
-"""Audit use cases: verify the ledger, query its history and produce evidence."""

@@ -1,0 +1,192 @@
+"""Checkpoints: signed heads of a binding's log. ``docs/reference/chain.md`` specifies the format.
+
+The owner of the database can rewrite a log and recompute its hashes. A checkpoint that is kept elsewhere reveals this,
+because its head hash depends on every event up to its position. It says nothing about later events.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+
+from pydantic import ValidationError
+
+from ledger.audit.keys import KeyFolder, PublicKey
+from ledger.core.errors import ApplyLedgerError, ConflictError, TamperingError, UsageError
+from ledger.events.catalog import Checkpoint, StoredEvent, new_event
+from ledger.events.chain import ChainVerifier
+from ledger.events.commit import format_utc
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.files import translate_write_errors, write_durably
+from ledger.store.ledger import Ledger
+from ledger.store.records import BindingRow
+
+
+@dataclass(frozen=True, slots=True)
+class PublishedCheckpoint:
+    """A checkpoint and its file. ``is_new`` is False if the previous checkpoint still covers the whole log."""
+
+    checkpoint: Checkpoint
+    path: Path
+    is_new: bool
+
+
+def sign_checkpoint(checkpoint: Checkpoint, keys: KeyFolder) -> Checkpoint:
+    """Return the checkpoint with a signature by each active key. Raise ``ConfigurationError`` if there is none."""
+    message = _encode_signed_fields(checkpoint)
+    signatures = {str(public): private.sign(message).hex() for public, private in keys.load_private_keys().items()}
+    return checkpoint.model_copy(update={"signatures": signatures})
+
+
+def find_signers(checkpoint: Checkpoint, keys: Sequence[PublicKey]) -> list[PublicKey]:
+    """Return those of ``keys`` that have a valid signature on the checkpoint."""
+    message = _encode_signed_fields(checkpoint)
+    return [key for key in keys if key.has_signed(message, bytes.fromhex(checkpoint.signatures.get(str(key), "")))]
+
+
+def _encode_signed_fields(checkpoint: Checkpoint) -> bytes:
+    return canonical_json_bytes(checkpoint.model_dump(exclude={"signatures"}))
+
+
+def read_checkpoint(path: Path) -> Checkpoint:
+    """Read a checkpoint file without checking its signatures.
+
+    Raises:
+        UsageError: The file cannot be read.
+        ApplyLedgerError: The file is not a checkpoint.
+    """
+    next_action = "use an unchanged file that `apply-ledger checkpoint publish` wrote"
+    try:
+        return Checkpoint.model_validate_json(path.read_bytes())
+    except OSError as exc:
+        raise UsageError(f"Cannot read {path}: {exc.strerror}.", next_action=next_action) from exc
+    except ValidationError:
+        raise ApplyLedgerError(f"The file {path} is not a checkpoint.", next_action=next_action) from None
+
+
+def write_checkpoint(path: Path, checkpoint: Checkpoint) -> None:
+    """Write a checkpoint file, and create its folder if necessary."""
+    with translate_write_errors(path):
+        path.parent.mkdir(parents=True, exist_ok=True)
+    write_durably(path, f"{checkpoint.model_dump_json(indent=2)}\n".encode())
+
+
+def parse_checkpoint_event(event: StoredEvent) -> Checkpoint:
+    """Return the checkpoint in a ``checkpoint.published`` event. Raise ``TamperingError`` if it is malformed."""
+    try:
+        return Checkpoint.model_validate_json(event.body)
+    except ValidationError:
+        raise TamperingError(
+            f"The checkpoint in event {event.position:,} of {event.url} [{event.branch}] is malformed.",
+            next_action="run `apply-ledger verify`",
+        ) from None
+
+
+def count_unsigned_events(row: BindingRow, last_checkpoint_event: StoredEvent | None) -> int:
+    """Count the events that the last checkpoint does not cover.
+
+    The event that records the checkpoint is not counted. Otherwise every checkpoint would call for another.
+    """
+    if last_checkpoint_event is None:
+        return row.head_position
+    signed_position = parse_checkpoint_event(last_checkpoint_event).position
+    return max(row.head_position - signed_position - 1, 0)
+
+
+async def publish_checkpoint(ledger: Ledger, row: BindingRow, keys: KeyFolder, folder: Path) -> PublishedCheckpoint:
+    """Sign the head of a binding, record the checkpoint in the log, and save it in a subfolder of ``folder``.
+
+    Signing a rewritten log would make the rewrite look genuine. So the log must extend both the last checkpoint in the
+    folder and the last one in the log, if one of ``keys`` signed that.
+
+    Raises:
+        TamperingError: The log does not extend an earlier checkpoint, or its chain is broken since then.
+        ConflictError: The log is empty.
+        ConfigurationError: There is no usable signing key.
+    """
+    if row.head_position == 0:
+        raise ConflictError(f"The log of {row.binding} is empty.", next_action="commit a plan first")
+    subfolder = folder / _format_folder_name(row)
+    saved = await asyncio.to_thread(_read_last_saved, subfolder)
+    last_event = await ledger.get_last_checkpoint_event(row.id)
+    # Read the head last. Otherwise a checkpoint that another process has just published could be ahead of it.
+    row = await ledger.get_binding_by_id(row.id) or row
+    recorded = None if last_event is None else parse_checkpoint_event(last_event)
+    if recorded is not None and not find_signers(recorded, keys.list_keys()):
+        recorded = None
+
+    earlier = [checkpoint for checkpoint in (saved, recorded) if checkpoint is not None]
+    for checkpoint in earlier:
+        await _require_extended(ledger, row, checkpoint)
+    await _require_unbroken_chain(ledger, row, start=max(earlier, key=lambda item: item.position, default=None))
+
+    if recorded is not None and count_unsigned_events(row, last_event) == 0:
+        checkpoint = recorded
+    else:
+        checkpoint = await _record_checkpoint(ledger, row, keys)
+    path = subfolder / f"{checkpoint.position:012}.json"
+    if not path.exists():
+        await asyncio.to_thread(write_checkpoint, path, checkpoint)
+    return PublishedCheckpoint(checkpoint, path, is_new=checkpoint is not recorded)
+
+
+def _format_folder_name(row: BindingRow) -> str:
+    """Return a name that is readable, and unique for the binding."""
+    address = row.url.partition("://")[2]
+    readable = re.sub(r"[^a-z0-9]+", "-", f"{address}-{row.branch}".lower()).strip("-")
+    digest = hashlib.sha256(f"{row.url} {row.branch}".encode()).hexdigest()
+    return f"{readable[:60]}-{digest[:8]}"
+
+
+def _read_last_saved(folder: Path) -> Checkpoint | None:
+    path = max(folder.glob("[0-9]*.json"), default=None)
+    return None if path is None else read_checkpoint(path)
+
+
+async def _require_extended(ledger: Ledger, row: BindingRow, checkpoint: Checkpoint) -> None:
+    events = ledger.iter_events(row.id, after=checkpoint.position - 1, until=checkpoint.position)
+    hashes = [event.hash.hex() async for event in events]
+    if hashes != [checkpoint.head_hash]:
+        raise _build_refusal(row, f"it does not match the earlier checkpoint of event {checkpoint.position:,}")
+
+
+async def _require_unbroken_chain(ledger: Ledger, row: BindingRow, start: Checkpoint | None) -> None:
+    """Verify the chain from ``start``, or from the first event, up to the head."""
+    if start is None:
+        chain = ChainVerifier(row.url, row.branch)
+    else:
+        chain = ChainVerifier(row.url, row.branch, start.position, bytes.fromhex(start.head_hash))
+    async for event in ledger.iter_events(row.id, after=chain.position, until=row.head_position):
+        if chain.feed(event):
+            raise _build_refusal(row, f"its hash chain is broken at event {event.position:,}")
+    if (chain.position, chain.head) != (row.head_position, row.head_hash):
+        raise _build_refusal(row, "its last event is not the binding's head")
+
+
+async def _record_checkpoint(ledger: Ledger, row: BindingRow, keys: KeyFolder) -> Checkpoint:
+    unsigned = Checkpoint(
+        url=row.url,
+        branch=row.branch,
+        position=row.head_position,
+        head_hash=row.head_hash.hex(),
+        signed_at=format_utc(datetime.now(UTC)),
+        signatures={},
+    )
+    checkpoint = sign_checkpoint(unsigned, keys)
+    # Two processes can sign the same head. The time gives each event its own id.
+    discriminator = f"{checkpoint.position} {checkpoint.signed_at}"
+    event = new_event("checkpoint.published", checkpoint, url=row.url, branch=row.branch, n=discriminator)
+    await ledger.append_control(row.id, [event])
+    return checkpoint
+
+
+def _build_refusal(row: BindingRow, reason: str) -> TamperingError:
+    return TamperingError(
+        f"The log of {row.binding} was not signed, because {reason}.",
+        next_action="run `apply-ledger verify --checkpoint FILE` with a checkpoint that was kept outside the database",
+    )

@@ -1,1 +1,0 @@
-"""Signed checkpoints and inclusion proofs."""

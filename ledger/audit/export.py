@@ -1,0 +1,214 @@
+"""Export of one binding to a folder, and its verification without the database.
+
+::
+
+    manifest.json      the binding and its head; written last, so an incomplete export has none
+    events.ndjson      every event, as ``replay`` prints it
+    plans/RUN/         the stored files of each run's plan
+    checkpoint.json    the latest checkpoint, if there is one
+    *.parquet          tables for analysts, which are derived from the files above and are not verified
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncIterator, Iterator, Sequence
+from datetime import UTC, datetime
+from importlib.metadata import version
+from pathlib import Path
+from typing import Literal
+
+from pydantic import TypeAdapter, ValidationError
+
+from ledger.audit import Progress
+from ledger.audit.checkpoint import parse_checkpoint_event, read_checkpoint, write_checkpoint
+from ledger.audit.keys import PublicKey
+from ledger.audit.records import event_to_dict, parse_commit
+from ledger.audit.verify import LogHead, PlanFiles, VerifyReport, load_plan_files, verify_log
+from ledger.core.errors import ApplyLedgerError, ConflictError, TamperingError
+from ledger.events.catalog import Checkpoint, StoredEvent
+from ledger.events.commit import format_utc
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.files import translate_write_errors
+from ledger.store.ledger import Ledger
+from ledger.store.records import BindingRow
+
+MANIFEST_FILE = "manifest.json"
+EVENTS_FILE = "events.ndjson"
+CHECKPOINT_FILE = "checkpoint.json"
+_PROGRESS_INTERVAL = 1000
+_EVENT_ADAPTER = TypeAdapter(StoredEvent)
+
+
+class ExportManifest(LogHead):
+    """What an export contains. ``signed_position`` is the position of its checkpoint, if it has one."""
+
+    format: Literal["apply-ledger-export/1"] = "apply-ledger-export/1"
+    program: str
+    exported_at: str
+    plans: int
+    signed_position: int | None
+
+
+async def export_binding(
+    ledger: Ledger, row: BindingRow, folder: Path, *, progress: Progress | None = None
+) -> ExportManifest:
+    """Export a binding up to the head in ``row``.
+
+    Raises:
+        ConflictError: The folder is not empty.
+        ApplyLedgerError: A file cannot be written.
+    """
+    with translate_write_errors(folder):
+        _make_empty_folder(folder)
+        committed_runs = await _write_events(ledger, row, folder, progress)
+        stored_runs = []
+        for run_id in committed_runs:
+            files = await load_plan_files(ledger, row.id, run_id)
+            if files is not None:
+                _write_plan(folder, run_id, files)
+                stored_runs.append(run_id)
+        checkpoint = await _export_checkpoint(ledger, row, folder)
+        await asyncio.to_thread(_write_tables, folder, stored_runs)
+
+        manifest = ExportManifest(
+            url=row.url,
+            branch=row.branch,
+            head_position=row.head_position,
+            head_hash=row.head_hash.hex(),
+            program=f"apply-ledger {version('apply-ledger')}",
+            exported_at=format_utc(datetime.now(UTC)),
+            plans=len(stored_runs),
+            signed_position=None if checkpoint is None else checkpoint.position,
+        )
+        (folder / MANIFEST_FILE).write_text(f"{manifest.model_dump_json(indent=2)}\n", encoding="utf-8")
+    return manifest
+
+
+async def verify_export(
+    folder: Path,
+    *,
+    checkpoints: Sequence[Checkpoint] = (),
+    keys: Sequence[PublicKey] = (),
+    progress: Progress | None = None,
+) -> VerifyReport:
+    """Verify an export, as :func:`ledger.audit.verify.verify_log` describes.
+
+    If ``keys`` are given, the export's own checkpoint is checked together with ``checkpoints``.
+
+    Raises:
+        ApplyLedgerError: The folder is not a complete export.
+    """
+    manifest = _read_manifest(folder)
+    if keys and (folder / CHECKPOINT_FILE).is_file():
+        checkpoints = [*checkpoints, read_checkpoint(folder / CHECKPOINT_FILE)]
+
+    async def iter_events() -> AsyncIterator[StoredEvent]:
+        for event in _read_events(folder):
+            yield event
+
+    async def load_plan(run_id: str) -> PlanFiles | None:
+        return _read_plan(folder, run_id)
+
+    return await verify_log(manifest, iter_events(), load_plan, checkpoints=checkpoints, keys=keys, progress=progress)
+
+
+def _make_empty_folder(folder: Path) -> None:
+    folder.mkdir(parents=True, exist_ok=True)
+    if any(folder.iterdir()):
+        raise ConflictError(f"The export folder {folder} is not empty.", next_action="choose another folder")
+
+
+async def _write_events(ledger: Ledger, row: BindingRow, folder: Path, progress: Progress | None) -> list[str]:
+    """Write the events file, and return the ids of the committed runs."""
+    run_ids = []
+    with (folder / EVENTS_FILE).open("wb") as file:
+        async for event in ledger.iter_events(row.id, until=row.head_position):
+            file.write(encode_event_line(event))
+            # The run id in a valid commit is safe as a folder name. The column could hold anything.
+            if commit := parse_commit(event):
+                run_ids.append(commit.run_id)
+            if progress and event.position % _PROGRESS_INTERVAL == 0:
+                progress(event.position, row.head_position)
+    return run_ids
+
+
+def _write_plan(folder: Path, run_id: str, files: PlanFiles) -> None:
+    plan_folder = folder / "plans" / run_id
+    plan_folder.mkdir(parents=True, exist_ok=True)
+    (plan_folder / "manifest.json").write_bytes(files.manifest)
+    (plan_folder / "operations.jsonl").write_bytes(b"".join(files.operations))
+    (plan_folder / "coverage.jsonl").write_bytes(b"".join(files.coverage))
+    (plan_folder / "claims.jsonl").write_bytes(b"".join(files.claims))
+
+
+async def _export_checkpoint(ledger: Ledger, row: BindingRow, folder: Path) -> Checkpoint | None:
+    event = await ledger.get_last_checkpoint_event(row.id, until=row.head_position)
+    if event is None:
+        return None
+    checkpoint = parse_checkpoint_event(event)
+    write_checkpoint(folder / CHECKPOINT_FILE, checkpoint)
+    return checkpoint
+
+
+def _write_tables(folder: Path, run_ids: Sequence[str]) -> None:
+    from ledger.audit import tables  # pyarrow is slow to import, and verification does not need it.
+
+    plans = filter(None, (_read_plan(folder, run_id) for run_id in run_ids))
+    tables.write_events(folder / "events.parquet", _read_events(folder))
+    tables.write_runs(folder / "runs.parquet", _read_events(folder))
+    tables.write_operations(folder / "operations.parquet", plans)
+
+
+def _read_manifest(folder: Path) -> ExportManifest:
+    try:
+        return ExportManifest.model_validate_json((folder / MANIFEST_FILE).read_bytes())
+    except (OSError, ValidationError) as exc:
+        raise ApplyLedgerError(
+            f"The folder {folder} has no valid {MANIFEST_FILE}, so it is not a complete export.",
+            next_action="pass a folder that `apply-ledger export` finished writing",
+        ) from exc
+
+
+def _read_plan(folder: Path, run_id: str) -> PlanFiles | None:
+    plan_folder = folder / "plans" / run_id
+    try:
+        return PlanFiles(
+            manifest=(plan_folder / "manifest.json").read_bytes(),
+            operations=(plan_folder / "operations.jsonl").read_bytes().splitlines(keepends=True),
+            coverage=(plan_folder / "coverage.jsonl").read_bytes().splitlines(keepends=True),
+            claims=(plan_folder / "claims.jsonl").read_bytes().splitlines(keepends=True),
+        )
+    except OSError:
+        return None
+
+
+def _read_events(folder: Path) -> Iterator[StoredEvent]:
+    """Yield the exported events. Raise ``TamperingError`` at the first one that cannot be read."""
+    try:
+        with (folder / EVENTS_FILE).open("rb") as file:
+            for line in file:
+                yield _decode_event_line(line)
+    except (OSError, ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError) as exc:
+        raise TamperingError(
+            f"Its line in {EVENTS_FILE} is missing or malformed.", next_action="export the ledger again"
+        ) from exc
+
+
+def encode_event_line(event: StoredEvent) -> bytes:
+    """Encode an event as a line of the events file."""
+    return json.dumps(event_to_dict(event), separators=(",", ":")).encode() + b"\n"
+
+
+def _decode_event_line(line: bytes) -> StoredEvent:
+    record = json.loads(line)
+    body_text = record.pop("body_text", None)
+    record["body"] = canonical_json_bytes(record["body"]) if body_text is None else body_text
+    record["prev_hash"] = bytes.fromhex(record["prev_hash"])
+    record["hash"] = bytes.fromhex(record["hash"])
+    event = _EVENT_ADAPTER.validate_python(record)
+    # An extra key, a repeated key or another spelling could show a reader something that the hash does not cover.
+    if encode_event_line(event) != line:
+        raise ValueError("the line is not the encoding of its event")
+    return event

@@ -1,1 +1,0 @@
-"""Ledger exports, which can be queried and verified without the database."""

@@ -1,0 +1,82 @@
+"""Tolerant parsing of stored JSON, which may have been tampered with."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC
+from typing import Any
+
+from pydantic import ValidationError
+
+from ledger.events.catalog import PlanCommitted, StoredEvent
+from ledger.events.commit import PlanCommit, format_utc
+from ledger.plan.canonical import canonical_json_bytes
+
+
+def try_parse_json(data: bytes) -> Any:
+    """Parse JSON, or return None if it is invalid."""
+    try:
+        return json.loads(data.decode())  # Decode first: json.loads would otherwise guess the encoding.
+    except (ValueError, RecursionError):
+        return None
+
+
+def try_parse_object(data: bytes) -> dict[str, Any] | None:
+    """Parse a JSON object, or return None if ``data`` is not an object with a canonical form."""
+    value = try_parse_json(data)
+    return value if isinstance(value, dict) and _try_encode(value) is not None else None
+
+
+def is_canonical(data: bytes) -> bool:
+    """Return whether ``data`` is canonical JSON."""
+    value = try_parse_json(data)
+    return value is not None and _try_encode(value) == data
+
+
+def get_text(record: object, key: str) -> str | None:
+    """Return ``record[key]`` if ``record`` is a JSON object and the value is a string, otherwise None."""
+    value = record.get(key) if isinstance(record, dict) else None
+    return value if isinstance(value, str) else None
+
+
+def _try_encode(value: Any) -> bytes | None:
+    try:
+        return canonical_json_bytes(value)
+    except (ValueError, RecursionError):
+        return None
+
+
+def parse_commit(event: StoredEvent) -> PlanCommit | None:
+    """Return the commit in a valid ``plan.committed`` event, or None for any other event."""
+    if event.kind != "plan.committed":
+        return None
+    try:
+        return PlanCommitted.model_validate_json(event.body).commit
+    except ValidationError:
+        return None
+
+
+def event_to_dict(event: StoredEvent) -> dict[str, Any]:
+    """Convert an event to the JSON record that ``replay`` prints.
+
+    ``body`` is the parsed body. If the stored bytes are not canonical JSON, ``body_text`` preserves them as well.
+    """
+    text = None if is_canonical(event.body) else event.body.decode("utf-8", errors="backslashreplace")
+    return {
+        "url": event.url,
+        "branch": event.branch,
+        "position": event.position,
+        "recorded_at": format_utc(event.recorded_at.astimezone(UTC)),
+        "kind": event.kind,
+        "schema_version": event.schema_version,
+        "run_id": event.run_id,
+        "operation_id": event.operation_id,
+        "ordinal": event.ordinal,
+        "attempt": event.attempt,
+        "writer_epoch": event.writer_epoch,
+        "body": try_parse_json(event.body),
+        **({} if text is None else {"body_text": text}),
+        "event_id": str(event.event_id),
+        "prev_hash": event.prev_hash.hex(),
+        "hash": event.hash.hex(),
+    }

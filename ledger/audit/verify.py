@@ -1,0 +1,461 @@
+"""Verification that a binding's log has not been tampered with (G8).
+
+One pass over the events serves both the database and an export. Each event is checked against the hash chain and the
+checkpoints. Each run is then checked against its plan and the approval policy. The checks of runs matter even when the
+chain is intact: whoever removes an event can recompute the hashes, but usually leaves a run that contradicts itself.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import NamedTuple
+
+from pydantic import BaseModel, Field, ValidationError, computed_field
+
+from ledger.approvals.model import APPROVAL_KINDS, fold_approval
+from ledger.approvals.rules import PlanContent, list_approval_reasons
+from ledger.audit import Progress
+from ledger.audit.checkpoint import find_signers
+from ledger.audit.keys import PublicKey
+from ledger.audit.records import is_canonical
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import NotFoundError, SafeText, TamperingError
+from ledger.events.approval_policy import ApprovalPolicy
+from ledger.events.catalog import (
+    BODIES,
+    OUTCOME_KINDS,
+    SCHEMA_VERSION,
+    TERMINAL_KINDS,
+    Body,
+    Checkpoint,
+    PlanCommitted,
+    PolicyChanged,
+    StoredEvent,
+)
+from ledger.events.chain import BreakKind, ChainVerifier
+from ledger.events.commit import PlanCommit
+from ledger.plan.claims import ClaimChange
+from ledger.plan.coverage import select_changed_lines
+from ledger.plan.manifest import artifact_digest
+from ledger.plan.model import PlannedOperation
+from ledger.plan.verify import check_stored_plan
+from ledger.store.errors import UnreadableValueError
+from ledger.store.ledger import Ledger
+from ledger.store.records import BindingRow
+
+MAX_LISTED_PROBLEMS = 200
+_PROGRESS_INTERVAL = 1000
+
+_CHAIN_BREAKS = {
+    BreakKind.GAP: "One or more events before it are missing.",
+    BreakKind.ORDER: "It is duplicated or out of order.",
+    BreakKind.LINK: "It does not link to the hash of the previous event.",
+    BreakKind.HASH: "Its content does not match its hash.",
+    BreakKind.BINDING: "It belongs to another binding.",
+}
+
+_START_KINDS = frozenset({"run.started", "run.resumed"})
+_REQUIRED_RUN_STATES = {
+    "plan.committed": "not committed",
+    "run.started": "not started",
+    "run.resumed": "ended",
+    **dict.fromkeys(OUTCOME_KINDS, "running"),
+    **dict.fromkeys(("run.applied", "run.failed", "run.interrupted", "run.stopped"), "running"),
+}
+"""The state that a run must be in for an event. Refusals and approvals can occur at any time after the commit."""
+
+
+class Check(StrEnum):
+    """What verification establishes."""
+
+    CHAIN = "chain"
+    """The events form an unbroken hash chain that ends at the head."""
+    CHECKPOINTS = "checkpoints"
+    """The log matches every checkpoint."""
+    EVENTS = "events"
+    """Each event is well formed, was written under the current lease, and is in a possible place in its run."""
+    PLANS = "plans"
+    """Each stored plan is the one that was committed."""
+    OUTCOMES = "outcomes"
+    """Outcomes follow the plan's operations in order, and an applied run has completed all of them."""
+    APPROVALS = "approvals"
+    """A run that needed an approval started only after a second person had approved its plan."""
+
+
+class Problem(BaseModel):
+    """A failed check."""
+
+    check: Check
+    position: int = Field(description="The event at which the check failed.")
+    message: SafeText
+
+
+class LogHead(BaseModel):
+    """A binding and its last event."""
+
+    url: str
+    branch: str
+    head_position: int
+    head_hash: str
+
+
+class VerifyReport(LogHead):
+    """The result of verifying one binding."""
+
+    runs: int = Field(default=0, description="The number of runs checked.")
+    signed_position: int | None = Field(
+        default=None,
+        description="The last event that a given checkpoint covers. A rewrite of later events cannot be detected.",
+    )
+    problem_count: int = 0
+    problems: list[Problem] = Field(default=[], description=f"The first {MAX_LISTED_PROBLEMS} problems found.")
+
+    @computed_field  # type: ignore[prop-decorator]  # mypy does not support decorated properties.
+    @property
+    def is_intact(self) -> bool:
+        """Whether every check passed."""
+        return self.problem_count == 0
+
+    def add_problem(self, check: Check, position: int, message: str) -> None:
+        """Record a failed check."""
+        self.problem_count += 1
+        if len(self.problems) < MAX_LISTED_PROBLEMS:
+            self.problems.append(Problem(check=check, position=position, message=message))
+
+    def require_intact(self) -> None:
+        """Raise ``TamperingError`` if a check failed."""
+        if self.problems:
+            first = self.problems[0]
+            raise TamperingError(
+                f"Verification of {self.url} [{self.branch}] failed at event {first.position:,}. {first.message}",
+                next_action="stop its writers, and compare the log with a backup or an export",
+            )
+
+
+class PlanFiles(NamedTuple):
+    """The stored bytes of a run's plan. Lines include their newline."""
+
+    manifest: bytes
+    operations: list[bytes]
+    coverage: list[bytes]
+    claims: list[bytes]
+
+
+PlanLoader = Callable[[str], Awaitable[PlanFiles | None]]
+"""Returns the plan of a run id, or None if it is not stored."""
+
+
+async def verify_binding(
+    ledger: Ledger,
+    binding: DestinationBinding,
+    *,
+    checkpoints: Sequence[Checkpoint] = (),
+    keys: Sequence[PublicKey] = (),
+    progress: Progress | None = None,
+) -> VerifyReport:
+    """Verify a binding in the database, up to its current head. Writers can continue meanwhile.
+
+    See :func:`verify_log` for the arguments.
+
+    Raises:
+        NotFoundError: The ledger has no such binding.
+    """
+    row = await ledger.get_binding(binding)
+    if row is None:
+        raise NotFoundError(f"The ledger has no binding {binding}.", next_action="list them with `apply-ledger runs`")
+    report = await verify_log(
+        LogHead(url=row.url, branch=row.branch, head_position=row.head_position, head_hash=row.head_hash.hex()),
+        _iter_stored_events(ledger, row),
+        lambda run_id: load_plan_files(ledger, row.id, run_id),
+        checkpoints=checkpoints,
+        keys=keys,
+        progress=progress,
+    )
+    # Reading page by page up to the head would miss a row after it, or a duplicate at the end of a page.
+    if await ledger.count_surplus_events(row.id) > 0:
+        report.add_problem(Check.CHAIN, row.head_position, "The event table has rows that are not in the chain.")
+    # History and blame take a run's actor and plan from the inbox.
+    for position in await ledger.find_altered_commits(row.id):
+        report.add_problem(Check.PLANS, position, "The inbox's copy of this commit is missing or different.")
+    return report
+
+
+async def _iter_stored_events(ledger: Ledger, row: BindingRow) -> AsyncIterator[StoredEvent]:
+    try:
+        async for event in ledger.iter_events(row.id, until=row.head_position):
+            yield event
+    except (UnreadableValueError, OverflowError, ValueError) as exc:
+        raise TamperingError(
+            "This event or a later one has a value that cannot be read.", next_action="compare it with a backup"
+        ) from exc
+
+
+async def load_plan_files(ledger: Ledger, binding_id: int, run_id: str) -> PlanFiles | None:
+    """Return a run's plan from the database, or None if it is not stored."""
+    artifact = await ledger.get_artifact(binding_id, run_id)
+    if artifact is None or await ledger.get_plan(artifact.checksum) is None:
+        return None
+    return PlanFiles(
+        manifest=artifact.manifest,
+        operations=[line async for line in ledger.iter_plan_lines(artifact.checksum)],
+        coverage=select_changed_lines([line async for line in ledger.iter_coverage_lines(artifact.checksum)]),
+        claims=[line async for line in ledger.iter_claim_lines(artifact.checksum)],
+    )
+
+
+async def verify_log(
+    head: LogHead,
+    events: AsyncIterator[StoredEvent],
+    load_plan: PlanLoader,
+    *,
+    checkpoints: Sequence[Checkpoint] = (),
+    keys: Sequence[PublicKey] = (),
+    progress: Progress | None = None,
+) -> VerifyReport:
+    """Run every :class:`Check` on a log. Tampering is reported in the result, not raised.
+
+    Args:
+        head: Where the log claims to end.
+        events: The events in order. The iterator raises ``TamperingError`` for one that it cannot read.
+        load_plan: Reads the plan of a run.
+        checkpoints: Checkpoints that were kept outside the log. Each must be signed by one of ``keys``.
+        keys: The trusted public keys.
+        progress: Called periodically.
+    """
+    report = VerifyReport(url=head.url, branch=head.branch, head_position=head.head_position, head_hash=head.head_hash)
+    verifier = _LogVerifier(report, load_plan, keys)
+    try:
+        async for event in events:
+            await verifier.check_event(event)
+            if progress and event.position % _PROGRESS_INTERVAL == 0:
+                progress(event.position, head.head_position)
+    except TamperingError as exc:
+        report.add_problem(Check.CHAIN, verifier.chain.position + 1, exc.message)
+    await verifier.finish()
+    for checkpoint in checkpoints:
+        verifier.check_external_checkpoint(checkpoint)
+    report.problems.sort(key=lambda problem: problem.position)
+    return report
+
+
+@dataclass(slots=True)
+class _Run:
+    """The events of a run. ``policies`` has the approval policy at each start or resumption, by position."""
+
+    id: str
+    commit: PlanCommit | None = None
+    events: list[StoredEvent] = field(default_factory=list)
+    policies: dict[int, ApprovalPolicy] = field(default_factory=dict)
+
+
+class _LogVerifier:
+    """Checks events in order, and each run once it can have no more events."""
+
+    def __init__(self, report: VerifyReport, load_plan: PlanLoader, keys: Sequence[PublicKey]) -> None:
+        self.chain = ChainVerifier(report.url, report.branch)
+        self._report = report
+        self._load_plan = load_plan
+        self._keys = keys
+        self._hashes: dict[int, bytes] = {}
+        self._epoch = 0
+        self._approval_policy: ApprovalPolicy = "never"
+        self._open_runs: dict[str, _Run] = {}
+
+    async def check_event(self, event: StoredEvent) -> None:
+        for chain_break in self.chain.feed(event):
+            self._report.add_problem(Check.CHAIN, event.position, _CHAIN_BREAKS[chain_break.kind])
+        self._hashes[event.position] = event.hash
+        self._check_epoch(event)
+
+        body = _parse_body(event)
+        if body is None:
+            message = f"It is not a valid {event.kind} event of a known version."
+            self._report.add_problem(Check.EVENTS, event.position, message)
+        elif isinstance(body, PolicyChanged):
+            self._approval_policy = body.require_approval
+        elif isinstance(body, Checkpoint):
+            self._check_recorded_checkpoint(event, body)
+
+        if event.run_id is not None:
+            await self._add_to_run(event.run_id, event, body)
+
+    async def finish(self) -> None:
+        report = self._report
+        if (self.chain.position, self.chain.head.hex()) != (report.head_position, report.head_hash):
+            message = f"The log ends here, which does not match its head at position {report.head_position:,}."
+            report.add_problem(Check.CHAIN, self.chain.position, message)
+        for run in self._open_runs.values():
+            await self._check_run(run)
+
+    def check_external_checkpoint(self, checkpoint: Checkpoint) -> None:
+        report = self._report
+        if not find_signers(checkpoint, self._keys):
+            report.add_problem(Check.CHECKPOINTS, checkpoint.position, "No trusted key signed this event's checkpoint.")
+        elif not self._matches(checkpoint):
+            message = f"The log up to here is not the one that was signed at {checkpoint.signed_at}."
+            report.add_problem(Check.CHECKPOINTS, checkpoint.position, message)
+        else:
+            report.signed_position = max(report.signed_position or 0, checkpoint.position)
+
+    def _check_recorded_checkpoint(self, event: StoredEvent, checkpoint: Checkpoint) -> None:
+        """Check a checkpoint in the log. It can reveal a rewrite, but not rule one out: a forger would omit it."""
+        claimed_signers = [key for key in self._keys if str(key) in checkpoint.signatures]
+        if find_signers(checkpoint, claimed_signers) != claimed_signers:
+            self._report.add_problem(Check.CHECKPOINTS, event.position, "Its checkpoint has a forged signature.")
+        elif not self._matches(checkpoint):
+            message = f"Its checkpoint does not match the log up to event {checkpoint.position:,}."
+            self._report.add_problem(Check.CHECKPOINTS, event.position, message)
+
+    def _matches(self, checkpoint: Checkpoint) -> bool:
+        # Each hash covers the binding, so a checkpoint of another binding never matches.
+        return self._hashes.get(checkpoint.position) == bytes.fromhex(checkpoint.head_hash)
+
+    def _check_epoch(self, event: StoredEvent) -> None:
+        """Check that each lease claim raises the epoch by one, and that only its holder appends (G2)."""
+        if event.writer_epoch is None:
+            return
+        is_claim = event.kind == "writer.opened"
+        expected = self._epoch + 1 if is_claim else self._epoch
+        if event.writer_epoch != expected:
+            message = f"It has writer epoch {event.writer_epoch} instead of {expected}."
+            self._report.add_problem(Check.EVENTS, event.position, message)
+        if is_claim:
+            self._epoch = event.writer_epoch
+
+    async def _add_to_run(self, run_id: str, event: StoredEvent, body: Body | None) -> None:
+        run = self._open_runs.setdefault(run_id, _Run(run_id))
+        run.events.append(event)
+        if isinstance(body, PlanCommitted):
+            run.commit = body.commit
+        elif event.kind in _START_KINDS:
+            run.policies[event.position] = self._approval_policy
+        elif event.kind == "run.applied":
+            # Only an applied run cannot be resumed. Checking it now keeps its events out of memory.
+            await self._check_run(self._open_runs.pop(run_id))
+
+    async def _check_run(self, run: _Run) -> None:
+        report = self._report
+        report.runs += 1
+        _check_order(run, report)
+        if run.commit is None:
+            return  # Reported as an event that is invalid or out of order.
+        plan = _check_plan(run, run.commit, await self._load_plan(run.commit.run_id), report)
+        if plan is not None:
+            _check_outcomes(run, plan.operations, report)
+            _check_approvals(run, run.commit, plan, report)
+
+
+def _parse_body(event: StoredEvent) -> Body | None:
+    """Return the body of an event, or None unless it is valid, canonical and of a known kind and version."""
+    if event.kind not in BODIES or event.schema_version > SCHEMA_VERSION or not is_canonical(event.body):
+        return None
+    try:
+        return BODIES[event.kind].model_validate_json(event.body)
+    except ValidationError:
+        return None
+
+
+def _check_order(run: _Run, report: VerifyReport) -> None:
+    """Report the first event that cannot follow the earlier events of its run."""
+    state = "not committed"
+    for event in run.events:
+        if event.kind in _REQUIRED_RUN_STATES:
+            is_possible = state == _REQUIRED_RUN_STATES[event.kind]
+        else:
+            is_possible = state != "not committed"
+        if not is_possible:
+            # The verifier forgets a run once it is applied.
+            found = "not committed, or already applied" if state == "not committed" else state
+            report.add_problem(Check.EVENTS, event.position, f"It is {event.kind}, but run {run.id} is {found}.")
+            return
+        if event.kind == "plan.committed":
+            state = "not started"
+        elif event.kind in _START_KINDS:
+            state = "running"
+        elif event.kind in TERMINAL_KINDS and state == "running":
+            state = "ended"
+
+
+def _check_plan(run: _Run, commit: PlanCommit, files: PlanFiles | None, report: VerifyReport) -> PlanContent | None:
+    """Return the parsed plan of a run if it is stored and is the one that was committed (G1)."""
+    position = run.events[0].position
+    if files is None:
+        # A plan is stored when it passes admission, so a refused or queued run has none.
+        if any(event.kind in ("run.started", "approval.requested") for event in run.events):
+            report.add_problem(Check.PLANS, position, f"The plan of run {run.id} is missing.")
+        return None
+
+    findings = check_stored_plan(files.manifest, files.operations, files.coverage, files.claims)
+    for finding in findings:
+        report.add_problem(Check.PLANS, position, f"The plan of run {run.id} was changed. {finding.message}")
+    if findings:
+        return None
+
+    stored = (json.loads(files.manifest)["plan_checksum"], artifact_digest(files.manifest, b"".join(files.operations)))
+    if stored != (commit.plan_checksum, commit.artifact_digest):
+        report.add_problem(Check.PLANS, position, f"The plan of run {run.id} is not the one that was committed.")
+        return None
+
+    try:
+        operations = [PlannedOperation.model_validate_json(line) for line in files.operations]
+        claims = [ClaimChange.model_validate_json(line) for line in files.claims]
+    except ValidationError:
+        report.add_problem(Check.PLANS, position, f"The plan of run {run.id} has a line that no writer would accept.")
+        return None
+    return PlanContent(operations, claims)
+
+
+def _check_outcomes(run: _Run, operations: Sequence[PlannedOperation], report: VerifyReport) -> None:
+    """Report the first outcome that is not the next attempt at the plan's first unfinished operation (G3)."""
+    ordinal, attempt = 0, 1
+    for event in run.events:
+        if event.kind not in OUTCOME_KINDS:
+            continue
+        if ordinal == len(operations):
+            report.add_problem(Check.OUTCOMES, event.position, f"Run {run.id} has no operation left for this outcome.")
+            return
+        operation = operations[ordinal]
+        if (event.operation_id, event.ordinal, event.attempt) != (operation.operation_id, ordinal, attempt):
+            message = f"The next outcome of run {run.id} should be attempt {attempt} at {operation.operation_id}."
+            report.add_problem(Check.OUTCOMES, event.position, message)
+            return
+        is_skipped = event.kind == "operation.skipped"
+        if is_skipped != operation.is_recorded_delete:
+            message = f"It is {event.kind}, but exactly the recorded deletes of run {run.id} must be skipped."
+            report.add_problem(Check.OUTCOMES, event.position, message)
+            return
+        if is_skipped or event.kind == "operation.applied":
+            ordinal, attempt = ordinal + 1, 1
+        else:
+            attempt += 1
+
+    last_event = run.events[-1]
+    if last_event.kind == "run.applied" and ordinal < len(operations):
+        message = f"Run {run.id} ends as applied after only {ordinal:,} of {len(operations):,} operations."
+        report.add_problem(Check.OUTCOMES, last_event.position, message)
+
+
+def _check_approvals(run: _Run, commit: PlanCommit, plan: PlanContent, report: VerifyReport) -> None:
+    """Report each start or resumption that lacks an approval which it needed."""
+    approval_events = [event for event in run.events if event.kind in APPROVAL_KINDS]
+    committer = commit.actor.partition(" (token ")[0]
+    for position, policy in run.policies.items():
+        approval = fold_approval(run.id, [event for event in approval_events if event.position < position])
+        if approval is None:
+            # The destination's schema is not in the log, so a rule on a generic kind cannot be evaluated here.
+            reasons = list_approval_reasons(plan, None, policy, commit.policy)
+            if not reasons:
+                continue
+            problem = f"none was requested, although {' and '.join(reasons)}"
+        elif approval.grant is None:
+            problem = f"its request was {approval.state}"
+        elif approval.grant.plan_checksum != commit.plan_checksum:
+            problem = "the approval is for another plan"
+        elif approval.grant.actor == committer:
+            problem = "its committer approved it"
+        else:
+            continue
+        report.add_problem(Check.APPROVALS, position, f"Run {run.id} started without a valid approval: {problem}.")

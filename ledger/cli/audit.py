@@ -1,0 +1,251 @@
+"""The commands that check the ledger and produce evidence: ``verify``, ``checkpoint``, ``export`` and ``rebuild``."""
+
+from __future__ import annotations
+
+import shlex
+from dataclasses import asdict
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from ledger.app import audit
+from ledger.audit.keys import KeyFolder, PublicKey
+from ledger.audit.verify import VerifyReport
+from ledger.cli.invocation import call_app, get_settings
+from ledger.cli.options import BranchOption, OutputOption, UrlOption, allow_only
+from ledger.cli.output import OutputFormat, format_timestamp, print_line, print_next, print_warning, stderr, write_rows
+from ledger.core.exit_codes import ExitCode
+from ledger.core.text import format_count
+from ledger.events.catalog import Checkpoint
+
+KeyName = Annotated[str, typer.Argument(metavar="NAME", help="The key's name: letters, digits, '.', '-' and '_'.")]
+
+checkpoint_commands = typer.Typer(help="Sign the ledger's current state, so that a later rewrite can be detected.")
+key_commands = typer.Typer(help="Manage the keys that sign checkpoints.")
+checkpoint_commands.add_typer(key_commands, name="key")
+
+
+def register(app: typer.Typer) -> None:
+    """Add the commands of this module."""
+    app.command("verify")(verify)
+    app.command("export")(export)
+    app.command("rebuild")(rebuild)
+    app.add_typer(checkpoint_commands, name="checkpoint")
+
+
+def verify(
+    context: typer.Context,
+    url: UrlOption = None,
+    branch: BranchOption = None,
+    checkpoint: Annotated[
+        list[Path] | None, typer.Option("--checkpoint", help="A checkpoint file that the ledger must extend.")
+    ] = None,
+    key: Annotated[
+        list[str] | None, typer.Option("--key", help="A trusted public key or key file. Default: the local keys.")
+    ] = None,
+    folder: Annotated[Path | None, typer.Option("--export", help="Verify this export, without the database.")] = None,
+    output: OutputOption = OutputFormat.TABLE,
+) -> int:
+    """Check the hash chain, plans, outcomes and approvals. Exit with code 9 if anything was altered."""
+    allow_only(context, "--export", "--key", "--checkpoint")
+    checkpoints, keys = checkpoint or [], key or []
+    if folder is None:
+        result = call_app(
+            context, lambda app: audit.verify(app.context, url=url, branch=branch, checkpoints=checkpoints, keys=keys)
+        )
+    else:
+        result = call_app(
+            context, lambda app: audit.verify_exported(app.context, folder, checkpoints=checkpoints, keys=keys)
+        )
+
+    if output is OutputFormat.TABLE:
+        for report in result.reports:
+            _print_report(report)
+        print_line(f"Checked {result.subject} at {datetime.now(UTC):%Y-%m-%d %H:%M:%S} UTC.", "dim")
+    else:
+        documents = [report.model_dump(mode="json") for report in result.reports]
+        write_rows(documents, form=output, stream="verify", columns=())
+    if result.is_intact:
+        return ExitCode.DONE
+    print_warning("Verification failed. Keep the data as it is, stop the writers, and compare with a backup or export.")
+    return ExitCode.TAMPERED
+
+
+def _print_report(report: VerifyReport) -> None:
+    events, runs = format_count(report.head_position, "event"), format_count(report.runs, "run")
+    summary = f"{report.url} [{report.branch}], {events}, {runs}"
+    if not report.is_intact:
+        print_line(f"Verification FAILED: {summary}", "bold red")
+        for problem in report.problems:
+            print_line(f"  Event {problem.position:,} ({problem.check}): {problem.message}", "red")
+        if omitted := report.problem_count - len(report.problems):
+            print_line(f"  and {omitted:,} more", "red")
+        return
+    print_line(f"Verification passed: {summary}", "bold green")
+    print_line(f"  The head hash is {report.head_hash}.", "dim")
+    if report.signed_position is None:
+        print_line("  No checkpoint was checked, so a complete rewrite of the log would not be detected.", "yellow")
+    else:
+        print_line(f"  A trusted checkpoint covers the log up to event {report.signed_position:,}.")
+
+
+def export(
+    context: typer.Context,
+    folder: Annotated[Path, typer.Argument(metavar="DIR", help="A new or empty folder.")],
+    url: UrlOption = None,
+    branch: BranchOption = None,
+    output: OutputOption = OutputFormat.TABLE,
+) -> int:
+    """Export the events, plans and latest checkpoint of one binding.
+
+    `verify --export DIR` checks the files offline. DuckDB and other Parquet tools can query them.
+    """
+    manifest = call_app(context, lambda app: audit.export(app.context, folder, url=url, branch=branch))
+    row = {"folder": str(folder), **manifest.model_dump()}
+    columns = ("folder", "url", "branch", "head_position", "plans", "signed_position")
+    write_rows([row], form=output, stream="exports", columns=columns)
+    if manifest.signed_position is None:
+        print_warning(
+            "The export has no checkpoint, so its authenticity cannot be verified. "
+            "If one was published before, find out why it is missing before you publish another."
+        )
+    print_next(f"apply-ledger verify --export {shlex.quote(str(folder))}")
+    return ExitCode.DONE
+
+
+def rebuild(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> int:
+    """Recompute all projections from the events and replace the live ones. Exit with code 1 if any differed."""
+    results = call_app(context, lambda app: audit.rebuild_projections(app.context))
+    rows = [asdict(result) for result in results]
+    columns = ("projection", "binding", "position", "documents", "equal", "digest")
+    write_rows(rows, form=output, stream="rebuild", columns=columns, spare=("digest",))
+    differing = [result for result in results if result.equal is False]
+    if differing:
+        print_warning(f"{len(differing)} of {len(results)} projections differed from the events and were replaced.")
+        return ExitCode.ERROR
+    return ExitCode.DONE
+
+
+@checkpoint_commands.command("publish")
+def publish_checkpoints(
+    context: typer.Context,
+    url: UrlOption = None,
+    branch: BranchOption = None,
+    to: Annotated[Path | None, typer.Option("--to", help="Output folder. Default: the checkpoint_dir setting.")] = None,
+    output: OutputOption = OutputFormat.TABLE,
+) -> int:
+    """Sign the head of each binding and write it to a file.
+
+    Store the files where the database's owner cannot change them. Otherwise they prove nothing.
+    """
+    published = call_app(context, lambda app: audit.publish_checkpoints(app.context, to, url=url, branch=branch))
+    rows = [_describe_checkpoint(item.checkpoint) | {"new": item.is_new, "file": str(item.path)} for item in published]
+    columns = ("binding", "position", "new", "keys", "file")
+    write_rows(rows, form=output, stream="checkpoints", columns=columns, spare=("keys",))
+    if published:
+        stderr.print("Store the files where the database's owner cannot change them.")
+        print_next(f"apply-ledger verify --checkpoint {shlex.quote(str(published[-1].path))}")
+    return ExitCode.DONE
+
+
+@checkpoint_commands.command("list")
+def list_checkpoints(
+    context: typer.Context,
+    url: UrlOption = None,
+    branch: BranchOption = None,
+    limit: Annotated[int, typer.Option("--limit", min=1, help="Maximum number of checkpoints.")] = 20,
+    output: OutputOption = OutputFormat.TABLE,
+) -> int:
+    """List published checkpoints, newest first."""
+    found = call_app(context, lambda app: audit.list_checkpoints(app.context, url=url, branch=branch, limit=limit))
+    rows = [_describe_checkpoint(checkpoint) for checkpoint in found]
+    if output is OutputFormat.TABLE:
+        rows = [row | {"signed_at": format_timestamp(row["signed_at"])} for row in rows]
+    write_rows(rows, form=output, stream="checkpoints", columns=("binding", "position", "signed_at", "keys"))
+    if not rows:
+        print_next("apply-ledger checkpoint publish")
+    return ExitCode.DONE
+
+
+def _describe_checkpoint(checkpoint: Checkpoint) -> dict[str, Any]:
+    return {
+        "binding": str(checkpoint.binding),
+        "position": checkpoint.position,
+        "head_hash": checkpoint.head_hash,
+        "signed_at": checkpoint.signed_at,
+        "keys": ", ".join(key.partition(":")[0] for key in checkpoint.signatures),
+    }
+
+
+@key_commands.command("new")
+def create_key(context: typer.Context, name: KeyName, output: OutputOption = OutputFormat.TABLE) -> int:
+    """Create a key pair.
+
+    Every private key signs each checkpoint. To rotate a key, create the new one, give it to the auditors, then retire
+    the old one.
+    """
+    folder = _get_key_folder(context)
+    _write_keys(folder, [folder.create(name)], output)
+    stderr.print(f"Give this public key to your auditors. Keep {folder.path / name}.key secret.")
+    return ExitCode.DONE
+
+
+@key_commands.command("list")
+def list_keys(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> int:
+    """List the active and retired keys."""
+    folder = _get_key_folder(context)
+    keys = folder.list_keys()
+    _write_keys(folder, keys, output)
+    if not keys:
+        stderr.print(f"There are no keys in {folder.path}.")
+        print_next("apply-ledger checkpoint key new NAME")
+    return ExitCode.DONE
+
+
+@key_commands.command("public")
+def print_public_keys(
+    context: typer.Context,
+    name: Annotated[
+        str | None, typer.Argument(metavar="NAME", help="The key's name. Default: all active keys.")
+    ] = None,
+) -> int:
+    """Print public keys for use with `verify --key`."""
+    folder = _get_key_folder(context)
+    active_keys = [key for key in folder.list_keys() if folder.is_active(key)]
+    keys = active_keys if name is None else [folder.get_key(name)]
+    for key in keys:
+        typer.echo(str(key))
+    if not keys:
+        print_next("apply-ledger checkpoint key new NAME")
+    return ExitCode.DONE
+
+
+@key_commands.command("retire")
+def retire_key(
+    context: typer.Context,
+    name: KeyName,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
+) -> int:
+    """Delete a private key permanently.
+
+    The public key is kept, so that existing checkpoints can still be verified.
+    """
+    folder = _get_key_folder(context)
+    key = folder.get_key(name)
+    if not yes and typer.prompt(f"Type {name} to delete its private key") != name:
+        stderr.print("Nothing was deleted.")
+        return ExitCode.ERROR
+    folder.retire(key)
+    stderr.print(f"Key {name} no longer signs checkpoints.")
+    return ExitCode.DONE
+
+
+def _get_key_folder(context: typer.Context) -> KeyFolder:
+    return KeyFolder(get_settings(context).checkpoint_keys)
+
+
+def _write_keys(folder: KeyFolder, keys: list[PublicKey], output: OutputFormat) -> None:
+    rows = [{"name": key.name, "signs": folder.is_active(key), "key": str(key)} for key in keys]
+    write_rows(rows, form=output, stream="keys", columns=("name", "signs", "key"))

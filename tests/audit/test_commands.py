@@ -1,0 +1,90 @@
+"""The audit commands, on a ledger that two syncs have written."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from tests.support.harness.cli import CommandLine
+
+
+def run_json(cli: CommandLine, *arguments: str, code: int = 0) -> Any:
+    result = cli.run(*arguments, "--output", "json")
+    assert result.returncode == code, result.stderr
+    return json.loads(result.stdout)
+
+
+def apply_source(cli: CommandLine, description: str, reason: str) -> None:
+    cli.source({"name": "red", "description": description})
+    cli.summary(cli.apply(cli.plan(), "--reason", reason), 0)
+
+
+@pytest.mark.rules("C40", "C47")
+def test_history_blame_and_replay_show_who_changed_what(cli: CommandLine) -> None:
+    apply_source(cli, "warm", "first import")
+    apply_source(cli, "hot", "summer")
+    branch, red = ("--branch", cli.branch), ("BuiltinTag", "name=red")
+
+    [blamed] = run_json(cli, "blame", *red, *branch)
+    [write] = [entry for entry in blamed["attributes"] if entry["name"] == "description"]
+    assert (write["value"], write["before"], write["reason"]) == ("hot", "warm", "summer")
+    assert "summer" in cli.run("blame", *red, *branch).stdout
+    assert '"warm" → "hot"' in cli.run("history", *red, *branch).stdout
+    assert cli.run("history", "BuiltinTag", "name=green", *branch).returncode == 1
+
+    before = str(write["position"] - 1)
+    [state] = run_json(cli, "replay", "--state", "--at", before, *branch)
+    assert state["fields"]["description"] == "warm"
+    [change] = run_json(cli, "replay", "--diff", before, "2999-01-01", *branch)
+    assert change["fields"] == {"description": {"before": "warm", "after": "hot"}}
+    assert "did you mean BuiltinTag?" in cli.run("replay", "--state", "--kind", "BuiltinTags", *branch).stderr
+    assert "as of event" in cli.run("replay", "--state", *branch).stderr
+
+    outcomes = run_json(cli, "replay", "--kind", "BuiltinTag", "--identity", "name=red", *branch)
+    assert [event["kind"] for event in outcomes] == ["operation.applied"] * 2
+    assert run_json(cli, "replay", "--run", write["run_id"], "--operation", write["operation_id"]) == outcomes[1:]
+    assert run_json(cli, "replay", "--after", str(2**70), *branch) == []
+    table = cli.run("replay", "--limit", "4", *branch)
+    assert "reason first import" in table.stdout
+    assert "Showing the first 4." in table.stderr
+
+
+@pytest.mark.rules("G8")
+def test_auditor_verifies_a_checkpoint_and_an_export(cli: CommandLine) -> None:
+    apply_source(cli, "warm", "summer")
+    branch = ("--branch", cli.branch)
+    assert "No checkpoint was checked" in cli.run("verify", *branch).stdout
+    assert "no signing key" in cli.run("checkpoint", "publish", *branch).stderr
+
+    [key] = run_json(cli, "checkpoint", "key", "new", "audit")
+    [published] = run_json(cli, "checkpoint", "publish", *branch)
+    [listed] = run_json(cli, "checkpoint", "list", *branch)
+    [report] = run_json(cli, "verify", "--checkpoint", published["file"], *branch)
+    assert report["is_intact"]
+    assert report["signed_position"] == listed["position"] == published["position"]
+
+    wrong_key = cli.run("verify", "--checkpoint", published["file"], "--key", f"audit:{'ab' * 32}", *branch)
+    assert (wrong_key.returncode, wrong_key.stdout) == (1, "")
+
+    assert cli.run("export", "evidence", *branch).returncode == 0
+    offline = {"APPLY_LEDGER_DATA_DIR": "nowhere", "APPLY_LEDGER_CHECKPOINT_KEYS": "nowhere"}
+    passed = cli.run("verify", "--export", "evidence", "--key", key["key"], **offline)
+    assert (passed.returncode, "A trusted checkpoint covers" in passed.stdout) == (0, True)
+
+    events = cli.folder / "evidence" / "events.ndjson"
+    events.write_text(events.read_text().replace("summer", "winter"))
+    failed = cli.run("verify", "--export", "evidence", "--key", key["key"], **offline)
+    assert (failed.returncode, "(chain): Its content does not match its hash." in failed.stdout) == (9, True)
+
+
+def test_keys_are_rotated(cli: CommandLine) -> None:
+    assert "There are no keys" in cli.run("checkpoint", "key", "list").stderr
+    [old], [new] = (run_json(cli, "checkpoint", "key", "new", name) for name in ("2025", "2026"))
+
+    assert cli.run("checkpoint", "key", "retire", "2025", "--yes").returncode == 0
+
+    assert run_json(cli, "checkpoint", "key", "list") == [old | {"signs": False}, new]
+    assert cli.run("checkpoint", "key", "public").stdout == f"{new['key']}\n"
+    assert cli.run("checkpoint", "key", "public", "2025").stdout == f"{old['key']}\n"

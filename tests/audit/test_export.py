@@ -1,0 +1,213 @@
+"""Exports: their verification, and the programs and queries that the documentation gives auditors."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+import shutil
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import duckdb
+import pyarrow.parquet as pq
+import pytest
+from cryptography.exceptions import InvalidSignature
+
+from ledger.audit.checkpoint import publish_checkpoint
+from ledger.audit.export import export_binding, verify_export
+from ledger.audit.keys import KeyFolder, PublicKey
+from ledger.audit.verify import Check
+from ledger.core.errors import ApplyLedgerError, ConflictError
+from ledger.store.ledger import Ledger
+from ledger.store.records import BindingRow
+from scripts.paths import ROOT
+from tests.support.ledgers.audit_scenario import CREATED, commit, create_audit_database, make_covered_plan, tag
+from tests.support.ledgers.recorded_runs import Recorder
+from tests.support.ledgers.tampering import edit
+from tests.support.servers.postgres import PostgresServer
+
+
+@pytest.fixture(scope="module")
+def signed(postgres: PostgresServer, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a folder with ``keys``, and an ``export`` of the scenario that they signed."""
+    folder = tmp_path_factory.mktemp("signed")
+    keys = KeyFolder(folder / "keys")
+    keys.create("audit")
+
+    async def sign_and_export(dsn: str) -> None:
+        async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
+            await publish_checkpoint(ledger, (await ledger.list_bindings())[0], keys, folder / "checkpoints")
+            await export_binding(ledger, (await ledger.list_bindings())[0], folder / "export")
+
+    for dsns in create_audit_database(postgres):
+        asyncio.run(sign_and_export(dsns["writer"]))
+    return folder
+
+
+@pytest.fixture
+def export(signed: Path, tmp_path: Path) -> Path:
+    return shutil.copytree(signed / "export", tmp_path / "export")
+
+
+@pytest.fixture
+def key(signed: Path) -> PublicKey:
+    return KeyFolder(signed / "keys").get_key("audit")
+
+
+def replace_in(path: Path, old: str, new: str) -> None:
+    text = path.read_text(encoding="utf-8")
+    assert old in text
+    path.write_text(text.replace(old, new, 1), encoding="utf-8")
+
+
+def edit_events(export: Path, change: Callable[[list[str]], list[str]]) -> None:
+    path = export / "events.ndjson"
+    path.write_text("".join(change(path.read_text(encoding="utf-8").splitlines(keepends=True))), encoding="utf-8")
+
+
+def truncate_consistently(export: Path) -> None:
+    edit_events(export, lambda lines: lines[:7])
+    last = json.loads((export / "events.ndjson").read_bytes().splitlines()[-1])
+    manifest = json.loads((export / "manifest.json").read_bytes())
+    (export / "manifest.json").write_text(json.dumps(manifest | {"head_position": 7, "head_hash": last["hash"]}))
+
+
+@pytest.mark.rules("G8")
+async def test_export_is_verified_against_its_checkpoint(export: Path, key: PublicKey, keys: KeyFolder) -> None:
+    report = await verify_export(export, keys=[key])
+    assert (report.problems, report.runs, report.signed_position) == ([], 4, report.head_position - 1)
+
+    without_key = await verify_export(export)
+    assert (without_key.is_intact, without_key.signed_position) == (True, None)
+
+    with_other_key = await verify_export(export, keys=keys.list_keys())
+    assert [problem.check for problem in with_other_key.problems] == [Check.CHECKPOINTS]
+
+
+@pytest.mark.rules("G1")
+def test_export_has_the_exact_bytes_of_each_plan(export: Path) -> None:
+    folder = export / "plans" / CREATED.run_id
+    assert (folder / "manifest.json").read_bytes() == CREATED.manifest
+    assert (folder / "operations.jsonl").read_bytes() == b"".join(CREATED.lines)
+
+
+FORGERIES: dict[str, tuple[Callable[[Path], object], Check]] = {
+    "edited event": (lambda export: replace_in(export / "events.ndjson", "ticket 7", "ticket 8"), Check.CHAIN),
+    "removed event": (lambda export: edit_events(export, lambda lines: lines[:3] + lines[4:]), Check.CHAIN),
+    "truncated log": (truncate_consistently, Check.CHECKPOINTS),
+    "repeated key": (lambda export: replace_in(export / "events.ndjson", '"kind":', '"kind":"x","kind":'), Check.CHAIN),
+    "wrong type": (lambda export: replace_in(export / "events.ndjson", '"ordinal":0', '"ordinal":[]'), Check.CHAIN),
+    "not an object": (lambda export: edit_events(export, lambda lines: [*lines, "[]\n"]), Check.CHAIN),
+    "no events": (lambda export: (export / "events.ndjson").unlink(), Check.CHAIN),
+    "edited plan": (lambda export: replace_in(export / "plans/run-update/operations.jsonl", "warm", "x"), Check.PLANS),
+    "removed plan": (lambda export: shutil.rmtree(export / "plans/run-update"), Check.PLANS),
+}
+
+
+@pytest.mark.rules("G8")
+@pytest.mark.parametrize("name", FORGERIES)
+async def test_forged_export_is_found(export: Path, key: PublicKey, name: str) -> None:
+    forge, check = FORGERIES[name]
+    forge(export)
+    assert check in {problem.check for problem in (await verify_export(export, keys=[key])).problems}
+
+
+async def test_incomplete_export_is_an_error(export: Path) -> None:
+    (export / "manifest.json").unlink()
+    with pytest.raises(ApplyLedgerError, match="not a complete export"):
+        await verify_export(export)
+
+
+async def test_export_never_overwrites_files(ledger: Ledger, row: BindingRow, export: Path) -> None:
+    with pytest.raises(ConflictError, match="not empty"):
+        await export_binding(ledger, row, export)
+
+
+@pytest.mark.rules("G8")
+async def test_tampered_ledger_can_be_exported_as_evidence(
+    copy: Ledger, copy_dsns: dict[str, str], tmp_path: Path
+) -> None:
+    await edit(copy_dsns, "update ledger.event set body = '{\"commit\": 1}' where position = 2")
+    await export_binding(copy, (await copy.list_bindings())[0], tmp_path)
+
+    assert json.loads((tmp_path / "events.ndjson").read_bytes().splitlines()[1])["body_text"] == '{"commit": 1}'
+    first, *_ = (await verify_export(tmp_path)).problems
+    assert (first.position, first.message) == (2, "Its content does not match its hash.")
+
+
+async def test_unusual_values_shared_plans_and_approvals_are_exported(recording: Recorder, tmp_path: Path) -> None:
+    text = "\u2028é\r\n\U0001f600\x85"
+    first, second = (make_covered_plan(name, "netbox", [tag("red", note=text, size=2**70)]) for name in ("a", "b"))
+    await recording.whole_run(first)
+    await commit(recording, second, actor="ada", reason="é\U0001f600")
+    await recording.requested(second)
+    await recording.refused(second)
+    [row] = await recording.ledger.list_bindings()
+    await export_binding(recording.ledger, row, tmp_path)
+
+    assert (await verify_export(tmp_path)).problems == []
+    [operation] = pq.read_table(tmp_path / "operations.parquet").to_pylist()
+    assert json.loads(operation["new_value"]) == {"name": "red", "note": text, "size": 2**70}
+    assert pq.read_table(tmp_path / "runs.parquet")["approval"].to_pylist() == [None, "waiting"]
+
+
+def read_code_block(page: str, title: str) -> str:
+    text = (ROOT / "docs" / page).read_text(encoding="utf-8")
+    [code] = re.findall(rf'```\w+ title="{title}"\n(.*?)```', text, re.DOTALL)
+    return str(code)
+
+
+@pytest.mark.parametrize(
+    ("title", "columns", "expected"),
+    [
+        (
+            "who-changed",
+            "actor, old, new",
+            [("ada", None, "a"), ("bob", "a", "warm"), ("bob", "a", "warm"), ("ada", "warm", "a")],
+        ),
+        ("failures-of-a-month", "error", [("ReadTimeout",), ("PeerNotFoundError",), ("ReadTimeout",)]),
+        ("written-by-a-source", "writes", [(1,)] * 3),
+        ("written-while-x-was-the-writer", "action", [("create",)] * 3 + [("update",)]),
+        ("never-attempted", "run_id, identity", [("run-doubt", '{"name":"blue"}')]),
+    ],
+)
+def test_documented_query_answers_its_question(
+    signed: Path, monkeypatch: pytest.MonkeyPatch, title: str, columns: str, expected: list[Any]
+) -> None:
+    query = read_code_block("how-to/audit.md", title).replace("2026-11-01", "2000-01-01").replace("2026-12", "2999-12")
+    monkeypatch.chdir(signed / "export")
+    assert duckdb.sql(query).project(columns).fetchall() == expected
+
+
+def run_documented_verifier(export: Path, key: PublicKey, monkeypatch: pytest.MonkeyPatch) -> None:
+    program = read_code_block("reference/chain.md", "check-log")
+    assert not re.search(r"(import|from) ledger", program)
+    arguments = ["check_log.py", str(export / "events.ndjson"), str(export / "checkpoint.json"), str(key)]
+    monkeypatch.setattr(sys, "argv", arguments)
+    exec(program, {})
+
+
+@pytest.mark.rules("G8")
+def test_documented_verifier_checks_chain_and_signature(
+    export: Path, key: PublicKey, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    events = len((export / "events.ndjson").read_bytes().splitlines())
+    run_documented_verifier(export, key, monkeypatch)
+    assert capsys.readouterr().out == f"{events} events verified; audit signed the first {events - 1}\n"
+
+    replace_in(export / "checkpoint.json", f'"position": {events - 1}', '"position": 1')
+    with pytest.raises(InvalidSignature):
+        run_documented_verifier(export, key, monkeypatch)
+
+
+@pytest.mark.rules("G8")
+@pytest.mark.parametrize("name", ["edited event", "removed event", "truncated log"])
+def test_documented_verifier_finds_forgery(
+    export: Path, key: PublicKey, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    FORGERIES[name][0](export)
+    with pytest.raises(SystemExit, match="event"):
+        run_documented_verifier(export, key, monkeypatch)
