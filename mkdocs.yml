@@ -100,5 +100,4 @@ nav:
       - development/live-infrahub.md
       - development/generated/rules.md
       - development/generated/field-failures.md
-      - development/generated/contract.md
       - development/generated/classification.md

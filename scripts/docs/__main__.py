@@ -7,10 +7,10 @@ import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from scripts.docs import classification, cli, contract, document_schema, errors, metrics, openapi, rules
+from scripts.docs import classification, cli, document_schema, errors, metrics, openapi, rules
 from scripts.paths import ROOT
 
-_MODULES = (classification, cli, contract, errors, metrics, openapi, rules)
+_MODULES = (classification, cli, errors, metrics, openapi, rules)
 
 GENERATORS: dict[Path, Callable[[], str]] = {
     **{module.PAGE: module.render for module in _MODULES},

@@ -1,4 +1,4 @@
-"""An in-memory Infrahub for demos, dry runs and tests.
+"""An in-memory Infrahub for demos and tests.
 
 The sandbox is generated from a schema document (the response of ``GET /api/schema``). It imitates Infrahub 1.11,
 including its error messages, codes and quirks. The contract tests compare it with a real server.
@@ -6,16 +6,16 @@ including its error messages, codes and quirks. The contract tests compare it wi
 Simulated:
 
 * ``/api/schema``, ``/api/config`` and ``/api/info``.
-* Create, Update, Upsert and Delete for each kind, and RelationshipAdd and RelationshipRemove.
+* Create, Update, Upsert and Delete for each kind.
 * List queries with ids, human-friendly ids, filters, pagination and counts.
 * Creating, deleting, merging and rebasing branches, including conflicts.
 * A token with all permissions, a token without a role, and anonymous reads.
 * Validation, normalization, defaults, uniqueness, cascading deletes and the IP prefix tree.
 * Races between writes, if a fault holds one ``amid-write``. Otherwise writes run one at a time.
 
-Not simulated: diffs, reads of past states, accounts and roles, resource pools, what profiles and templates supply,
-computed attributes other than those of prefixes, custom ordering, events, webhooks, tasks, schema loading and
-persistence.
+Not simulated: diffs, reads of past states, RelationshipAdd and RelationshipRemove, accounts and roles, resource pools,
+what profiles and templates supply, computed attributes other than those of prefixes, custom ordering, events, webhooks,
+tasks, schema loading and persistence.
 
 :class:`SandboxFaults` injects faults into selected requests, and :class:`Journal` records every mutation received. Both
 are also available over HTTP under ``/sandbox``.

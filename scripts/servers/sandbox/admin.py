@@ -28,7 +28,7 @@ class Authenticator:
         """Classify the request's credential. ``invalid`` is always rejected, and only ``writer`` may write."""
         header = request.headers.get("x-infrahub-key")
         if not header:
-            return "invalid" if request.headers.get("authorization") else "none"
+            return "none"
         # Header values are Latin-1 on the wire.
         sent = header.encode("latin-1", "replace")
         return next((role for token, role in self._credentials if hmac.compare_digest(sent, token)), "invalid")
@@ -49,7 +49,6 @@ class AdminRoutes:
         """Return the routes to mount."""
         return [
             Route("/sandbox/faults", self.handle_faults, methods=["GET", "POST", "DELETE"]),
-            Route("/sandbox/faults/{number:int}/release", self.handle_release, methods=["POST"]),
             Route("/sandbox/journal", self.handle_journal, methods=["GET", "DELETE"]),
         ]
 
@@ -66,16 +65,6 @@ class AdminRoutes:
                 return build_error_response(422, str(exc))
             return JSONResponse([self._faults.add(rule).as_json() for rule in rules])
         return JSONResponse([fault.as_json() for fault in self._faults.active()])
-
-    async def handle_release(self, request: Request) -> Response:
-        """Release the request that a rule is holding."""
-        if self._auth.identify(request) != "writer":
-            return build_error_response(401, "This route requires the sandbox's token.")
-        for fault in self._faults.active():
-            if fault.number == request.path_params["number"]:
-                fault.release()
-                return JSONResponse(fault.as_json())
-        return build_error_response(404, "No such fault rule is active.")
 
     async def handle_journal(self, request: Request) -> Response:
         """List the mutations after position ``?after=`` (GET), or clear the journal (DELETE)."""

@@ -6,7 +6,7 @@ import hashlib
 import json
 from collections.abc import Callable, Mapping
 from datetime import datetime
-from functools import cached_property
+from functools import lru_cache
 from typing import Any
 
 from starlette.applications import Starlette
@@ -20,6 +20,7 @@ from scripts.servers.sandbox.faults import SandboxFaults
 from scripts.servers.sandbox.graphql.execution import Engine
 from scripts.servers.sandbox.graphql_endpoint import GraphQLEndpoint
 from scripts.servers.sandbox.journal import Journal
+from scripts.servers.sandbox.model.model import SchemaModel
 from scripts.servers.sandbox.responses import TransportMiddleware
 from scripts.servers.sandbox.store.store import DEFAULT_BRANCH, SandboxStore, utc_now
 
@@ -38,7 +39,7 @@ class Sandbox:
         self.journal = Journal()
         self._auth = Authenticator(token, reader_token)
         self._version = version
-        endpoint = GraphQLEndpoint(Engine(store, version), self._auth, self.faults, self.journal)
+        endpoint = GraphQLEndpoint(Engine(store), self._auth, self.faults, self.journal)
         admin = AdminRoutes(self._auth, self.faults, self.journal)
         starlette = Starlette(
             routes=[
@@ -59,10 +60,10 @@ class Sandbox:
         await self._app(scope, receive, send)
 
     async def _get_schema(self, request: Request) -> Response:
-        return self._check_access(request) or JSONResponse({**self.store.model.document, "main": self._hashes["main"]})
+        return self._check_access(request) or Response(_render_schema(self.store.model), media_type="application/json")
 
     async def _get_summary(self, request: Request) -> Response:
-        return self._check_access(request) or JSONResponse(self._hashes)
+        return self._check_access(request) or JSONResponse(_summarize(self.store.model))
 
     def _check_access(self, request: Request) -> Response | None:
         """Return an error response if the token or branch is invalid, otherwise None."""
@@ -70,13 +71,6 @@ class Sandbox:
             return build_error_response(401, "Invalid token")
         branch = request.query_params.get("branch", DEFAULT_BRANCH)
         return None if branch in self.store.branches else build_error_response(400, f"Branch: {branch} not found.")
-
-    @cached_property
-    def _hashes(self) -> Mapping[str, Any]:
-        """Content hashes of the schema and of each kind, as in ``/api/schema/summary``."""
-        document = self.store.model.document
-        by_kind = {part: {raw["kind"]: _hash(raw) for raw in document[part]} for part in ("nodes", "generics")}
-        return {"main": _hash(by_kind), **by_kind}
 
     async def _get_config(self, _request: Request) -> Response:
         return JSONResponse({"main": {"docs_index_path": None}, "logging": {}, "analytics": {"enable": False}})
@@ -101,6 +95,18 @@ def create_app(
     """
     store = SandboxStore(schema_document, seed=seed, clock=clock)
     return Sandbox(store, token=token, reader_token=reader_token, version=version)
+
+
+@lru_cache(maxsize=32)
+def _summarize(model: SchemaModel) -> Mapping[str, Any]:
+    """Return the hashes of the schema and of each kind, as in ``/api/schema/summary``."""
+    by_kind = {part: {raw["kind"]: _hash(raw) for raw in model.document[part]} for part in ("nodes", "generics")}
+    return {"main": _hash(by_kind), **by_kind}
+
+
+@lru_cache(maxsize=32)
+def _render_schema(model: SchemaModel) -> bytes:
+    return json.dumps({**model.document, "main": _summarize(model)["main"]}).encode()
 
 
 def _hash(content: Any) -> str:

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
-import re
 from collections.abc import Sequence
 from dataclasses import replace
-from datetime import UTC, datetime, time, timedelta
 from typing import Any, Literal
 
 from graphql import GraphQLSyntaxError
@@ -20,7 +18,7 @@ from scripts.servers.sandbox.graphql.documents import InvalidRequestError
 from scripts.servers.sandbox.graphql.execution import Engine, GraphQLResult, MutationField, PreparedRequest
 from scripts.servers.sandbox.graphql.permissions import list_viewed_kinds
 from scripts.servers.sandbox.journal import SENDER_HEADER, Journal, JournalEntry
-from scripts.servers.sandbox.model.errors import UNDEFINED, PlainServerError
+from scripts.servers.sandbox.model.errors import PlainServerError
 from scripts.servers.sandbox.model.overlap import ReadSnapshot
 from scripts.servers.sandbox.model.records import Node
 from scripts.servers.sandbox.responses import (
@@ -30,59 +28,10 @@ from scripts.servers.sandbox.responses import (
     build_fault_response,
     build_forbidden,
     build_json_response,
-    build_plain_error,
     build_unauthorized,
     fake_success,
 )
-from scripts.servers.sandbox.store.store import DEFAULT_BRANCH, GLOBAL_BRANCH
-
-_DURATIONS = {
-    "seconds": re.compile(r"(\d+)(s|sec|second|seconds)"),
-    "minutes": re.compile(r"(\d+)(m|min|minute|minutes)"),
-    "hours": re.compile(r"(\d+)(h|hour|hours)"),
-}
-"""Infrahub accepts these anywhere in the text."""
-
-
-class InvalidTimestampError(Exception):
-    """The ``at`` parameter is invalid or predates the default branch. ``status`` is the HTTP status."""
-
-    def __init__(self, message: str, status: int) -> None:
-        super().__init__(message)
-        self.status = status
-
-
-def validate_timestamp(text: str, *, earliest: str | None, now: datetime) -> None:
-    """Validate the ``at`` parameter as Infrahub does.
-
-    Args:
-        text: A timestamp, or a duration before ``now``.
-        earliest: The creation time of the default branch, or None for no lower limit.
-        now: The current time.
-
-    Raises:
-        InvalidTimestampError: The value is malformed or too early.
-    """
-    timestamp = _parse_timestamp(text, now)
-    if timestamp is None:
-        raise InvalidTimestampError(f"Invalid time format for {text}", 400)
-    if earliest is not None and timestamp < datetime.fromisoformat(earliest):
-        formatted = timestamp.astimezone(UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")
-        raise InvalidTimestampError(
-            f"Requested time '{formatted}' is before branch 'main' was created at '{earliest}'.", 422
-        )
-
-
-def _parse_timestamp(text: str, now: datetime) -> datetime | None:
-    try:
-        timestamp = datetime.fromisoformat(text)
-    except ValueError:
-        duration = {name: float(match[1]) for name, pattern in _DURATIONS.items() if (match := pattern.search(text))}
-        return now - timedelta(**duration) if duration else None
-    if "T" not in text and " " not in text:
-        timestamp = datetime.combine(timestamp, time(12))  # A date without a time means noon.
-    return timestamp if timestamp.tzinfo is not None else timestamp.replace(tzinfo=UTC)
-
+from scripts.servers.sandbox.store.store import DEFAULT_BRANCH
 
 _PERMISSIONS = {"Create": ("create",), "Upsert": ("create", "update"), "Update": ("update",), "Delete": ("delete",)}
 """The permissions that each mutation needs."""
@@ -116,15 +65,13 @@ class GraphQLEndpoint:
         name = request.path_params.get("branch", DEFAULT_BRANCH)
         branch = self._engine.store.branches.get(name)
         if branch is None:
-            return build_crash_response() if name == GLOBAL_BRANCH else build_branch_not_found(name)
+            return build_branch_not_found(name)
         raw = await request.body()
-        body = _parse_body(raw)
-        if isinstance(body, HttpResponse):
-            return body
+        body = json.loads(raw)
         variables = body.get("variables") or {}
         sender = request.headers.get(SENDER_HEADER)
         try:
-            prepared = self._engine.prepare(branch, body["query"], variables, body.get("operationName"))
+            prepared = self._engine.prepare(branch, body["query"], variables)
         except GraphQLSyntaxError:
             return build_crash_response()
         except InvalidRequestError as exc:
@@ -133,32 +80,13 @@ class GraphQLEndpoint:
                 credential, name, [mutation_name for _, mutation_name in exc.mutations]
             ) or build_json_response(exc.result)
         mutations = [mutation.name for mutation in prepared.mutations]
-        if rejection := self._check_timestamp(request, is_read=not mutations):
-            return rejection
-        prepared = replace(prepared, may_write=credential == "writer")
-        if (
-            credential == "reader"
-            and not mutations
-            and (viewed := list_viewed_kinds(prepared.plan, self._engine.store.model))
-        ):
+        if credential == "reader" and not mutations:
+            viewed = list_viewed_kinds(prepared.plan, self._engine.store.model)
             scope = "default" if name == DEFAULT_BRANCH else "other"
-            return _deny([self._engine.format_permission(kind, "view", on=scope) for kind in viewed])
+            if viewed:
+                return _deny([self._engine.format_permission(kind, "view", on=scope) for kind in viewed])
         response = self._check_write_access(credential, name, mutations) or await self._serve(prepared, body, sender)
         return replace(response, drop_next=True) if mutations and len(raw) > _MAX_WRITE_BYTES else response
-
-    def _check_timestamp(self, request: Request, *, is_read: bool) -> HttpResponse | None:
-        """Return an error response if ``at`` is invalid. Only reads have a lower limit."""
-        store = self._engine.store
-        earliest = store.default_branch.info.branched_from if is_read else None
-        requested = request.query_params.get("at")
-        try:
-            if requested is not None:
-                validate_timestamp(requested, earliest=earliest, now=datetime.fromisoformat(store.now()))
-        except InvalidTimestampError as exc:
-            extensions = {"code": UNDEFINED, "http_status": exc.status, "data": {}}
-            error = {"message": str(exc), "extensions": extensions}
-            return build_json_response({"data": None, "errors": [error]}, exc.status)
-        return None
 
     def _check_write_access(self, credential: Credential, branch: str, mutations: Sequence[str]) -> HttpResponse | None:
         """Return an error response if the credential may not write. It takes precedence over validation errors."""
@@ -176,7 +104,7 @@ class GraphQLEndpoint:
         return _deny(needed)
 
     def _list_permissions(self, mutation: str) -> list[str]:
-        """Return the permissions needed to mutate a kind. Other mutations are checked by their resolvers."""
+        """Return the permissions needed to mutate a kind. Branch mutations need none."""
         kind, action = self._engine.split_mutation_name(mutation)
         if kind is None or action is None:
             return []
@@ -287,16 +215,3 @@ def _describe_request(prepared: PreparedRequest, body: dict[str, Any]) -> Reques
     names = [root.selected.name for root in prepared.plan.roots]
     roots = tuple((m.name, m.kind, m.action) for m in prepared.mutations) or tuple((n, n, None) for n in names)
     return RequestSummary(operation, prepared.branch.info.name, roots, lambda: json.dumps(body, ensure_ascii=False))
-
-
-def _parse_body(raw: bytes) -> dict[str, Any] | HttpResponse:
-    """Return the parsed request body, or an error response if it is invalid."""
-    try:
-        body = json.loads(raw)
-    except ValueError:
-        return build_plain_error("Request body is not a valid JSON")
-    if isinstance(body, list):
-        return build_plain_error("This server does not support batching")
-    if not isinstance(body, dict) or not isinstance(body.get("query"), str):
-        return build_crash_response()
-    return body if isinstance(body.get("variables"), dict | None) else build_crash_response()

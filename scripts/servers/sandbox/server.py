@@ -98,8 +98,5 @@ class _ForegroundServer(SandboxServer):
 def _build_document_error(path: Path, reason: str) -> ConfigurationError:
     return ConfigurationError(
         f"Could not load the schema document {path}: {reason}.",
-        checked=f"the schema document {path}",
-        expected="a JSON object",
-        found=reason,
         next_action="pass a file that contains the response of Infrahub's GET /api/schema",
     )

@@ -1,4 +1,4 @@
-"""Contract cases, which run unchanged against the sandbox and a real Infrahub.
+"""The contract cases: what a real Infrahub does, in short sequences of requests.
 
-A case's function name is its key in the recording. "[haz]" marks behavior that is hazardous for a client.
+The docstring of a case states the behavior. ``[haz]`` marks one that could damage data if the client ignored it.
 """

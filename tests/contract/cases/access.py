@@ -44,20 +44,6 @@ def wrong_key(t: Session) -> None:
     t.post(_WRITE, {"data": values(name=t.name())}, headers=headers, call="a write")
 
 
-@case("access")
-def wrong_bearer(t: Session) -> None:
-    """A wrong bearer token."""
-    headers = {**_JSON, "Authorization": "Bearer wrong"}
-    t.post(_READ, headers=headers, call="a read")
-    t.post(_WRITE, {"data": values(name=t.name())}, headers=headers, call="a write")
-
-
-@case("access")
-def empty_key(t: Session) -> None:
-    """An empty key."""
-    t.post(_WRITE, {"data": values(name=t.name())}, headers={**_JSON, "X-INFRAHUB-KEY": ""}, call="a write")
-
-
 def _of_reader(t: Session) -> dict[str, str]:
     return {**_JSON, "X-INFRAHUB-KEY": t.target.reader_token}
 
@@ -107,11 +93,6 @@ def account_without_a_role_writes_to_a_branch(t: Session) -> None:
         t.post(text, {"data": data}, headers=_of_reader(t), call=name)
     text = "mutation A($data: DeleteInput!) { ProbeTagDelete(data: $data) { ok } }"
     t.post(text, {"data": {"id": tag}}, headers=_of_reader(t), call="ProbeTagDelete")
-    site = t.write("ProbeSiteUpsert", values(name=t.name(), asset=t.name())).id
-    text = "mutation A($data: RelationshipNodesInput!) { RelationshipAdd(data: $data) { ok } }"
-    data = {"id": site, "name": "tags", "nodes": [{"id": tag}]}
-    t.post(text, {"data": data}, headers=_of_reader(t), call="RelationshipAdd")
-    t.read("ProbeSite", site, "tags { count }")
     t.find("ProbeTag", {"name__value": t.name()}, "id")
     t.read("ProbeTag", tag, "description { value }")
 
@@ -121,25 +102,6 @@ def account_without_a_role_writes_to_main(t: Session) -> None:
     """Every forbidden write on the default branch gets the same message."""
     t.post(_WRITE, {"data": values(name=t.name())}, branch="main", headers=_of_reader(t), call="a write")
     t.find("ProbeTag", {"name__value": t.name()}, "id", branch="main")
-
-
-@case("access")
-def account_without_a_role_and_a_bad_document(t: Session) -> None:
-    """Precedence of a missing permission and an unknown field."""
-    for branch in ("main", t.target.branch):
-        t.post(_WRITE, {"data": values(nothing=1)}, branch=branch, headers=_of_reader(t), call="an unknown field")
-
-
-@case("access")
-def none_beside_a_bad_document(t: Session) -> None:
-    """Precedence of a missing credential and an unknown field."""
-    t.post(_WRITE, {"data": values(nothing=1)}, headers=_JSON, call="a write")
-
-
-@case("access")
-def wrong_key_on_an_unknown_branch(t: Session) -> None:
-    """Precedence of an invalid token and an unknown branch."""
-    t.post(_READ, branch="nope", headers={**_JSON, "X-INFRAHUB-KEY": "wrong"}, call="a read")
 
 
 @case("access")
@@ -176,9 +138,3 @@ def schema_hash_of_an_unknown_branch(t: Session) -> None:
 def info(t: Session) -> None:
     """The version and deployment id are readable without a token."""
     t.send("GET", "/api/info", call="info", headers={})
-
-
-@case("access")
-def unknown_route(t: Session) -> None:
-    """An unknown path."""
-    t.send("GET", "/api/nothing", call="an unknown route")

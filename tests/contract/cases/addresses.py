@@ -162,19 +162,6 @@ def _left_out(t: Session, kind: str, field: str, text: str) -> None:
 _register_both("without-its-value", "The address itself left out, null, or none.", _left_out, 8)
 
 
-def _by_hfid(t: Session, kind: str, field: str, text: str) -> None:
-    _namespace(t)
-    created = t.write(f"{kind}Upsert", {**values(**{field: text}), "ip_namespace": {"hfid": [t.name("space")]}}).id
-    t.write(f"{kind}Update", {"hfid": [text, t.name("space")], **values(description="x")})
-    t.write(f"{kind}Delete", {"hfid": [text, t.name("space")]})
-    t.read(kind, created, f"{_PLACE} description {{ value }}")
-    t.write(f"{kind}Delete", {"id": created})
-    t.write(f"{kind}Delete", {"id": created})
-
-
-_register_both("by-human-friendly-id", "Updated and deleted by human-friendly id, and deleted twice.", _by_hfid, 9)
-
-
 def _under_own_id(t: Session, kind: str, field: str, text: str) -> None:
     own, space = t.new_id(), _namespace(t)
     data = {"id": own, **values(**{field: text}), "ip_namespace": peer(space)}

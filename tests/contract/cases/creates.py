@@ -166,29 +166,9 @@ def by_id(t: Session) -> None:
 
 
 @case("update")
-def by_hfid(t: Session) -> None:
-    """Update by human-friendly id."""
-    tag = create_tag(t)
-    t.write("ProbeTagUpdate", {"hfid": [t.name("tag")], **values(description="x")})
-    t.read("ProbeTag", tag, "description { value }")
-
-
-@case("update")
-def of_nothing(t: Session) -> None:
-    """Update without id and hfid."""
-    t.write("ProbeTagUpdate", values(name=t.name()))
-
-
-@case("update")
 def id_missing(t: Session) -> None:
     """Update by an unknown id."""
     t.write("ProbeTagUpdate", {"id": t.new_id("gone"), **values(description="x")})
-
-
-@case("update")
-def hfid_missing(t: Session) -> None:
-    """Update by an unknown human-friendly id."""
-    t.write("ProbeTagUpdate", {"hfid": [t.name("gone")], **values(description="x")})
 
 
 @case("update")

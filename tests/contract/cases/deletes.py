@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tests.contract.harness.case import case
-from tests.contract.harness.objects import create_device, create_port, create_site, create_tag, create_vlan
+from tests.contract.harness.objects import create_device, create_port, create_site, create_tag
 from tests.contract.harness.session import Session, peer, peers, values
 
 
@@ -29,20 +29,6 @@ def twice(t: Session) -> None:
     tag = create_tag(t)
     t.write("ProbeTagDelete", {"id": tag})
     t.write("ProbeTagDelete", {"id": tag})
-
-
-@case("delete")
-def hfid(t: Session) -> None:
-    """Delete by human-friendly id."""
-    tag = create_tag(t)
-    t.write("ProbeTagDelete", {"hfid": [t.name("tag")]})
-    t.read("ProbeTag", tag, "id")
-
-
-@case("delete")
-def neither_id_nor_hfid(t: Session) -> None:
-    """Delete without an id or hfid."""
-    t.write("ProbeTagDelete", {})
 
 
 @case("delete")
@@ -93,14 +79,6 @@ def one_of_many_peers(t: Session) -> None:
 def id_of_an_object_of_another_kind(t: Session) -> None:
     """Delete by the id of another kind."""
     t.write("ProbeSiteDelete", {"id": create_tag(t)})
-
-
-@case("delete")
-def number_in_the_key(t: Session) -> None:
-    """Delete by a human-friendly id with a number in it."""
-    vlan = create_vlan(t)
-    t.write("ProbeVlanDelete", {"hfid": [t.name("site"), "7"]})
-    t.read("ProbeVlan", vlan, "id")
 
 
 @case("delete")

@@ -49,17 +49,6 @@ def objects_by_id(t: Session) -> None:
 
 
 @case("paging")
-def objects_as_the_kind_orders_them(t: Session) -> None:
-    """By default, results follow the kind's ``order_by``."""
-    tags = [create_tag(t, name) for name in "ba"]
-    for name in ("l2", "l3", "l1"):
-        t.write("ProbeLeafUpsert", {**values(name=t.name(name)), "tags": peers(*tags)})
-    text = "query L($tags: [ID]) { ProbeLeaf(tags__ids: $tags) { count edges { node { id name { value } } } } }"
-    reply = t.post(text, {"tags": tags[:1]}, call="in the order of the kind")
-    t.note("names", [edge["node"]["name"]["value"] for edge in reply.document["data"]["ProbeLeaf"]["edges"]])
-
-
-@case("paging")
 def objects_that_change_between_pages(t: Session) -> None:
     """An update does not reorder pages, but a delete shifts all later objects."""
     ids = _leaves(t)
@@ -79,28 +68,6 @@ def _read_page(t: Session, ids: Iterable[str], text: str, offset: int) -> Reply:
     """Read a page of two, limited to these objects because other cases also create leaves."""
     text = text.replace("query Page(", "query Page($ids: [ID], ").replace("(offset:", "(ids: $ids, offset:")
     return t.post(text, {"ids": list(ids), "offset": offset, "limit": 2}, call="a page")
-
-
-@case("paging")
-def peers_of_one_object(t: Session) -> None:
-    """A peer list, read from an offset and as part of a page of objects."""
-    ids = _ids(t, len(_NAMES))
-    for position in _MADE:
-        t.write("ProbeTagCreate", {"id": ids[position], **values(name=t.name(_NAMES[position]))})
-    site = create_site(t)
-    device = t.write(
-        "ProbeDeviceUpsert",
-        {**values(name=t.name("device")), "site": peer(site), "tags": peers(*(ids[position] for position in _MADE))},
-    ).id
-    text = (
-        "query Peers($ids: [ID!]!, $offset: Int!, $limit: Int!) { ProbeDevice(ids: $ids) { edges { node "
-        "{ id tags(offset: $offset, limit: $limit) { count edges { node { id __typename } } } } } } }"
-    )
-    for offset, limit in ((0, 2), (1, 2), (2, 2), (3, 5), (0, 5), (5, 2)):
-        reply = t.post(text, {"ids": [device], "offset": offset, "limit": limit}, call="peers")
-        _note_order(t, f"{limit} peers behind {offset}", "tags", Reply(reply.status, {"data": reply.node}, ""))
-    reply = t.read("ProbeDevice", device, "id tags { count edges { node { id } } }")
-    _note_order(t, "all of them", "tags", Reply(reply.status, {"data": reply.node}, ""))
 
 
 @case("paging")

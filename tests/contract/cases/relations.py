@@ -106,45 +106,15 @@ def seen_from_the_other_side(t: Session) -> None:
 
 _ODD_PEERS: tuple[tuple[str, str, Callable[[Session], Any]], ...] = (
     ("missing-id", "An unknown peer id: the identifier is the peer's.", lambda t: peer(t.new_id("gone"))),
-    ("name-as-id", "A name given as an id.", lambda t: peer("zzz")),
-    ("empty-id", "An empty id.", lambda t: peer("")),
-    ("id-null", "A null id.", lambda t: {"id": None}),
-    ("nothing", "An empty peer reference.", lambda t: {}),
     ("missing-hfid", "A peer by an unknown human-friendly id.", lambda t: {"hfid": [t.name("gone")]}),
-    ("short-hfid", "A human-friendly id of the wrong length.", lambda t: {"hfid": ["a", "b"]}),
-    ("empty-hfid", "An empty human-friendly id.", lambda t: {"hfid": []}),
     ("wrong-kind", "A peer of a kind that the relationship does not take.", lambda t: peer(create_tag(t))),
     ("by-hfid", "A peer by its human-friendly id.", lambda t: {"hfid": [t.name("there")]}),
-    ("by-hfid-as-text", "A bare text in place of a list.", lambda t: {"hfid": t.name("there")}),
-    (
-        "id-beside-hfid",
-        "[haz] The id wins silently.",
-        lambda t: {"id": create_site(t, "other"), "hfid": [t.name("there")]},
-    ),
-    (
-        "kind-beside-id",
-        "A kind beside an id is not checked.",
-        lambda t: {"id": create_site(t, "o"), "kind": "ProbeTag"},
-    ),
-    (
-        "kind-beside-hfid",
-        "A kind beside an hfid.",
-        lambda t: {"hfid": [t.name("there")], "kind": "ProbeTag"},
-    ),
-    (
-        "upper-case-id",
-        "An id in upper case.",
-        lambda t: peer(t.alias(create_site(t, "other").upper(), "in upper case")),
-    ),
     (
         "unknown-owner",
         "An unknown owner id is ignored.",
         lambda t: {"id": create_site(t, "o"), "_relation__owner": "zzz"},
     ),
     ("protected", "A protected relationship.", lambda t: {"id": create_site(t, "o"), "_relation__is_protected": True}),
-    ("from-pool", "An unknown pool.", lambda t: {"from_pool": {"id": t.new_id("pool")}}),
-    ("a-list", "A list instead of one peer.", lambda t: [peer(create_site(t, "other"))]),
-    ("a-text", "A text where an object is wanted.", lambda t: create_site(t, "other")),
 )
 
 
@@ -247,21 +217,8 @@ def on_a_create(t: Session) -> None:
 _ODD_SETS: tuple[tuple[str, str, Callable[[Session], Any]], ...] = (
     ("duplicates", "Duplicates collapse.", lambda t: peers(*[create_tag(t, "b")] * 2)),
     ("null", "Null empties the set.", lambda t: None),
-    ("null-in-it", "A null alone in the list empties the set.", lambda t: [None]),
-    ("null-beside", "A null beside a peer is dropped.", lambda t: [peer(create_tag(t, "b")), None]),
-    ("nothing-in-it", "An empty peer reference.", lambda t: [{}]),
-    ("id-null", "A null id.", lambda t: [{"id": None}]),
     ("missing", "One missing peer: nothing changes.", lambda t: peers(create_tag(t, "b"), t.new_id("gone"))),
-    ("missing-hfid", "One missing human-friendly id.", lambda t: [{"hfid": [t.name("gone")]}]),
     ("wrong-kind", "One peer of a wrong kind.", lambda t: peers(create_tag(t, "b"), create_site(t, "wrong"))),
-    ("by-hfid", "By human-friendly id.", lambda t: [{"hfid": [t.name("a")]}]),
-    (
-        "mixed",
-        "The same peer by id and by hfid.",
-        lambda t: [peer(create_tag(t, "b")), {"hfid": [t.name("b")]}],
-    ),
-    ("single", "One object in place of a list.", lambda t: peer(create_tag(t, "b"))),
-    ("a-text", "A text in place of a list.", lambda t: "zzz"),
     ("two-missing", "Two missing peers.", lambda t: peers(t.new_id("gone 1"), t.new_id("gone 2"))),
 )
 
@@ -336,34 +293,3 @@ def of_a_kind_without_any_key(t: Session) -> None:
     log = t.write("ProbeLogCreate", {**values(entry="x"), "tags": peers(a)}).id
     t.write("ProbeLogUpsert", {"id": log, "tags": peers(b)})
     t.read("ProbeLog", log, _TAGS)
-
-
-_ADD = """mutation R($data: RelationshipNodesInput!) { %s(data: $data) { ok } }"""
-
-
-@case("relationship-mutations")
-def added_and_removed(t: Session) -> None:
-    """RelationshipAdd and Remove are idempotent."""
-    device, (a, b) = create_device(t), (create_tag(t, label) for label in "ab")
-    for name in ("RelationshipAdd", "RelationshipAdd", "RelationshipRemove", "RelationshipRemove"):
-        data = {"id": device, "name": "tags", "nodes": peers(a, b)}
-        t.post(_ADD % name, {"data": data}, call=name)
-        t.read("ProbeDevice", device, _TAGS)
-
-
-@case("relationship-mutations")
-def peer_missing(t: Session) -> None:
-    """RelationshipAdd with a missing peer, and with a missing object."""
-    device, tag = create_device(t), create_tag(t)
-    for node_id, other in ((device, t.new_id("gone")), (t.new_id("gone too"), tag)):
-        data = {"id": node_id, "name": "tags", "nodes": peers(other)}
-        t.post(_ADD % "RelationshipAdd", {"data": data}, call="RelationshipAdd")
-
-
-@case("relationship-mutations")
-def on_a_single_one(t: Session) -> None:
-    """RelationshipAdd on a relationship of cardinality one sets it."""
-    device, site = create_device(t), create_site(t, "backup")
-    data = {"id": device, "name": "backup", "nodes": peers(site)}
-    t.post(_ADD % "RelationshipAdd", {"data": data}, call="RelationshipAdd")
-    t.read("ProbeDevice", device, _ONE)

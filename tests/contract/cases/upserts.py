@@ -211,47 +211,6 @@ def optional_unique_null_twice(t: Session) -> None:
 
 
 @case("upsert")
-def hfid_of_the_right_length_unknown(t: Session) -> None:
-    """An hfid without a match is dropped and a create is tried."""
-    created = t.write("ProbeTagUpsert", {"hfid": [t.name("nope")], **values(name=t.name("other"))})
-    t.read("ProbeTag", created.id, "name { value }")
-
-
-for _label, _hfid in (("none", []), ("two", ["a", "b"]), ("null", None)):
-    _shows = "An hfid with the wrong number of components."
-    register(Case("upsert", f"hfid-of-{_label}", _shows, _sent_beside_a_name(hfid=_hfid)))
-
-
-@case("upsert")
-def hfid_for_a_kind_without_one(t: Session) -> None:
-    """An hfid for a kind that has none."""
-    t.write("ProbeLogUpsert", {"hfid": ["a"], **values(entry=t.name())})
-
-
-@case("upsert")
-def hfid_known(t: Session) -> None:
-    """By hfid: an update."""
-    tag = t.write("ProbeTagUpsert", values(name=t.name())).id
-    t.write("ProbeTagUpsert", {"hfid": [t.name()], **values(description="x")})
-    t.read("ProbeTag", tag, "description { value }")
-
-
-@case("upsert")
-def hfid_beside_an_id(t: Session) -> None:
-    """An hfid beside an id is ignored."""
-    tag = t.write("ProbeTagUpsert", values(name=t.name())).id
-    t.write("ProbeTagUpsert", {"id": tag, "hfid": ["a", "b", "c"], **values(description="x")})
-
-
-@case("upsert")
-def hfid_and_name_disagree(t: Session) -> None:
-    """hfid of one object, name of another, both exist: refused."""
-    t.write("ProbeTagUpsert", values(name=t.name("a")))
-    t.write("ProbeTagUpsert", values(name=t.name("b")))
-    t.write("ProbeTagUpsert", {"hfid": [t.name("a")], **values(name=t.name("b"))})
-
-
-@case("upsert")
 def answer_of_an_update_shows_only_the_peers_that_were_sent(t: Session) -> None:
     """The response to an update omits timestamps, and peers that were not sent."""
     device = create_device(t)

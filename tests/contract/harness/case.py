@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
 
@@ -46,11 +46,3 @@ def case(group: str) -> Callable[[Scenario], Scenario]:
         return function
 
     return decorate
-
-
-def groups() -> Iterator[tuple[str, list[Case]]]:
-    """Yield the cases by group, in registration order."""
-    by_group: dict[str, list[Case]] = {}
-    for item in _CASES.values():
-        by_group.setdefault(item.group, []).append(item)
-    yield from by_group.items()

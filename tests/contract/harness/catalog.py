@@ -2,42 +2,13 @@
 
 from __future__ import annotations
 
-from tests.contract.cases import (
-    access,
-    addresses,
-    attribute_values,
-    branches,
-    creates,
-    deletes,
-    documents,
-    generics,
-    kinds,
-    large,
-    merges,
-    nulls,
-    paging,
-    relations,
-    upserts,
-)
-from tests.contract.harness.case import CASES, Case, groups
+import importlib
+import pkgutil
 
-__all__ = ["CASES", "Case", "groups"]
+from tests.contract import cases
+from tests.contract.harness.case import CASES
 
-MODULES = (
-    *(
-        upserts,
-        creates,
-        nulls,
-        relations,
-        generics,
-        attribute_values,
-        large,
-        documents,
-        paging,
-        branches,
-        merges,
-        access,
-    ),
-    *(deletes, kinds, addresses),
-)
-"""The modules that register cases when they are imported."""
+__all__ = ["CASES"]
+
+for module in pkgutil.iter_modules(cases.__path__):
+    importlib.import_module(f"{cases.__name__}.{module.name}")

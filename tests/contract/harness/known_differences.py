@@ -21,7 +21,6 @@ class KnownDifference:
 _NO_METADATA = "The sandbox does not store owners, sources or protection flags. Lineage is tested on a real server."
 _NO_COMPUTATION = "Computed attributes stay null in the sandbox. Plans never write them."
 _LIST_NULL = "Infrahub's null filter misses a list that was set to null. apply-ledger does not filter on lists."
-_LABEL_KEPT = "Infrahub keeps the old display label when its value is cleared. apply-ledger does not read that label."
 
 KNOWN_DIFFERENCES: tuple[KnownDifference, ...] = (
     KnownDifference(
@@ -34,7 +33,6 @@ KNOWN_DIFFERENCES: tuple[KnownDifference, ...] = (
     KnownDifference(
         "document/computed-value-in-the-answer", "/2/answer/data/ProbeDevice/edges/0/node/title", _NO_COMPUTATION
     ),
-    KnownDifference("kind/DcimCable", "/12/answer/data/DcimCable/edges/0/node/display_label", _LABEL_KEPT),
     KnownDifference("null/entries-with-default", "/3/answer/data/ProbeDefault", _LIST_NULL),
     KnownDifference("null/entries-without-default", "/3/answer/data/ProbeValue", _LIST_NULL),
 )

@@ -21,6 +21,7 @@ from tests.contract.harness.case import Case
 from tests.contract.harness.catalog import CASES
 from tests.contract.harness.schema import SERVED_FILE, ensure_probe_kinds, fetch_probe_kinds
 from tests.contract.harness.session import Target, run_scenario
+from tests.e2e.live.infrahub import TLS_CONTEXT
 
 RECORDING_FILE = ROOT / "tests/contract/recorded/answers.json"
 
@@ -48,7 +49,9 @@ def open_target(url: str, token: str, *, reader: tuple[str, str] | None = None) 
     branch = f"{run}-contract"
     with ExitStack() as stack:
         http = stack.enter_context(
-            httpx.Client(base_url=url, headers={"X-INFRAHUB-KEY": token}, trust_env=False, timeout=120)
+            httpx.Client(
+                base_url=url, headers={"X-INFRAHUB-KEY": token}, trust_env=False, timeout=120, verify=TLS_CONTEXT
+            )
         )
         reader_token, old_token = reader or stack.enter_context(_new_reader(http, f"{run}-reader"))
         target = Target(url, token, reader_token, old_token, branch, run)

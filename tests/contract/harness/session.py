@@ -17,6 +17,7 @@ import httpx
 
 from tests.contract.harness.cleanup import CreatedResources
 from tests.contract.harness.normalization import Placeholders, normalize_transcript
+from tests.e2e.live.infrahub import TLS_CONTEXT
 
 _SECONDS = 300.0
 _HEADERS = ("retry-after", "x-infrahub-admission")
@@ -94,7 +95,7 @@ class Session:
         self._http = self._client()
 
     def _client(self) -> httpx.Client:
-        return httpx.Client(base_url=self.target.url, trust_env=False, timeout=_SECONDS)
+        return httpx.Client(base_url=self.target.url, trust_env=False, timeout=_SECONDS, verify=TLS_CONTEXT)
 
     def close(self) -> None:
         """Close the connections."""

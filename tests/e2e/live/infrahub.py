@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import ssl
 import time
 import uuid
 from dataclasses import dataclass
@@ -12,6 +13,9 @@ import httpx
 
 ADDRESS, TOKEN, HOME = (f"APPLY_LEDGER_TEST_INFRAHUB_{name}" for name in ("ADDRESS", "TOKEN", "HOME"))
 """Deliberately not ``INFRAHUB_ADDRESS``, which may point to a production server."""
+
+TLS_CONTEXT = ssl.create_default_context()
+"""Shared by all clients, because loading the certificates costs more than a request."""
 
 _CREATE = """mutation($name: String!) {
   BranchCreate(wait_until_completion: true, data: {name: $name, sync_with_git: false}) { ok }
@@ -37,6 +41,7 @@ class LiveInfrahub:
                 headers={"X-INFRAHUB-KEY": self.token},
                 trust_env=False,
                 timeout=120,
+                verify=TLS_CONTEXT,
             )
             if response.headers.get("x-infrahub-admission") != "shed":
                 return response

@@ -1,4 +1,4 @@
-"""GraphQL types and resolvers for branches and server information."""
+"""GraphQL types and resolvers for branches."""
 
 from __future__ import annotations
 
@@ -44,26 +44,15 @@ _BRANCH = GraphQLObjectType(
     },
 )
 
-_INFO = GraphQLObjectType(
-    "InfrahubInfo",
-    {
-        "deployment_id": GraphQLField(GraphQLNonNull(GraphQLString)),
-        "version": GraphQLField(GraphQLNonNull(GraphQLString)),
-    },
-)
-
 
 def build_branch_queries() -> dict[str, GraphQLField]:
-    """Return the ``Branch`` and ``InfrahubInfo`` query fields."""
+    """Return the ``Branch`` query field."""
     arguments = {
         "ids": GraphQLArgument(GraphQLList(GraphQLID)),
         "name": GraphQLArgument(GraphQLString),
     }
     branches = GraphQLList(GraphQLNonNull(_BRANCH))
-    return {
-        "Branch": GraphQLField(GraphQLNonNull(branches), arguments),
-        "InfrahubInfo": GraphQLField(GraphQLNonNull(_INFO)),
-    }
+    return {"Branch": GraphQLField(GraphQLNonNull(branches), arguments)}
 
 
 def build_branch_mutations(context: GraphQLInputObjectType) -> dict[str, GraphQLField]:

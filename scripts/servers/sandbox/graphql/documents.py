@@ -1,10 +1,10 @@
-"""A cache of parsed, validated and compiled GraphQL documents."""
+"""Parsing, validation and compilation of GraphQL documents."""
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any
 
 from graphql import (
@@ -12,7 +12,6 @@ from graphql import (
     FieldNode,
     FragmentDefinitionNode,
     GraphQLError,
-    GraphQLSchema,
     OperationDefinitionNode,
     OperationType,
     parse,
@@ -20,11 +19,13 @@ from graphql import (
 )
 
 from scripts.servers.sandbox.graphql.projection import Projector, ReadContext
+from scripts.servers.sandbox.graphql.schema import build_schema
 from scripts.servers.sandbox.graphql.selection import SelectedField, Selector
 from scripts.servers.sandbox.model.errors import UNDEFINED
+from scripts.servers.sandbox.model.model import CORE_NODE, SchemaModel
 from scripts.servers.sandbox.model.records import Node
 
-_CACHED_DOCUMENTS = 1024
+_CACHED_DOCUMENTS = 4096
 _NO_TYPES = frozenset[str]()
 
 ListResolver = Callable[[ReadContext], dict[str, Any]]
@@ -59,16 +60,6 @@ class OperationPlan:
         return self.operation.operation is OperationType.MUTATION
 
 
-@dataclass(slots=True)
-class Document:
-    """A parsed and validated document. Plans are not cached if it uses ``@skip`` or ``@include``."""
-
-    ast: DocumentNode
-    errors: list[GraphQLError]
-    cacheable: bool
-    plans: dict[str | None, OperationPlan] = field(default_factory=dict)
-
-
 class InvalidRequestError(Exception):
     """The document or its variables are invalid, so nothing ran.
 
@@ -81,48 +72,29 @@ class InvalidRequestError(Exception):
         self.result: dict[str, Any] = {"data": None, "errors": [_format_error(error) for error in errors]}
 
 
-class DocumentCache:
-    """Parses and validates each text once, as the server does."""
+class DocumentCompiler:
+    """Compiles the documents for one schema. Like the server, it parses and validates each text only once."""
 
-    def __init__(self, schema: GraphQLSchema, kinds: Mapping[str, Any]) -> None:
-        self._schema = schema
-        self._kinds = kinds
-        self._documents: OrderedDict[str, Document] = OrderedDict()
+    def __init__(self, model: SchemaModel) -> None:
+        self.schema = build_schema(model)
+        self._kinds = {CORE_NODE, *model.external, *model.kinds}
+        self.compile = lru_cache(maxsize=_CACHED_DOCUMENTS)(self._compile)
 
-    def get_plan(self, text: str, variables: Mapping[str, Any], operation_name: str | None) -> OperationPlan:
-        """Return the compiled form of an operation in ``text``.
+    def _compile(self, text: str) -> OperationPlan:
+        """Return the compiled form of the only operation in ``text``.
 
         Raises:
             GraphQLSyntaxError: The text cannot be parsed.
-            InvalidRequestError: The document does not match the schema or has no such operation.
+            InvalidRequestError: The document does not match the schema.
         """
-        document = self._load(text)
-        if document.errors:
-            raise InvalidRequestError(document.errors, _list_mutations(document.ast))
-        plan = document.plans.get(operation_name)
-        if plan is None:
-            plan = self._make_plan(document.ast, operation_name, variables)
-            if document.cacheable:
-                document.plans[operation_name] = plan
-        return plan
-
-    def _load(self, text: str) -> Document:
-        document = self._documents.get(text)
-        if document is not None:
-            self._documents.move_to_end(text)
-            return document
         ast = parse(text)
-        cacheable = "@skip" not in text and "@include" not in text
-        document = self._documents[text] = Document(ast, validate(self._schema, ast), cacheable)
-        if len(self._documents) > _CACHED_DOCUMENTS:
-            self._documents.popitem(last=False)
-        return document
-
-    def _make_plan(self, ast: DocumentNode, name: str | None, variables: Mapping[str, Any]) -> OperationPlan:
-        operation = _select_operation(ast, name)
+        errors = validate(self.schema, ast)
+        if errors:
+            raise InvalidRequestError(errors, _list_mutations(ast))
+        (operation,) = [item for item in ast.definitions if isinstance(item, OperationDefinitionNode)]
         fragments = {item.name.value: item for item in ast.definitions if isinstance(item, FragmentDefinitionNode)}
-        selector = Selector(fragments, variables)
-        projector = Projector(self._schema, selector)
+        selector = Selector(fragments)
+        projector = Projector(self.schema, selector)
         types = frozenset(("Mutation" if operation.operation is OperationType.MUTATION else "Query",))
         roots = tuple(
             self._compile_root(item, selector, projector, mutates="Mutation" in types)
@@ -143,15 +115,10 @@ class DocumentCache:
         return RootField(item, payload, listing, {})
 
 
-def _select_operation(ast: DocumentNode, name: str | None) -> OperationDefinitionNode:
-    operations = [item for item in ast.definitions if isinstance(item, OperationDefinitionNode)]
-    if name is not None:
-        operations = [item for item in operations if item.name is not None and item.name.value == name]
-        if not operations:
-            raise InvalidRequestError([GraphQLError(f"Unknown operation named '{name}'.")])
-    if len(operations) != 1:
-        raise InvalidRequestError([GraphQLError("Must provide operation name if query contains multiple operations.")])
-    return operations[0]
+@lru_cache(maxsize=32)
+def get_compiler(model: SchemaModel) -> DocumentCompiler:
+    """Return the compiler that all sandboxes with this model share."""
+    return DocumentCompiler(model)
 
 
 def _list_mutations(ast: DocumentNode) -> list[tuple[str, str]]:

@@ -6,19 +6,16 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from graphql import GraphQLObjectType, GraphQLSchema
+from graphql import GraphQLObjectType
 from graphql.execution.values import get_argument_values, get_variable_values
 
 from ledger.core.schema import list_nodes
 from scripts.servers.sandbox.graphql.branches import resolve_branches, run_branch_mutation
-from scripts.servers.sandbox.graphql.documents import DocumentCache, InvalidRequestError, OperationPlan, RootField
+from scripts.servers.sandbox.graphql.documents import InvalidRequestError, OperationPlan, RootField, get_compiler
 from scripts.servers.sandbox.graphql.projection import ReadContext
-from scripts.servers.sandbox.graphql.relationship_operations import RELATIONSHIP_MUTATIONS, change_peers
-from scripts.servers.sandbox.graphql.schema import build_schema
 from scripts.servers.sandbox.graphql.selection import SelectedField
 from scripts.servers.sandbox.model.branch import BranchStore
 from scripts.servers.sandbox.model.errors import InvalidFieldsError, ResolverError
-from scripts.servers.sandbox.model.model import CORE_NODE
 from scripts.servers.sandbox.model.overlap import ReadSnapshot, capture_snapshot
 from scripts.servers.sandbox.model.records import Node
 from scripts.servers.sandbox.store.store import MERGED, SandboxStore
@@ -32,7 +29,7 @@ GraphQLResult = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class MutationField:
-    """A mutation in a request. ``kind`` and ``action`` are None for branch and relationship mutations."""
+    """A mutation in a request. ``kind`` and ``action`` are None for branch mutations."""
 
     key: str
     name: str
@@ -53,30 +50,24 @@ class PreparedRequest:
     branch: BranchStore
     variables: dict[str, Any]
     mutations: tuple[MutationField, ...]
-    may_write: bool = True
-    """Whether the request has the writer's token."""
 
 
 class Engine:
     """Runs GraphQL requests against a store."""
 
-    def __init__(self, store: SandboxStore, version: str) -> None:
+    def __init__(self, store: SandboxStore) -> None:
         self.store = store
-        self.schema: GraphQLSchema = build_schema(store.model)
-        self._version = version
-        kinds = {name: name for name in (CORE_NODE, *store.model.external, *store.model.kinds)}
-        self._documents = DocumentCache(self.schema, kinds)
+        self._compiler = get_compiler(store.model)
+        self.schema = self._compiler.schema
 
-    def prepare(
-        self, branch: BranchStore, text: str, variables: Mapping[str, Any], operation_name: str | None
-    ) -> PreparedRequest:
-        """Parse and validate a request, select its operation and coerce its variables.
+    def prepare(self, branch: BranchStore, text: str, variables: Mapping[str, Any]) -> PreparedRequest:
+        """Parse and validate a request, and coerce its variables.
 
         Raises:
             GraphQLSyntaxError: The text cannot be parsed.
             InvalidRequestError: The document or the variables are invalid.
         """
-        plan = self._documents.get_plan(text, variables, operation_name)
+        plan = self._compiler.compile(text)
         definitions = plan.operation.variable_definitions or ()
         coerced = get_variable_values(self.schema, definitions, dict(variables), max_errors=_MAX_VARIABLE_ERRORS)
         if isinstance(coerced, list):
@@ -145,19 +136,13 @@ class Engine:
     ) -> GraphQLResult:
         payload = mutation.root.payload
         info = request.branch.info
-        if info.status == MERGED and (mutation.kind is not None or mutation.name in RELATIONSHIP_MUTATIONS):
+        if info.status == MERGED and mutation.kind is not None:
             raise ResolverError(
                 f"Branch '{info.name}' has been merged and is read-only. No modifications are allowed.",
                 "BRANCH_ALREADY_MERGED",
                 400,
                 {"branch_name": info.name},
             )
-        if mutation.name in RELATIONSHIP_MUTATIONS:
-            if not request.may_write:
-                raise self._build_permission_error(request.branch, mutation.data)
-            change_peers(request.branch, self.store.get_writer(request.branch.info.name), mutation.name, mutation.data)
-            on_write(mutation, None)
-            return {item.key: True if item.name == "ok" else mutation.name for item in payload}
         if mutation.kind is None or mutation.action is None:
             resolve = run_branch_mutation(self.store, mutation.name, mutation.data)
             on_write(mutation, None)
@@ -168,18 +153,6 @@ class Engine:
         on_write(mutation, node)
         context = ReadContext(request.branch, request.variables)
         return {item.key: _resolve_payload_field(item, node, context, mutation) for item in payload}
-
-    def _build_permission_error(self, branch: BranchStore, data: Mapping[str, Any]) -> ResolverError:
-        """Build the only permission error that comes from a resolver, and so has HTTP 200 and a path."""
-        ids = [data["id"], *(peer["id"] for peer in data.get("nodes") or () if peer.get("id"))]
-        kinds = dict.fromkeys(branch.nodes[node_id].kind.name for node_id in ids if node_id in branch.nodes)
-        needed = " | ".join(self.format_permission(kind, "update") for kind in kinds)
-        return ResolverError(
-            f"You do not have one of the following permissions: {needed}",
-            "PERMISSION_DENIED",
-            403,
-            {"action": None, "resource_kind": None},
-        )
 
     def _write(self, writer: BranchWriter, kind: str, action: str, data: Mapping[str, Any]) -> Node | None:
         match action:
@@ -197,9 +170,6 @@ class Engine:
         if root.listing is not None:
             return root.listing(context)
         name = root.selected.name
-        if name == "InfrahubInfo":
-            info = {"version": self._version, "deployment_id": self.store.deployment_id, "__typename": name}
-            return {item.key: info[item.name] for item in root.payload}
         if name == "Branch":
             definition = _get_root_fields(self.schema.query_type)["Branch"]
             arguments = context.get_arguments(definition, root.selected.node)

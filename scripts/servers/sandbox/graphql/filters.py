@@ -11,7 +11,7 @@ from scripts.servers.sandbox.model.records import Node
 
 Matches = dict[str, Node]
 
-_PAGING = frozenset({"offset", "limit", "order", "partial_match"})
+_PAGING = frozenset({"offset", "limit", "order"})
 
 
 def find(branch: BranchStore, kind_name: str, arguments: Mapping[str, Any]) -> Iterable[Node]:
@@ -23,15 +23,14 @@ def find(branch: BranchStore, kind_name: str, arguments: Mapping[str, Any]) -> I
     kind = branch.model.kinds.get(kind_name)
     if not filters:
         return sort_nodes(branch, kind, branch.iter_nodes(kind_name), arguments)
-    partial = bool(arguments.get("partial_match"))
     selected: Matches | None = None
     # Apply attribute filters first. They usually leave one object, whose peers are cheap to check.
     for name in sorted(filters, key=lambda name: _get_end(kind, name) is not None):
         end = _get_end(kind, name)
         if selected is not None and kind is not None and end is not None:
-            selected = _narrow_by_peer(branch, selected, end, name.partition("__")[2], filters[name], partial=partial)
+            selected = _narrow_by_peer(branch, selected, end, name.partition("__")[2], filters[name])
         else:
-            matches = _apply_filter(branch, kind_name, name, filters[name], partial=partial)
+            matches = _apply_filter(branch, kind_name, name, filters[name])
             selected = (
                 matches
                 if selected is None
@@ -69,7 +68,7 @@ def paginate(items: Iterable[Node], arguments: Mapping[str, Any]) -> list[Node]:
     return nodes[offset:] if limit is None else nodes[offset : offset + limit]
 
 
-def _apply_filter(branch: BranchStore, kind_name: str, name: str, value: Any, *, partial: bool) -> Matches:
+def _apply_filter(branch: BranchStore, kind_name: str, name: str, value: Any) -> Matches:
     if name == "ids":
         allowed = set(branch.model.concrete(kind_name))
         nodes = (branch.nodes.get(str(node_id)) for node_id in value)
@@ -81,54 +80,45 @@ def _apply_filter(branch: BranchStore, kind_name: str, name: str, value: Any, *,
     head, _, rest = name.partition("__")
     end = kind.ends.get(head)
     if end is None:
-        return _filter_by_attribute(branch, kind.concrete, head, rest, value, partial=partial)
-    return _filter_by_relationship(branch, kind, end, rest, value, partial=partial)
+        return _filter_by_attribute(branch, kind.concrete, head, rest, value)
+    return _filter_by_relationship(branch, kind, end, rest, value)
 
 
 def _filter_by_attribute(
-    branch: BranchStore, kinds: Iterable[str], attribute: str, operator: str, value: Any, *, partial: bool
+    branch: BranchStore, kinds: Iterable[str], attribute: str, operator: str, value: Any
 ) -> Matches:
     selected: Matches = {}
     for kind in kinds:
         if operator == "isnull":
             nodes = branch.by_kind[kind].values()
             selected |= {node.id: node for node in nodes if (node.values.get(attribute) is None) is value}
-        elif partial and isinstance(value, str):
-            nodes = branch.by_kind[kind].values()
-            selected |= {node.id: node for node in nodes if _contains(node.values.get(attribute), value)}
         else:
             for candidate in value if operator == "values" else (value,):
                 selected |= branch.find_by_value(kind, attribute, candidate)
     return selected
 
 
-def _contains(value: Any, part: str) -> bool:
-    return isinstance(value, str) and part.lower() in value.lower()
-
-
 def _get_end(kind: KindModel | None, name: str) -> RelationshipEnd | None:
     return kind.ends.get(name.partition("__")[0]) if kind is not None else None
 
 
-def _narrow_by_peer(
-    branch: BranchStore, selected: Matches, end: RelationshipEnd, rest: str, value: Any, *, partial: bool
-) -> Matches:
+def _narrow_by_peer(branch: BranchStore, selected: Matches, end: RelationshipEnd, rest: str, value: Any) -> Matches:
     """Keep the objects that have a matching peer."""
     if rest == "isnull":
         return {node.id: node for node in selected.values() if bool(node.peer_ids(end.slot)) is not value}
-    peers = {peer.id for peer in _find_peers(branch, end, rest, value, partial=partial)}
+    peers = {peer.id for peer in _find_peers(branch, end, rest, value)}
     return {node.id: node for node in selected.values() if not peers.isdisjoint(node.peer_ids(end.slot))}
 
 
 def _filter_by_relationship(
-    branch: BranchStore, kind: KindModel, end: RelationshipEnd, rest: str, value: Any, *, partial: bool
+    branch: BranchStore, kind: KindModel, end: RelationshipEnd, rest: str, value: Any
 ) -> Matches:
     """Find the matching peers, and follow their edges back to objects of ``kind``."""
     if rest == "isnull":
         return _select(branch, kind, lambda node: bool(node.peer_ids(end.slot)) is not value)
     allowed = set(kind.concrete)
     selected: Matches = {}
-    for peer in _find_peers(branch, end, rest, value, partial=partial):
+    for peer in _find_peers(branch, end, rest, value):
         for node_id in peer.peer_ids(end.reverse_slot):
             node = branch.nodes[node_id]
             if node.kind.name in allowed:
@@ -136,11 +126,11 @@ def _filter_by_relationship(
     return selected
 
 
-def _find_peers(branch: BranchStore, end: RelationshipEnd, rest: str, value: Any, *, partial: bool) -> Iterable[Node]:
+def _find_peers(branch: BranchStore, end: RelationshipEnd, rest: str, value: Any) -> Iterable[Node]:
     if rest == "ids":
         return [branch.nodes[str(peer_id)] for peer_id in value if str(peer_id) in branch.nodes]
     attribute, _, operator = rest.rpartition("__")
-    return _filter_by_attribute(branch, end.concrete_peers, attribute, operator, value, partial=partial).values()
+    return _filter_by_attribute(branch, end.concrete_peers, attribute, operator, value).values()
 
 
 def _select(branch: BranchStore, kind: KindModel, condition: Callable[[Node], bool]) -> Matches:

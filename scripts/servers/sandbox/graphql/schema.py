@@ -27,11 +27,9 @@ from graphql import (
 
 from ledger.core.schema import Attribute
 from scripts.servers.sandbox.graphql.branches import build_branch_mutations, build_branch_queries
-from scripts.servers.sandbox.graphql.relationship_operations import build_relationship_mutations
 from scripts.servers.sandbox.model.attribute_types import (
     ACCOUNT,
     DATE_TIME,
-    GENERIC_POOL_INPUT,
     GENERIC_SCALAR,
     LINEAGE_OWNER,
     LINEAGE_SOURCE,
@@ -75,7 +73,7 @@ class _SchemaBuilder:
             "OrderInput",
             {"disable": GraphQLInputField(GraphQLBoolean), "node_metadata": GraphQLInputField(GENERIC_SCALAR)},
         )
-        self._delete_input = _build_input_type("DeleteInput", {"id": GraphQLString, "hfid": GraphQLList(GraphQLString)})
+        self._delete_input = _build_input_type("DeleteInput", {"id": GraphQLString})
         self._context_input = GraphQLInputObjectType(
             "ContextInput",
             {
@@ -121,14 +119,7 @@ class _SchemaBuilder:
             mutations.update(self._build_mutations(kind))
         return GraphQLSchema(
             query=GraphQLObjectType("Query", {**queries, **build_branch_queries()}),
-            mutation=GraphQLObjectType(
-                "Mutation",
-                {
-                    **mutations,
-                    **build_branch_mutations(self._context_input),
-                    **build_relationship_mutations(self._related["RelatedNodeInput"]),
-                },
-            ),
+            mutation=GraphQLObjectType("Mutation", {**mutations, **build_branch_mutations(self._context_input)}),
             types=list[GraphQLNamedType](self._types.values()),
             # As in Infrahub, a kind may narrow an inherited relationship, which validation would reject.
             assume_valid=True,
@@ -190,7 +181,6 @@ class _SchemaBuilder:
 
     def _build_list_arguments(self, name: str) -> dict[str, GraphQLArgument]:
         arguments = _build_page_arguments(self._order)
-        arguments["partial_match"] = GraphQLArgument(GraphQLBoolean)
         kind = self._model.kinds.get(name)
         if kind is None:
             return arguments
@@ -222,8 +212,6 @@ class _SchemaBuilder:
     def _build_write_input(self, kind: KindModel, action: str) -> GraphQLInputObjectType:
         """Build an input type without read-only fields. Mandatory fields are enforced by the resolver."""
         fields = {"id": GraphQLInputField(GraphQLString)}
-        if action != "Create":
-            fields["hfid"] = GraphQLInputField(GraphQLList(GraphQLString))
         for attribute in kind.attributes.values():
             if not attribute.read_only:
                 family = get_attribute_family(attribute.kind)
@@ -261,7 +249,6 @@ def _build_related_input(name: str, *, with_kind: bool) -> GraphQLInputObjectTyp
     fields: dict[str, object] = {
         "id": GraphQLString,
         "hfid": GraphQLList(GraphQLString),
-        "from_pool": GENERIC_POOL_INPUT,
         "_relation__is_protected": GraphQLBoolean,
         "_relation__owner": GraphQLString,
         "_relation__source": GraphQLString,

@@ -8,19 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import Any
 
 from graphql import (
     FieldNode,
     FragmentDefinitionNode,
     FragmentSpreadNode,
-    GraphQLIncludeDirective,
-    GraphQLSkipDirective,
     InlineFragmentNode,
     SelectionNode,
     SelectionSetNode,
 )
-from graphql.execution.values import get_directive_values
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,10 +31,9 @@ class SelectedField:
 
 @dataclass(slots=True)
 class Selector:
-    """Collects fields by response key, expanding fragments. ``variables`` control ``@skip`` and ``@include``."""
+    """Collects fields by response key, expanding fragments."""
 
     fragments: Mapping[str, FragmentDefinitionNode]
-    variables: Mapping[str, Any]
 
     def collect(self, selections: Iterable[SelectionSetNode], types: frozenset[str]) -> list[SelectedField]:
         """Return the fields that apply to an object of the given types, in document order."""
@@ -59,8 +54,6 @@ class Selector:
         self, selections: Iterable[SelectionNode], types: frozenset[str], gathered: dict[str, list[FieldNode]]
     ) -> None:
         for selection in selections:
-            if not self._is_included(selection):
-                continue
             if isinstance(selection, FieldNode):
                 key = selection.alias.value if selection.alias else selection.name.value
                 gathered.setdefault(key, []).append(selection)
@@ -72,11 +65,3 @@ class Selector:
                 fragment = self.fragments[selection.name.value]
                 if fragment.type_condition.name.value in types:
                     self._gather(fragment.selection_set.selections, types, gathered)
-
-    def _is_included(self, selection: SelectionNode) -> bool:
-        if not selection.directives:
-            return True
-        variables = dict(self.variables)
-        skip = get_directive_values(GraphQLSkipDirective, selection, variables)
-        include = get_directive_values(GraphQLIncludeDirective, selection, variables)
-        return not (skip and skip["if"]) and not (include and not include["if"])

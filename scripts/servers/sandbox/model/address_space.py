@@ -14,7 +14,7 @@ from typing import Any
 
 from scripts.servers.sandbox.model.branch import BranchStore
 from scripts.servers.sandbox.model.errors import PlainServerError, ResolverError, build_not_found_error
-from scripts.servers.sandbox.model.lookup import find_by_hfid, format_hfid, get_by_id_or_hfid
+from scripts.servers.sandbox.model.lookup import find_by_hfid, format_hfid, get_by_id
 from scripts.servers.sandbox.model.model import KindModel
 from scripts.servers.sandbox.model.records import Node
 
@@ -93,14 +93,12 @@ def find_delete_target(branch: BranchStore, kind: KindModel, data: Mapping[str, 
     """Find the object to delete, of any kind.
 
     Raises:
-        PlainServerError: The input for a prefix has no id.
+        PlainServerError: The input has no id.
         ResolverError: The object does not exist, or is the default namespace.
     """
-    if is_prefix(kind) and data.get("id") is None:
-        raise PlainServerError("a prefix is deleted by its id")
     if NAMESPACE in kind.kind.inherit_from and data.get("id") == get_default_namespace(branch):
         raise ResolverError("Cannot delete default IPAM namespace")
-    return get_by_id_or_hfid(branch, kind, data)
+    return get_by_id(branch, kind, data.get("id"))
 
 
 def require_address(kind: KindModel, data: Mapping[str, Any]) -> None:

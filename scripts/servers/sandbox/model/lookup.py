@@ -29,22 +29,6 @@ def get_by_id(branch: BranchStore, kind: KindModel, node_id: str | None) -> Node
     return node
 
 
-def get_by_id_or_hfid(branch: BranchStore, kind: KindModel, data: Mapping[str, Any]) -> Node:
-    """Return the target of an update or delete.
-
-    Raises:
-        ResolverError: The input has neither an id nor an hfid, or the object does not exist.
-    """
-    if data.get("id") is not None:
-        return get_by_id(branch, kind, data["id"])
-    if data.get("hfid") is None:
-        raise ResolverError("either id or hfid must be provided.", http_status=400)
-    node = find_by_hfid(branch, kind, data["hfid"])
-    if node is None:
-        raise build_not_found_error(kind.name, format_hfid(data["hfid"]))
-    return node
-
-
 def find_by_hfid(branch: BranchStore, kind: KindModel, hfid: list[Any]) -> Node | None:
     """Return the object with a human-friendly id, or None.
 
@@ -88,19 +72,6 @@ def find_by_default_filter(branch: BranchStore, kind: KindModel, data: Mapping[s
             kind.name, str(value), f"Unable to find node {value!r}, 2 nodes returned, expected 1"
         )
     return matches[0] if matches else None
-
-
-def find_by_hfid_argument(branch: BranchStore, kind: KindModel, data: Mapping[str, Any]) -> Node | None:
-    """Find the target of an upsert by its ``hfid`` argument. Return None if that is absent or matches nothing.
-
-    Raises:
-        ResolverError: The argument is null or has the wrong number of components.
-    """
-    if "hfid" not in data:
-        return None
-    if data["hfid"] is None:
-        raise ResolverError("can only join an iterable")
-    return find_by_hfid(branch, kind, data["hfid"])
 
 
 def build_rebase_needed_error(kind: KindModel, node_id: str) -> ResolverError:

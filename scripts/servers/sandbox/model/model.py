@@ -6,8 +6,10 @@ edge in the reverse slot, so ``rack.site`` and ``site.racks`` are two views of o
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Any
 
 from ledger.core.schema import Attribute, DestinationSchema, Kind, list_nodes, parse_schema
@@ -90,7 +92,7 @@ class KindModel:
     is_agnostic: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, eq=False)
 class SchemaModel:
     """All kinds of a schema document. ``external`` lists peer kinds that it mentions but does not define."""
 
@@ -114,9 +116,17 @@ class SchemaModel:
 def read_model(document: Mapping[str, Any]) -> SchemaModel:
     """Parse a document in the format of ``GET /api/schema``.
 
+    Equal documents get the same model, so that the sandboxes of a test run share the work of compiling it.
+
     Raises:
         ConfigurationError: The document is invalid.
     """
+    return _parse_model(json.dumps(document))
+
+
+@lru_cache(maxsize=32)
+def _parse_model(text: str) -> SchemaModel:
+    document = json.loads(text)
     schema = parse_schema(document)
     definitions = {
         raw["kind"]: raw for raw in (*document["generics"], *list_nodes(document)) if raw["kind"] not in _BUILTIN_TYPES

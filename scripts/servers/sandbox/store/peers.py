@@ -68,12 +68,6 @@ def check_other_side(branch: BranchStore, end: RelationshipEnd, before: Iterable
             )
 
 
-def build_pool_error(end: RelationshipEnd, pool: Mapping[str, Any], *, owner: str) -> ResolverError:
-    """Build the error for an allocation from a resource pool. The sandbox has no pools."""
-    message = f"Unable to find the pool to generate a node for the relationship '{end.name}' on '{owner}'"
-    return build_not_found_error("CoreResourcePool", str(pool.get("id")), message)
-
-
 def _get_min_count(end: RelationshipEnd) -> int:
     return 0 if end.optional else max(end.min_count, 1)
 

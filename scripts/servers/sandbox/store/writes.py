@@ -25,9 +25,7 @@ from scripts.servers.sandbox.model.errors import InvalidFieldsError, ResolverErr
 from scripts.servers.sandbox.model.lookup import (
     build_rebase_needed_error,
     find_by_default_filter,
-    find_by_hfid_argument,
     get_by_id,
-    get_by_id_or_hfid,
 )
 from scripts.servers.sandbox.model.model import KindModel, RelationshipEnd
 from scripts.servers.sandbox.model.overlap import ReadSnapshot
@@ -43,7 +41,6 @@ from scripts.servers.sandbox.store.drafts import (
 )
 from scripts.servers.sandbox.store.peers import (
     InvalidPeersError,
-    build_pool_error,
     check_count,
     check_other_side,
     resolve_peers,
@@ -52,8 +49,6 @@ from scripts.servers.sandbox.store.removal import delete_node
 
 if TYPE_CHECKING:
     from scripts.servers.sandbox.store.store import SandboxStore
-
-_LOOKUP_KEYS = frozenset({"id", "hfid"})
 
 
 class BranchWriter:
@@ -79,7 +74,7 @@ class BranchWriter:
     def upsert(self, kind_name: str, data: Mapping[str, Any]) -> Node:
         """Run ``<Kind>Upsert``.
 
-        The target is found by id, default filter or hfid. Otherwise a create is attempted, which becomes an update if
+        The target is found by id or default filter. Otherwise a create is attempted, which becomes an update if
         an object already has the same human-friendly id.
         """
         kind = self._store.model.kinds[kind_name]
@@ -88,13 +83,13 @@ class BranchWriter:
             data = fill_namespace(self._branch, data)
         if "id" in data:
             return self.update(get_by_id(self._branch, kind, data["id"]), data)
-        node = find_by_default_filter(self._branch, kind, data) or find_by_hfid_argument(self._branch, kind, data)
+        node = find_by_default_filter(self._branch, kind, data)
         if node is not None:
             return self.update(node, data)
         if in_address_space(kind):
             require_address(kind, data)
         try:
-            return self._create(kind, {name: data[name] for name in data if name != "hfid"}, upserting=True)
+            return self._create(kind, data, upserting=True)
         except HfidConflictError as conflict:
             return self.update(self._get_conflicting_node(kind, conflict), data, check_uniqueness=False)
 
@@ -108,10 +103,10 @@ class BranchWriter:
             raise build_rebase_needed_error(kind, conflict.node_id) from conflict
 
     def update_mutation(self, kind_name: str, data: Mapping[str, Any]) -> Node:
-        """Run ``<Kind>Update`` on the object with the given id or hfid."""
+        """Run ``<Kind>Update`` on the object with the given id."""
         kind = self._store.model.kinds[kind_name]
         if not in_address_space(kind):
-            return self.update(get_by_id_or_hfid(self._branch, kind, data), data)
+            return self.update(get_by_id(self._branch, kind, data.get("id")), data)
         node = find_update_target(self._branch, kind, data)
         result = self.update(node, fill_namespace(self._branch, data, current=get_namespace_id(node)))
         reconcile(self._branch, node, self._store.now())
@@ -153,7 +148,7 @@ class BranchWriter:
 
     def _create(self, kind: KindModel, data: Mapping[str, Any], *, upserting: bool) -> Node:
         node_id = self._choose_id(kind, data.get("id"))
-        # A dry run does not know what templates and profiles hold, so assume that they supply what they can.
+        # The sandbox does not simulate templates and profiles, so assume that they supply what they can.
         given = {*data, *self._store.model.schema.find_suppliable_fields(kind.name, set(filter(data.get, data)))}
         missing = [(name, f"{name} is mandatory for {kind.name}") for name in kind.mandatory if name not in given]
         if missing:
@@ -204,7 +199,7 @@ class BranchWriter:
     def _build_draft(self, kind: KindModel, data: Mapping[str, Any], *, current: Node | None) -> Draft:
         """Validate the attributes and then the relationships of an input."""
         draft = Draft()
-        fields = {name: raw for name, raw in data.items() if name not in _LOOKUP_KEYS}
+        fields = {name: raw for name, raw in data.items() if name != "id"}
         attributes = {name: raw for name, raw in fields.items() if name not in kind.ends}
         reasons, failures = list[tuple[str, str]](), list[ResolverError]()
         for name, raw in attributes.items():
@@ -229,8 +224,6 @@ class BranchWriter:
         return draft
 
     def _draft_peers(self, draft: Draft, end: RelationshipEnd, raw: Any, *, current: Node | None) -> None:
-        if isinstance(raw, Mapping) and raw.get("from_pool") and not (raw.get("id") or raw.get("hfid")):
-            raise build_pool_error(end, raw["from_pool"], owner="a new object" if current is None else current.id)
         peer_ids = resolve_peers(self._branch, end, raw)
         # Infrahub accepts an explicitly empty mandatory relationship, but only in a create.
         if current is not None or raw:

@@ -16,8 +16,7 @@ from tests.contract.harness.attribute_inputs import VALUES
 from tests.contract.harness.recording import Transcript, read_recording
 from tests.contract.harness.schema import sandbox_document
 
-pytestmark = pytest.mark.contract
-
+ATTRIBUTES = parse_schema(sandbox_document()).kinds["ProbeValue"].attributes
 SENT = [(field, label) for field, values in VALUES.items() for label in values if field not in ("secret", "hashed")]
 
 STRICTER = {
@@ -41,17 +40,17 @@ def responses() -> dict[str, Transcript]:
 
 def check_as_planner(field: str, value: Any) -> tuple[list[str], Any]:
     """Return the planner's problems with a value, and its normal form."""
-    attribute = parse_schema(sandbox_document()).kinds["ProbeValue"].attributes[field]
+    attribute = ATTRIBUTES[field]
     try:
         form = normal_form(attribute, coerce_value(attribute, value), kind="ProbeValue")
     except UnserializablePayloadValueError as exc:
-        return [exc.found], None
+        return [exc.message], None
     return [fault.expected for fault in check_value(attribute, form)], form
 
 
 @pytest.mark.rules("G6", "P70")
 @pytest.mark.parametrize(("field", "label"), SENT, ids=lambda part: part)
-def test_g06_accepted_value_is_stored_in_normal_form(field: str, label: str, responses: dict[str, Transcript]) -> None:
+def test_accepted_value_is_stored_in_normal_form(field: str, label: str, responses: dict[str, Transcript]) -> None:
     faults, form = check_as_planner(field, VALUES[field][label])
     recorded = responses[f"value-{field}/{label}"]
     refused = "errors" in recorded[0]["answer"]

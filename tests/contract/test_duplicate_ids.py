@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import httpx
@@ -12,30 +12,15 @@ import pytest
 from ledger.infrahub.gateway import open_gateway
 from ledger.infrahub.mutations import build_client_id_query, count_objects_with_id
 from ledger.infrahub.settings import InfrahubSettings
-from tests.contract.harness.default_branch import require_main_opt_in
-from tests.contract.harness.recording import open_target
-from tests.contract.harness.schema import ensure_probe_kinds
 from tests.contract.harness.session import Session, peer, values
 from tests.contract.harness.write_surface import create_site_and_device
-from tests.e2e.live.infrahub import LiveInfrahub
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.parametrize("server", ["real"], indirect=True)]
 
 _TRIES = 40
 """The maximum number of attempts to trigger the race. On an idle server the first usually succeeds."""
 
 _PAIRS = 10
-
-
-@pytest.fixture
-def session(live_infrahub: LiveInfrahub, request: pytest.FixtureRequest) -> Iterator[Session]:
-    """Provide a session on a new branch."""
-    require_main_opt_in(live_infrahub)
-    ensure_probe_kinds(live_infrahub.url, live_infrahub.token)
-    with open_target(live_infrahub.url, live_infrahub.token, reader=("not used", "not used")) as target:
-        session = Session(target, request.node.name)
-        yield session
-        session.close()
 
 
 async def create_concurrently(session: Session, kind: str, inputs: Sequence[Mapping[str, Any]]) -> int:
@@ -50,7 +35,7 @@ async def create_concurrently(session: Session, kind: str, inputs: Sequence[Mapp
     return sum("errors" not in response.json() for response in responses)
 
 
-async def count_objects(session: Session, kind: str, node_id: str) -> int | None:
+async def count_objects(session: Session, kind: str, node_id: str) -> int:
     """Count the objects with an id, as the write surface does."""
     settings = InfrahubSettings(url=session.target.url, branch=session.target.branch, token=session.target.token)
     async with open_gateway(settings) as gateway:
@@ -58,7 +43,7 @@ async def count_objects(session: Session, kind: str, node_id: str) -> int | None
 
 
 @pytest.mark.rules("G5", "G6")
-async def test_g06_duplicates_appear_as_one_row_with_count_two(session: Session) -> None:
+async def test_duplicates_appear_as_one_row_with_count_two(session: Session) -> None:
     for number in range(_TRIES):
         client_id = session.new_id(f"own {number}")
         inputs = [{"id": client_id, **values(entry=f"{number} {which}")} for which in range(2)]
@@ -72,7 +57,7 @@ async def test_g06_duplicates_appear_as_one_row_with_count_two(session: Session)
 
 
 @pytest.mark.rules("P59", "G5")
-async def test_g05_constrained_kind_gets_no_duplicate_id(session: Session) -> None:
+async def test_constrained_kind_gets_no_duplicate_id(session: Session) -> None:
     """Client ids are used only for such kinds. The two creates differ in their constrained fields."""
     create_site_and_device(session)
     device = session.find("ProbeDevice", {"name__value": session.name("device")}, "id").node["id"]

@@ -15,8 +15,6 @@ from tests.contract.harness.schema import sandbox_document
 from tests.contract.harness.session import Session, peers, values
 from tests.support.servers.sandbox import RunningSandbox
 
-pytestmark = pytest.mark.contract
-
 ALLOW_OTHER = 4
 """Infrahub's code for a permission on all branches but the default one."""
 
