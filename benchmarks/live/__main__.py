@@ -13,8 +13,8 @@ from benchmarks.live import comparison, freshness, inventory, netbox, steady_sta
 from benchmarks.live.config import OURS, SYNC, LiveConfig
 from benchmarks.live.sizes import SIZES
 from benchmarks.model import Case
-from tests.e2e.live.infrahub import get_live_infrahub
-from tests.e2e.sources.server import SOURCES_HOME
+from tests.live.infrahub import get_live_infrahub
+from tests.live.sources.server import SOURCES_HOME
 
 RUNNER = "make bench-live BENCH_ARGS=--only="
 NAMES = ("sync-device-types", "sync-netbox", "real-netbox", "freshness", "steady-state")

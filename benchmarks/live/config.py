@@ -10,8 +10,8 @@ from pathlib import Path
 
 from benchmarks.live.sizes import Sizes
 from scripts.paths import ROOT
-from tests.e2e.live.infrahub import LiveBranch, LiveInfrahub
-from tests.e2e.sources.server import SOURCES_HOME
+from tests.live.infrahub import LiveBranch, LiveInfrahub
+from tests.live.sources.server import SOURCES_HOME
 
 SYNC = ROOT / ".state/infrahub-sync/bin/infrahub-sync"
 """Installed by ``make bench-live``."""

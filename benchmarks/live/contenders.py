@@ -11,8 +11,8 @@ from typing import Protocol
 
 from benchmarks.live.inventory import Inventory
 from benchmarks.live.processes import Usage, run_measured
-from tests.e2e.live.infrahub import LiveBranch
-from tests.e2e.live.program import LiveProgram
+from tests.live.infrahub import LiveBranch
+from tests.live.program import LiveProgram
 
 _EXCLUDED_PREFIXES = ("INFRAHUB", "APPLY_LEDGER", "PYTHON")
 

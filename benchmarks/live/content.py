@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from tests.e2e.live.infrahub import LiveBranch
-from tests.e2e.live.reading import BranchContent
+from tests.live.infrahub import LiveBranch
+from tests.live.reading import BranchContent
 
 Objects = Mapping[tuple[str, Any], Mapping[str, Any]]
 """Fields by kind and key."""

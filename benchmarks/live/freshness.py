@@ -19,7 +19,7 @@ from benchmarks.server import ledger_server
 from consumers.freshness.monitor import FreshnessMonitor
 from ledger.app import Application
 from ledger.app.settings import Settings
-from tests.e2e.live.infrahub import LiveBranch
+from tests.live.infrahub import LiveBranch
 from tests.support.plans.planning import entry, mapped, write_config
 
 _MAPPING = [entry("BuiltinTag", "tags", ["name"], mapped("name"), mapped("description"))]

@@ -13,7 +13,7 @@ from typing import Any
 import yaml
 
 from benchmarks.live.sizes import Sizes
-from tests.e2e.live.inventories import read_rows, sample_library, write_rows
+from tests.live.inventories import read_rows, sample_library, write_rows
 from tests.support.fakes.reader import DATA
 from tests.support.plans.planning import LIBRARY, NETBOX
 

@@ -24,10 +24,10 @@ from benchmarks.live.processes import Usage, run_measured
 from benchmarks.live.proxy import count_traffic
 from benchmarks.model import Figure, RunOptions, Series, Target, compute_ratio
 from benchmarks.server import ledger_server
-from tests.e2e.live.infrahub import LiveBranch
-from tests.e2e.live.program import LiveProgram
-from tests.e2e.sources.inventory import NetBoxInventory
-from tests.e2e.sources.server import SourceServer, run_source
+from tests.live.infrahub import LiveBranch
+from tests.live.program import LiveProgram
+from tests.live.sources.inventory import NetBoxInventory
+from tests.live.sources.server import SourceServer, run_source
 
 CONFIG = Path(__file__).with_name("netbox.yml")
 _PROGRAMS = _THEIRS, _OURS = "infrahub-sync", "apply-ledger"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from tests.e2e.live.inventories import SITES_TO_DEVICES
+from tests.live.inventories import SITES_TO_DEVICES
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,10 +25,10 @@ from benchmarks.live.netbox import CONFIG, count_cypher_queries
 from benchmarks.live.processes import Usage, run_measured
 from benchmarks.model import Figure, RunOptions, Series, Target, compute_ratio
 from benchmarks.server import ledger_server
-from tests.e2e.live.infrahub import HOME, LiveBranch
-from tests.e2e.live.program import LiveProgram
-from tests.e2e.sources.inventory import NetBoxInventory
-from tests.e2e.sources.server import SourceServer, run_source
+from tests.live.infrahub import HOME, LiveBranch
+from tests.live.program import LiveProgram
+from tests.live.sources.inventory import NetBoxInventory
+from tests.live.sources.server import SourceServer, run_source
 
 _OURS, _OURS_FULL = "apply-ledger", "apply-ledger --full-extract"
 _THEIRS, _THEIRS_INCREMENTAL = "infrahub-sync", "infrahub-sync --no-full-extract"

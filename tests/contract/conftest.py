@@ -10,7 +10,7 @@ from tests.contract.harness.default_branch import require_main_opt_in
 from tests.contract.harness.recording import open_target
 from tests.contract.harness.schema import ensure_probe_kinds, sandbox_document
 from tests.contract.harness.session import Session
-from tests.e2e.live.infrahub import LiveInfrahub
+from tests.live.infrahub import LiveInfrahub
 from tests.support.servers.sandbox import RunningSandbox
 
 

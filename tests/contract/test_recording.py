@@ -20,7 +20,7 @@ from tests.contract.harness.schema import (
     sort_fields,
 )
 from tests.contract.harness.session import Target
-from tests.e2e.live.infrahub import LiveInfrahub
+from tests.live.infrahub import LiveInfrahub
 from tests.support.servers.sandbox import RunningSandbox
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from scripts.servers.infrahub.managed import ManagedProcesses
-from tests.e2e.live.infrahub import ADDRESS, HOME, TOKEN, get_live_infrahub
+from tests.live.infrahub import ADDRESS, HOME, TOKEN, get_live_infrahub
 
 _IDLE_COMMAND = [sys.executable, "-c", "import signal; print('up', flush=True); signal.pause()"]
 

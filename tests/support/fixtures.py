@@ -11,7 +11,7 @@ import pytest
 import structlog
 
 from ledger.core.binding import DestinationBinding
-from tests.e2e.live.infrahub import LiveBranch, LiveInfrahub, get_live_infrahub
+from tests.live.infrahub import LiveBranch, LiveInfrahub, get_live_infrahub
 from tests.support.servers.postgres import PostgresServer
 
 

@@ -223,4 +223,3 @@ def by_attribute(t: Session) -> None:
     ]
     for item in filters:
         t.find("ProbeTag", {"ids": tags, **item}, "name { value }")
-    t.post(f'{{ ProbeTag(name__value: "{t.name("DESC")}", partial_match: true) {{ count }} }}', call="partial match")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from tests.e2e.live.infrahub import LiveInfrahub
+from tests.live.infrahub import LiveInfrahub
 
 MAIN = "APPLY_LEDGER_TEST_INFRAHUB_MAIN"
 """Set this variable to any value to let the tests write to the default branch."""

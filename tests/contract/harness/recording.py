@@ -21,7 +21,7 @@ from tests.contract.harness.case import Case
 from tests.contract.harness.catalog import CASES
 from tests.contract.harness.schema import SERVED_FILE, ensure_probe_kinds, fetch_probe_kinds
 from tests.contract.harness.session import Target, run_scenario
-from tests.e2e.live.infrahub import TLS_CONTEXT
+from tests.live.infrahub import TLS_CONTEXT
 
 RECORDING_FILE = ROOT / "tests/contract/recorded/answers.json"
 

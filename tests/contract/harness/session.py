@@ -17,7 +17,7 @@ import httpx
 
 from tests.contract.harness.cleanup import CreatedResources
 from tests.contract.harness.normalization import Placeholders, normalize_transcript
-from tests.e2e.live.infrahub import TLS_CONTEXT
+from tests.live.infrahub import TLS_CONTEXT
 
 _SECONDS = 300.0
 _HEADERS = ("retry-after", "x-infrahub-admission")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.live.infrahub import LiveBranch, LiveInfrahub
+from tests.live.infrahub import LiveBranch, LiveInfrahub
 from tests.support.harness.hand_edits import HandEdits
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN
 from tests.support.servers.sandbox import RunningSandbox

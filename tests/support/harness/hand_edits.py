@@ -15,7 +15,7 @@ from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.read import read_raw_artifact
 from producers.planner.run import PlannedRun
 from producers.planner.sync import make_plan
-from tests.e2e.live.infrahub import LiveBranch
+from tests.live.infrahub import LiveBranch
 from tests.support.plans.planning import build_request, entry, mapped, operations, write_config
 
 SITE, GROUP, TAG, MAKER = "LocationSite", "LocationSiteGroup", "BuiltinTag", "OrganizationManufacturer"

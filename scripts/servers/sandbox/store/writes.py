@@ -106,7 +106,9 @@ class BranchWriter:
         """Run ``<Kind>Update`` on the object with the given id."""
         kind = self._store.model.kinds[kind_name]
         if not in_address_space(kind):
-            return self.update(get_by_id(self._branch, kind, data.get("id")), data)
+            if data.get("id") is None:
+                raise ResolverError("either id or hfid must be provided.", http_status=400)
+            return self.update(get_by_id(self._branch, kind, data["id"]), data)
         node = find_update_target(self._branch, kind, data)
         result = self.update(node, fill_namespace(self._branch, data, current=get_namespace_id(node)))
         reconcile(self._branch, node, self._store.now())

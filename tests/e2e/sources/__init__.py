@@ -1,1 +1,0 @@
-"""Syncs from a real NetBox and Nautobot to a real Infrahub."""

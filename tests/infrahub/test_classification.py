@@ -1,0 +1,167 @@
+"""What a response proves about a write. This is the one place that lists bad responses."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from ledger.infrahub.classification import Cause, Expectation, classify
+from ledger.infrahub.responses import Ending, Exchange, parse_body
+
+FIELD = "LabSiteUpsert"
+UPDATE = Expectation(field=FIELD, action="update", node_id="id-1")
+CREATE = Expectation(field=FIELD, action="create")
+CREATE_WITH_ID = Expectation(field=FIELD, action="create", node_id="id-1")
+DELETE = Expectation(field=FIELD, action="delete", node_id="id-1")
+PROOFS = (Cause.CONFIRMED, Cause.STALE_ID, Cause.ID_OF_OTHER_KIND)
+
+
+def respond(body: Any, status: int = 200) -> Exchange:
+    content = body if isinstance(body, bytes) else json.dumps(body).encode()
+    return Exchange(Ending.RESPONDED, status, body=parse_body(content))
+
+
+def result(value: Any, status: int = 200) -> Exchange:
+    return respond({"data": {FIELD: value}}, status)
+
+
+def errors(*items: Any, data: Any = None) -> Exchange:
+    return respond({"data": data, "errors": list(items)})
+
+
+def error(code: Any, status: Any, message: str = "no", *, path: Any = (FIELD,), **data: Any) -> dict[str, Any]:
+    return {"message": message, "path": path, "extensions": {"code": code, "http_status": status, "data": data}}
+
+
+OK = {"ok": True, "object": {"id": "id-1"}}
+STALE = error("NODE_NOT_FOUND", 404, node_kind="LabSite", identifier="id-1")
+OTHER_KIND = {**STALE, "message": "Node with id id-1 exists, but it is a BuiltinTag, not LabSite"}
+MISSING_PEER = error("NODE_NOT_FOUND", 404, node_kind="BuiltinTag", identifier="peer")
+KEY_ON_MAIN = error("NODE_NOT_FOUND", 404, node_kind="LabSite", identifier="main-1")
+IN_USE = error("ATTRIBUTE_CONSTRAINT_VIOLATION", 422, field_name="id", constraint="id-1 is already in use")
+DEFUNCT = error("UNDEFINED_ERROR", 500, "Failed to read from defunct connection")
+
+SAMPLES: list[tuple[Cause, Exchange, Expectation | None]] = [
+    (Cause.CONFIRMED, result(OK), UPDATE),
+    (Cause.CONFIRMED, result(OK), CREATE),
+    (Cause.CONFIRMED, result({"ok": True}), DELETE),
+    (Cause.STALE_ID, errors(STALE, data={FIELD: None}), UPDATE),
+    (Cause.STALE_ID, errors(STALE), DELETE),
+    (Cause.ID_OF_OTHER_KIND, errors(OTHER_KIND), UPDATE),
+    (Cause.CLIENT_ID_IN_USE, errors(IN_USE), CREATE_WITH_ID),
+    (Cause.REJECTED, errors(IN_USE), CREATE),
+    (Cause.REJECTED, errors(IN_USE), replace(CREATE_WITH_ID, node_id="id-2")),
+    (Cause.KEY_ELSEWHERE, errors(KEY_ON_MAIN), CREATE),
+    (Cause.REJECTED, errors(KEY_ON_MAIN), replace(CREATE, data={"parent": {"id": "main-1"}})),
+    (Cause.REJECTED, errors(KEY_ON_MAIN), replace(CREATE, data={"children": [{"id": "main-1"}]})),
+    (Cause.REJECTED, errors(MISSING_PEER), CREATE),
+    (Cause.REJECTED, errors({}), UPDATE),
+    (Cause.REJECTED, respond({"errors": [STALE]}, 400), UPDATE),
+    (Cause.UNREACHABLE, Exchange(Ending.REFUSED), UPDATE),
+    (Cause.UNREACHABLE, Exchange(Ending.CONNECT_TIMEOUT), UPDATE),
+    (Cause.RESPONSE_LOST, Exchange(Ending.TIMED_OUT), UPDATE),
+    (Cause.RESPONSE_LOST, Exchange(Ending.CONNECTION_LOST), UPDATE),
+    (Cause.TOO_LARGE, Exchange(Ending.TOO_LARGE), UPDATE),
+    (Cause.NOT_INFRAHUB, Exchange(Ending.UNDECODABLE), UPDATE),
+    (Cause.NOT_INFRAHUB, respond(b"", 302), UPDATE),
+    (Cause.NOT_INFRAHUB, result(OK, 201), UPDATE),
+    (Cause.NOT_INFRAHUB, respond(b"<html>Sign in</html>"), UPDATE),
+    (Cause.NOT_INFRAHUB, respond(b"[" * 200_000), UPDATE),
+    (Cause.NOT_INFRAHUB, respond({}), UPDATE),
+    (Cause.BUSY, respond(b"slow down", 429), UPDATE),
+    (Cause.BUSY, errors(error("MERGE_IN_PROGRESS", 423)), UPDATE),
+    (Cause.SERVER_FAULT, result(OK, 500), UPDATE),
+    (Cause.SERVER_FAULT, errors(STALE, DEFUNCT), UPDATE),
+    (Cause.DATABASE_UNAVAILABLE, errors(DEFUNCT, error("UNDEFINED_ERROR", 503)), UPDATE),
+    (Cause.INVALID_REQUEST, errors({**DEFUNCT, "path": None}), UPDATE),
+    (Cause.NOT_UNIQUE, errors(error("UNDEFINED_ERROR", 422, "Violates uniqueness constraint 'name'")), CREATE),
+    (Cause.TOKEN_REJECTED, respond(b"<html>", 401), UPDATE),
+    (Cause.TOKEN_REJECTED, errors(error("TOKEN_EXPIRED", 401)), None),
+    (Cause.PERMISSION_DENIED, respond({"errors": [{"message": "no"}]}, 403), UPDATE),
+    (Cause.BRANCH_UNAVAILABLE, respond({"errors": ["Branch: nope not found."]}, 404), UPDATE),
+    (Cause.BRANCH_UNAVAILABLE, errors(error("BRANCH_ALREADY_MERGED", 400)), UPDATE),
+]
+
+UNCONFIRMED = {
+    "no data": respond({"data": None}),
+    "no result": result(None),
+    "a second result": respond({"data": {FIELD: OK, "Other": None}}),
+    "an empty list of errors": errors(data={FIELD: OK}),
+    "malformed errors": errors("text", data={FIELD: OK}),
+    "a result and an error": errors(STALE, data={FIELD: OK}),
+    "ok is false": result({**OK, "ok": False}),
+    "ok is 1": result({**OK, "ok": 1}),
+    "ok is missing": result({"object": {"id": "id-1"}}),
+    "no object": result({"ok": True, "object": None}),
+    "a blank id": result({"ok": True, "object": {"id": " "}}),
+    "another id": result({"ok": True, "object": {"id": "ID-1"}}),
+}
+
+INCONCLUSIVE = {
+    "another code": errors(error("UNDEFINED_ERROR", 404, identifier="id-1")),
+    "another status": errors(error("NODE_NOT_FOUND", 422, identifier="id-1")),
+    "the status as text": errors(error("NODE_NOT_FOUND", "404", identifier="id-1")),
+    "another id": errors(MISSING_PEER),
+    "another path": errors({**STALE, "path": ["Other"]}),
+    "a second error": errors(STALE, {"message": "and one more"}),
+    "code and status apart": errors(error("NODE_NOT_FOUND", None, identifier="id-1"), error(None, 404)),
+    "malformed data": errors(STALE, data=[]),
+}
+
+
+@pytest.mark.rules("G5", "G6", "P128", "P130")
+@pytest.mark.parametrize(("cause", "exchange", "expected"), SAMPLES, ids=[sample[0].name for sample in SAMPLES])
+def test_response_is_classified(cause: Cause, exchange: Exchange, expected: Expectation | None) -> None:
+    assert classify(exchange, expected) is cause
+
+
+@pytest.mark.rules("G6")
+@pytest.mark.parametrize("exchange", UNCONFIRMED.values(), ids=UNCONFIRMED)
+def test_applied_needs_ok_and_the_recorded_id(exchange: Exchange) -> None:
+    assert classify(exchange, UPDATE) is Cause.UNCONFIRMED
+
+
+@pytest.mark.rules("G5", "P39", "P133")
+@pytest.mark.parametrize("exchange", INCONCLUSIVE.values(), ids=INCONCLUSIVE)
+def test_stale_id_needs_complete_proof_in_one_error(exchange: Exchange) -> None:
+    assert classify(exchange, UPDATE) not in PROOFS
+
+
+@pytest.mark.rules("G5", "P133")
+def test_no_response_proves_a_create_unwritten() -> None:
+    assert classify(errors(STALE), CREATE_WITH_ID) not in PROOFS
+
+
+JSON = st.recursive(
+    st.none() | st.booleans() | st.integers() | st.text("ab ", max_size=3),
+    lambda values: st.lists(values, max_size=2) | st.dictionaries(st.text("ab ", max_size=3), values, max_size=2),
+    max_leaves=4,
+)
+
+
+@st.composite
+def damage(draw: st.DrawFn, document: Any) -> Any:
+    """Replace one part of a JSON document, at any depth, with an arbitrary value."""
+    if not isinstance(document, dict | list) or draw(st.integers(0, 4)) == 0:
+        return draw(JSON)
+    copy: Any = document.copy()
+    key = draw(st.sampled_from(list(document) if isinstance(document, dict) else range(len(document))))
+    copy[key] = draw(damage(document[key]))
+    return copy
+
+
+@pytest.mark.rules("G5", "G6")
+@given(damage({"data": {FIELD: OK}}) | damage({"data": None, "errors": [{**STALE, "path": [FIELD]}]}))
+def test_damaged_response_is_proof_only_if_the_evidence_is_intact(document: Any) -> None:
+    cause = classify(respond(document), UPDATE)
+    if cause is Cause.CONFIRMED:
+        assert json.dumps(document) == json.dumps({"data": {FIELD: OK}})
+    elif cause in PROOFS:
+        extensions = document["errors"][0]["extensions"]
+        assert (extensions["code"], extensions["http_status"]) == ("NODE_NOT_FOUND", 404)
+        assert extensions["data"]["identifier"] == "id-1"

@@ -1,0 +1,1 @@
+"""Checks against a real NetBox and Nautobot: see ``make live-sources``."""

@@ -1,0 +1,74 @@
+"""The example documents and their revert on a real server."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from scripts.paths import ROOT
+from tests.live.program import LiveProgram
+
+pytestmark = [pytest.mark.live, pytest.mark.timeout(1800)]
+
+
+EXAMPLE = ROOT / "examples/documents"
+VRFS = """query ($tenant: String) { IpamVRF(tenant__name__value: $tenant) {
+    edges { node_metadata { updated_at } node { id name { value } } } } }"""
+
+
+@pytest.mark.rules("S82")
+def test_scoped_reconcile_leaves_other_tenant_untouched(live_program: LiveProgram) -> None:
+    branch = live_program.branch
+
+    def read_vrfs(tenant: str) -> dict[str, Any]:
+        edges = branch.query(VRFS, {"tenant": tenant})["IpamVRF"]["edges"]
+        return {edge["node"]["name"]["value"]: edge for edge in edges}
+
+    settings = f'[[destination]]\nurl = "{branch.url}"\nbranch = "{branch.name}"\ntenant_relationship = "tenant"\n'
+    (live_program.folder / "apply-ledger.toml").write_text(settings)
+    live_program.sync_document(EXAMPLE / "network", "network")
+    assert live_program.sync_document(EXAMPLE / "network", "network")["outcome"] == "unchanged"
+    (cables := live_program.folder / "cables.ndjson").write_text(live_program.snapshot("--kind", "DcimCable"))
+    assert live_program.sync_document(cables, "cables")["plan"]["counts"]["none"] == 1
+    for tenant in ("retail", "trading"):
+        live_program.sync_document(EXAMPLE / f"{tenant}.yml", tenant)
+    retail, trading = read_vrfs("Retail"), read_vrfs("Trading")
+
+    edited = live_program.folder / "retail.yml"
+    edited.write_text((EXAMPLE / "retail.yml").read_text().replace("kiosks", "guests"))
+    live_program.sync_document(edited, "retail", "--allow-deletes")
+
+    assert read_vrfs("Retail").keys() == {"tills", "guests"}
+    assert read_vrfs("Retail")["tills"] == retail["tills"]
+    assert trading.keys() == {"feeds"}
+    assert read_vrfs("Trading") == trading
+
+
+CHANGE = """
+- {"@type": destroy, object: DcimCable}
+- {"@type": destroy, object: DcimDevice, value: {name: ams-sw2}}
+- {"@type": upsert, object: BuiltinTag, value: {tag: {name: moved}}}
+- {"@type": upsert, object: LocationSite, value: {rtm: {name: Rotterdam}}}
+- {"@type": upsert, object: IpamPrefix, value: {net: {prefix: 192.0.2.0/24}}}
+- {"@type": upsert, object: IpamIPAddress, value: {ip: {address: 192.0.2.1/24}}}
+- {"@type": update, object: LocationSite, id: Amsterdam, value: {status: planned, facility: AM1}}
+- "@type": update
+  object: DcimDevice
+  id: {hfid: [ams-sw1]}
+  value: {name: rtm-sw1, status: planned, location: "#rtm", tags: ["#tag"]}
+"""
+
+
+def test_revert_restores_earlier_snapshot(live_program: LiveProgram) -> None:
+    # The first address on a busy server can take longer than the default timeout.
+    (live_program.folder / "apply-ledger.toml").write_text("[writer]\nrequest_timeout = 240\nlease_ttl = 300\n")
+    live_program.sync_document(ROOT / "examples/documents/network", "network")
+    before = live_program.snapshot()
+    (path := live_program.folder / "change.yml").write_text(CHANGE)
+    run = live_program.sync_document(path, "network", "--allow-deletes")["plan"]
+
+    revert = live_program.revert(run["run"])
+
+    assert revert["counts"] == {"create": 3, "update": 2, "remove": 4, "skip": 0, "none": 0}
+    assert live_program.snapshot() == before

@@ -1,1 +1,0 @@
-"""A fuzzer for destination responses, with an independent oracle."""
