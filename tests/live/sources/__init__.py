@@ -1,1 +1,1 @@
-"""Checks against a real NetBox and Nautobot: see ``make live-sources``."""
+"""Checks against a real NetBox and Nautobot: see ``scripts/live.sh sources``."""
