@@ -159,11 +159,32 @@ MUTANTS = (
         "tests/integration/writer/test_later_days.py::test_every_identity_finds_the_node",
     ),
     Mutant(
+        "G2 settle period blocks the next request",
+        "sql/schema.sql",
+        "if p_binding.settle_until > clock_timestamp() then",
+        "if false then",
+        "tests/store/test_lease.py::test_takeover_waits_for_the_request_in_flight",
+    ),
+    Mutant(
+        "G4 marker moves only with its outcome",
+        "sql/schema.sql",
+        "if v_marker is not null and v_marker <> p_next then",
+        "if false then",
+        "tests/store/test_append.py::test_only_its_outcome_removes_the_marker",
+    ),
+    Mutant(
+        "G7 repeated append has the same content",
+        "sql/schema.sql",
+        "if v_stored is distinct from p_events then",
+        "if false then",
+        "tests/store/test_append.py::test_a_fact_cannot_be_recorded_twice",
+    ),
+    Mutant(
         "G2 append checks the epoch",
         "sql/schema.sql",
         "(v_binding.lease_owner = p_owner and v_binding.writer_epoch = p_epoch) is not true",
         "(v_binding.lease_owner = p_owner) is not true",
-        "tests/integration/store/test_fence.py::test_g02_old_epoch_is_fenced_despite_same_owner",
+        "tests/store/test_lease.py::test_old_epoch_is_fenced_despite_same_owner",
     ),
     Mutant(
         "G1 plan checksum is compared",
@@ -254,7 +275,7 @@ MUTANTS = (
         "sql/schema.sql",
         "execute format('alter table %s enable always trigger refuse_row_change', p_table);",
         "execute format('alter table %s disable trigger refuse_row_change', p_table);",
-        "tests/integration/store/test_append_only.py::test_g08_triggers_block_superuser_in_replica_mode",
+        "tests/store/test_roles.py::test_triggers_block_a_superuser_in_replica_mode",
     ),
     Mutant(
         "G8 event hash is compared",
@@ -324,14 +345,14 @@ MUTANTS = (
         "sql/schema.sql",
         "    unique (binding_id, commit_id),\n",
         "",
-        "tests/integration/store/queries/test_inbox.py::test_g07_unique_keys_reject_duplicate_commit_row",
+        "tests/store/test_inbox.py::test_unique_keys_reject_a_second_row_for_a_commit",
     ),
     Mutant(
         "G7 a run has one commit",
         "sql/schema.sql",
         "create unique index inbox_one_commit_of_a_run",
         "create index inbox_one_commit_of_a_run",
-        "tests/integration/store/queries/test_inbox.py::test_g07_unique_keys_reject_duplicate_commit_row",
+        "tests/store/test_inbox.py::test_unique_keys_reject_a_second_row_for_a_commit",
     ),
     Mutant(
         "G10 only handled offsets are committed",
@@ -373,7 +394,7 @@ MUTANTS = (
         "sql/schema.sql",
         "(v_relay.owner = p_owner and v_relay.epoch = p_epoch) is not true",
         "(v_relay.owner = p_owner) is not true",
-        "tests/security/roles/test_calls.py::test_g08_invalid_calls_change_nothing",
+        "tests/store/test_lease.py::test_replaced_relay_cannot_move_the_cursor",
     ),
     Mutant(
         "G8 verify checks the chain",

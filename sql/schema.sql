@@ -482,7 +482,7 @@ return (ledger.last_lifecycle_event(p_binding_id, p_run_id) in ('plan.committed'
     or exists (select from ledger.inbox
                where binding_id = p_binding_id and run_id = p_run_id and kind <> 'stop' and state = 'open');
 
--- Add a command to the inbox of a locked binding.
+-- Add a command to the inbox of a locked binding, and wake its writer.
 create function ledger.insert_command(
     p_binding_id bigint, p_command_id uuid, p_kind text, p_run_id text, p_body text, p_position bigint)
 returns ledger.receipt
@@ -499,6 +499,7 @@ begin
         p_binding_id, v_inbox_id, p_command_id, p_kind, p_run_id, p_body, p_position,
         (v_commit ->> 'commit_id')::uuid, decode(v_commit ->> 'plan_checksum', 'hex'),
         decode(v_commit ->> 'artifact_digest', 'hex'), v_commit ->> 'source');
+    perform pg_notify('apply_ledger_commands', p_binding_id::text);
     return (p_command_id, v_inbox_id, true, p_position);
 end
 $$;
@@ -518,7 +519,7 @@ begin
         raise exception 'the run is open with a different policy' using errcode = 'LG014';
     end if;
     select string_agg(key, ', ' order by key) into v_changed_fields
-    from jsonb_each(p_commit - array['committed_at', 'actor', 'reason', 'traceparent', 'policy'])
+    from jsonb_each(p_commit - array['committed_at', 'actor', 'authenticated', 'reason', 'traceparent', 'policy'])
     where v_original -> key is distinct from value and (v_is_open or key = 'artifact_digest');
     if v_changed_fields is not null then
         raise exception 'the commit exists with a different %', v_changed_fields using errcode = 'LG012';
@@ -623,7 +624,7 @@ returns ledger.receipt
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
     v_binding ledger.binding := ledger.lock_binding(p_binding_id);
-    v_body jsonb := p_body::jsonb - 'authenticated';
+    v_body jsonb := p_body::jsonb;
     c_absent constant text := '';
     c_text constant text := '".*"';
     c_object constant text := '[{].*';
@@ -638,15 +639,14 @@ begin
         raise exception 'the command, its actor or its reason is too large' using errcode = 'LG007';
     end if;
     if p_kind <> 'stop' then
-        -- A pattern that starts with "|" makes its field optional.
         perform ledger.check_fields(v_body -> 'policy', array[
             'on_unknown', '"(stop|converge)"',
             'on_crash', '"(resume|stop)"',
             'allow_destination_change', 'true|false',
             'allow_stale', 'true|false',
-            'allow_deletes', '|true|false',
-            'freshness', '|null|"(objects|none)"',
-            'require_approval', '|null|"(always|deletes)"']);
+            'allow_deletes', 'true|false',
+            'freshness', 'null|"(objects|none)"',
+            'require_approval', 'null|"(always|deletes)"']);
     end if;
     if p_kind is distinct from 'commit' then
         perform ledger.check_fields(v_body, array[
@@ -669,6 +669,7 @@ begin
         'config_version', c_text,
         'artifact', c_text,
         'actor', c_text,
+        'authenticated', 'true|false',
         'reason', c_text,
         'committed_at', c_text,
         'traceparent', 'null|' || c_text]);
@@ -678,6 +679,8 @@ begin
        or (v_body ->> 'ledger_position')::bigint > v_binding.head_position then
         raise exception 'the commit is not valid for this binding and run' using errcode = 'LG021';
     end if;
+    -- A committer can name any actor, so nobody vouches for it.
+    v_body := jsonb_set(v_body, '{authenticated}', 'false');
     return ledger.submit_commit(p_binding_id, p_command_id, gen_random_uuid(), ledger.encode_json(v_body));
 end
 $$;

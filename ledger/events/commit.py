@@ -36,17 +36,13 @@ class Policy(BaseModel):
     on_crash: Literal["resume", "stop"] = "resume"
     allow_destination_change: bool = False
     allow_stale: bool = False
-    allow_deletes: bool = Field(
-        default=False, exclude_if=lambda value: not value, description="Required for a plan that executes deletes."
-    )
+    allow_deletes: bool = Field(default=False, description="Required for a plan that executes deletes.")
     freshness: FreshnessMode | None = Field(
         default=None,
-        exclude_if=lambda value: value is None,
         description="How to check that the plan is up to date. By default `objects`, if the plan has observed values.",
     )
     require_approval: Literal["always", "deletes"] | None = Field(
         default=None,
-        exclude_if=lambda value: value is None,
         description="Wait for approval of any change, or of deletes, even if the destination does not require it.",
     )
 
@@ -85,9 +81,7 @@ class PlanCommit(BaseModel):
     artifact: str
     ledger_position: LedgerPosition | None = None
     actor: str
-    authenticated: bool = Field(
-        default=False, exclude_if=lambda value: not value, description="The API or the scheduler vouches for the actor."
-    )
+    authenticated: bool = Field(default=False, description="The API or the scheduler vouches for the actor.")
     reason: str = ""
     policy: Policy = Policy()
     committed_at: str

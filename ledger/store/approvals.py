@@ -21,7 +21,6 @@ class ApprovalQueries(PlanQueries):
         """Append a decision of this event kind in the name of the token's owner. An approval also queues the run."""
         action = f"decide on run {run_id}"
         await self._session.fetch_one("decide_plan", binding_id, run_id, kind, checksum, reason, token, action=action)
-        self._session.notifier.notify(binding_id)
 
     async def get_approval(self, binding_id: int, run_id: str) -> Approval | None:
         """Return a run's request for approval, or None if it has none."""

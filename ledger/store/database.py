@@ -7,7 +7,7 @@ on release: do not use the pool for session settings, session locks or LISTEN.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Self, TypeVar
 
@@ -16,55 +16,7 @@ from tenacity import AsyncRetrying, retry_if_exception, stop_after_delay, wait_r
 
 from ledger.store.connection import Timeouts, build_session_settings, check_server, validate_dsn
 from ledger.store.errors import DRIVER_ERRORS, is_transient, translate_errors
-from ledger.store.notifications import CommandNotifier
-from ledger.store.sql_files import get_query
-
-QUERY_ACTIONS: Mapping[str, str] = {
-    "append": "append events",
-    "append_control": "append control events",
-    "add_plan_coverage": "store the plan",
-    "add_plan_coverage_range": "store the plan",
-    "pool_coverage": "store the coverage lines",
-    "add_plan_lines": "store the plan",
-    "add_plan_claims": "store the plan",
-    "open_plan": "store the plan",
-    "seal_plan": "store the plan",
-    "store_artifact": "store the manifest",
-    "store_detail": "store the event details",
-    "register_binding": "register the destination",
-    "submit_commit": "submit the commit",
-    "submit_command": "submit the command",
-    "refuse_message": "record the refused message",
-    "claim": "claim the writer lease",
-    "renew": "renew the writer lease",
-    "release": "release the writer lease",
-    "claim_relay": "claim the relay",
-    "advance_relay": "advance the relay cursor",
-    "set_relay_topic": "record the relay's topic",
-    "release_relay": "release the relay",
-    "send_heartbeat": "send the worker heartbeat",
-    "remove_worker": "unregister the worker",
-    "save_outbox": "save the outbox of notifications",
-    "submit_checked": "submit the command",
-    "decide_plan": "record the decision",
-    "create_api_token": "create the token",
-    "revoke_api_token": "revoke the token",
-    "use_api_token": "record the token's last use",
-    "declare_schedule": "store the schedule",
-    "control_schedule": "change the schedule",
-    "pause_source": "pause the sync",
-    "claim_pass": "claim the pass",
-    "renew_pass": "renew the lease of the pass",
-    "record_pass": "record the pass",
-    "notify_writers": "notify the writers",
-}
-"""Descriptions of the queries that write, for error messages."""
-
-
-def describe_query(name: str) -> str:
-    """Return a verb phrase that describes a named query."""
-    return QUERY_ACTIONS.get(name) or f"read the ledger ({name.replace('_', ' ')})"
-
+from ledger.store.sql_files import describe_query, get_query
 
 T = TypeVar("T")
 _CLOSE_TIMEOUT = 5.0
@@ -106,7 +58,6 @@ class Session:
         self._pool = pool
         self._timeouts = timeouts
         self._retry_for = retry_for
-        self.notifier = CommandNotifier(lambda bindings: self.fetch_all("notify_writers", bindings))
 
     @classmethod
     async def open(
@@ -145,12 +96,6 @@ class Session:
 
     async def close(self) -> None:
         """Close the pool, terminating connections that are still busy after a few seconds."""
-        try:
-            await self.notifier.close()
-        finally:
-            await self._close_pool()
-
-    async def _close_pool(self) -> None:
         try:
             async with asyncio.timeout(_CLOSE_TIMEOUT):
                 await self._pool.close()
@@ -208,7 +153,7 @@ class PinnedSession(Session):
             return await func(self._connection)
 
 
-async def _skip_reset(_acquire: Any) -> None:
+async def _skip_reset(_connection: Any) -> None:
     """Skip the reset of a released connection."""
 
 

@@ -47,7 +47,6 @@ class InboxQueries(BindingQueries):
         receipt = await self._session.fetch_one(
             "submit_commit", *_build_commit_arguments(row, commit), action=f"commit run {commit.run_id}"
         )
-        self._session.notifier.notify(binding_id)
         return build_record(Receipt, receipt)
 
     async def _validate_commits(self, binding_id: int, commits: Sequence[PlanCommit]) -> BindingRow:
@@ -191,7 +190,6 @@ class InboxQueries(BindingQueries):
             *(binding_id, command_id or uuid.uuid4(), kind, run_id, text),
             action=f"{kind} run {run_id}",
         )
-        self._session.notifier.notify(binding_id)
         return build_record(Receipt, receipt)
 
 

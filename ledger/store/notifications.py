@@ -1,63 +1,22 @@
 """Notifications that wake idle writers when a command arrives.
 
-NOTIFY takes a server-wide lock at commit, so it is sent after the command's transaction and at most ten times a second.
-A lost notification is harmless because writers also poll the inbox.
+The database sends them when it stores a command. Losing one is harmless, because writers also poll the inbox.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from typing import Any
 
 import structlog
 
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.store.connection import Timeouts, open_connection
-from ledger.store.errors import DRIVER_ERRORS, StoreError
+from ledger.store.errors import DRIVER_ERRORS
 
 _log = structlog.get_logger(__name__)
 
 CHANNEL = "apply_ledger_commands"
-_MIN_INTERVAL = 0.1
-_CLOSE_TIMEOUT = 2.0
-
-
-class CommandNotifier:
-    """Send notifications in the background, batching bursts."""
-
-    def __init__(self, send: Callable[[list[int]], Awaitable[object]]) -> None:
-        """Use ``send`` to notify a list of binding IDs. Its errors are logged and ignored."""
-        self._send = send
-        self._pending: set[int] = set()
-        self._task: asyncio.Task[None] | None = None
-        self._closing = asyncio.Event()
-
-    def notify(self, binding_id: int) -> None:
-        """Queue a notification for a binding."""
-        self._pending.add(binding_id)
-        if self._task is None or self._task.done():
-            self._task = asyncio.create_task(self._run(), name="command notifier")
-
-    async def close(self) -> None:
-        """Send the pending notifications and stop."""
-        self._closing.set()
-        if self._task is not None:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(_CLOSE_TIMEOUT):
-                    await asyncio.gather(self._task, return_exceptions=True)  # Ignore the task's cancellation.
-
-    async def _run(self) -> None:
-        while self._pending:
-            bindings, self._pending = sorted(self._pending), set()
-            try:
-                await self._send(bindings)
-            except StoreError as exc:
-                _log.info("could not notify writers, relying on polling", error=str(exc))
-            except Exception:  # noqa: BLE001 - a failed notification must not fail the command
-                _log.exception("unexpected error while notifying writers, relying on polling")
-            await wait_unless_stopped(self._closing, _MIN_INTERVAL)
 
 
 class CommandListener:

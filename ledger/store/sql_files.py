@@ -12,6 +12,7 @@ BASE_VERSION = "0000_schema"
 """The version under which ``schema.sql`` is recorded. It sorts before every migration."""
 
 _QUERY_HEADER = re.compile(r"^-- name: ([a-z0-9_]+)\n", re.MULTILINE)
+_ACTION_HEADER = re.compile(r"-- action: (.+)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +45,12 @@ def load_migrations(folder: Path | None = None) -> list[Migration]:
 def get_query(name: str) -> str:
     """Return the query that follows the line ``-- name: NAME`` in a file of ``sql/queries``."""
     return _load_queries()[name]
+
+
+def describe_query(name: str) -> str:
+    """Return a query's ``-- action:`` line, or a default. It completes the error message "Could not ..."."""
+    header = _ACTION_HEADER.match(get_query(name))
+    return header[1] if header else f"query the ledger ({name.replace('_', ' ')})"
 
 
 @cache

@@ -21,11 +21,11 @@ from tenacity import AsyncRetrying, retry_if_exception, stop_after_attempt, wait
 from ledger.core.cancellation import run_shielded
 from ledger.events.catalog import NewEvent, WriterOpened, new_event
 from ledger.store.connection import Timeouts, check_server, open_connection
-from ledger.store.database import describe_query, retry_transient
+from ledger.store.database import retry_transient
 from ledger.store.errors import EPOCH_MOVED, LeaseHeldError, StoreError, translate_errors
 from ledger.store.log import encode_events, parse_in_flight
 from ledger.store.records import AppendResult, CommandState, InFlight, Lease
-from ledger.store.sql_files import get_query
+from ledger.store.sql_files import describe_query, get_query
 
 T = TypeVar("T")
 _CLAIM_ATTEMPTS = 5

@@ -162,14 +162,17 @@ select exists (
     where coalesce(c.position, 0) < b.head_position);
 
 -- name: create_api_token
+-- action: create the token
 -- Create a token and return its expiry time.
 select ledger.create_api_token($1, $2, $3, $4, $5);
 
 -- name: revoke_api_token
+-- action: revoke the token
 -- Revoke a token and return whether it exists.
 select ledger.revoke_api_token($1);
 
 -- name: use_api_token
+-- action: record the token's last use
 -- Update a token's last-used time.
 select ledger.use_api_token($1);
 

@@ -35,5 +35,6 @@ cross join lateral (
 order by r.place, e.position;
 
 -- name: decide_plan
+-- action: record the decision
 -- Record an approver's decision. $6 is the whole token.
 select ledger.decide_plan($1, $2, $3, $4, $5, $6);

@@ -1,4 +1,5 @@
 -- name: register_binding
+-- action: register the destination
 -- Return a binding's ID, registering it on first use.
 select ledger.register_binding($1, $2);
 

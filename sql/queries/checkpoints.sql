@@ -1,4 +1,5 @@
 -- name: append_control
+-- action: append control events
 -- Append control events, which need no lease.
 select first_position, last_position, head_hash from ledger.append_control($1, $2, $3);
 

@@ -26,6 +26,7 @@ from ledger.inbox where binding_id = $1 and command_id = $2;
 select body from ledger.inbox where binding_id = $1 and run_id = $2 and kind = 'commit';
 
 -- name: refuse_message
+-- action: record the refused message
 -- Record an invalid Kafka message.
 select ledger.refuse_message($1, $2, $3, $4, $5, $6, $7, $8);
 
@@ -38,12 +39,6 @@ where topic = $1 and partition = $2 and "offset" = $3 and digest = coalesce($4, 
 -- A run's commit with its lookup columns.
 select body, commit_id, plan_checksum, artifact_digest, source, position
 from ledger.inbox where binding_id = $1 and run_id = $2 and kind = 'commit';
-
--- name: notify_writers
--- Wake the writers of these bindings. The notification does not need to be durable.
-select pg_catalog.set_config('synchronous_commit', 'off', true),
-    pg_catalog.count(pg_catalog.pg_notify('apply_ledger_commands', id::text))
-from pg_catalog.unnest($1::bigint[]) as id;
 
 -- name: submit_checked
 -- Put a committer's commit, resume or stop into the inbox.

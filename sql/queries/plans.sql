@@ -78,6 +78,7 @@ select ledger.add_plan_claims($1, $2, $3);
 select lines from ledger.plan_claims where plan_checksum = $1 and ordinal = $2;
 
 -- name: store_detail
+-- action: store the event details
 -- Store a list that is too long for an event body.
 select ledger.store_detail($1);
 

@@ -1,4 +1,5 @@
 -- name: declare_schedule
+-- action: store the schedule
 -- Create or update a schedule. An unchanged expression keeps its next pass.
 select ledger.declare_schedule($1, $2, $3, $4, $5, $6);
 
@@ -7,22 +8,27 @@ select ledger.declare_schedule($1, $2, $3, $4, $5, $6);
 select clock_timestamp() from ledger.schedule where name = $1;
 
 -- name: claim_pass
+-- action: claim the pass
 -- Take the lease of a pass that is due.
 select ledger.claim_pass($1, $2, $3, $4);
 
 -- name: renew_pass
+-- action: renew the lease of the pass
 -- Extend or end the lease of a pass.
 select ledger.renew_pass($1, $2, $3, $4);
 
 -- name: control_schedule
+-- action: change the schedule
 -- Trigger, pause, unpause or forget a sync.
 select ledger.control_schedule($1, $2, $3, $4);
 
 -- name: pause_source
+-- action: pause the sync
 -- Pause the schedules of an open run's source.
 select ledger.pause_source($1, $2, $3, $4);
 
 -- name: record_pass
+-- action: record the pass
 -- Store the result of a source's latest pass.
 select ledger.record_pass($1, $2, $3, $4, $5, $6, $7, $8);
 

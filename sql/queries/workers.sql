@@ -1,8 +1,10 @@
 -- name: send_heartbeat
+-- action: send the worker heartbeat
 -- Record a heartbeat and return the other live workers.
 select worker_id, serves, held from ledger.worker_beat($1, $2, $3, $4, $5);
 
 -- name: remove_worker
+-- action: unregister the worker
 -- Unregister a worker.
 select ledger.worker_gone($1);
 
@@ -18,4 +20,5 @@ group by 1 order by 1;
 select version, outbox, locked_until > clock_timestamp() from ledger.receiver where name = $1;
 
 -- name: save_outbox
+-- action: save the outbox of notifications
 select ledger.save_outbox($1, $2, $3, $4);

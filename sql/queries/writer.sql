@@ -1,17 +1,21 @@
 -- name: claim
+-- action: claim the writer lease
 -- Take the lease of a binding whose current epoch is $6.
 select epoch, in_flight_run, in_flight_ordinal, in_flight_attempt, settle_for
 from ledger.claim_lease($1, $2, $3, $4, $5, $6, $7, $8);
 
 -- name: renew
+-- action: renew the writer lease
 -- Extend the lease.
 select ledger.renew_lease($1, $2, $3, $4);
 
 -- name: release
+-- action: release the writer lease
 -- Release the lease.
 select ledger.release_lease($1, $2, $3);
 
 -- name: append
+-- action: append events
 -- Append events, update the in-flight marker and close commands. Requires the lease.
 select first_position, last_position, head_hash from ledger.append($1, $2, $3, $4, $5, $6, $7);
 

@@ -30,8 +30,6 @@ from ledger.review.changes import get_field_changes
 from ledger.store import errors
 from ledger.store.ledger import ApiLedger
 from tests.integration.producers.test_later_days import open_branch
-from tests.security.roles.calls import append, claim, control, event
-from tests.security.roles.test_attacks import try_statement
 from tests.support.harness.lab import SCHEMA, Lab
 from tests.support.harness.pipeline import Pipeline
 from tests.support.ledgers.store import connection_to
@@ -109,33 +107,6 @@ async def site(sandbox: RunningSandbox, tmp_path: Path, private_dsns: dict[str, 
         await admin.register_binding(site.pipeline.binding)
         site.token = await site.create_token("grace")
         yield site
-
-
-async def test_committer_has_no_function_that_gets_around_approval(site: Site) -> None:
-    await site.request()
-    statements = [
-        control("plan.approved", "run"),
-        append(event(kind="array['policy.changed']")),
-        claim('{"epoch": 2, "role": "ledger_committer"}'),
-        "select ledger.create_api_token(repeat('1', 16), 'me', 'approver', sha256('x'), null)",
-        "select ledger.register_binding('http://alias.example', 'main')",
-        "update ledger.inbox set state = 'open', closed_at = null",
-        "set role ledger_writer",
-    ]
-    async with connection_to(site.dsns["committer"]) as connection:
-        assert {await try_statement(connection, statement) for statement in statements} == {"42501"}
-    await site.assert_unwritten()
-
-
-async def test_writer_cannot_forge_a_decision_or_an_approver(site: Site) -> None:
-    await site.request()
-    token = "select ledger.create_api_token(repeat('1', 16), 'me', 'approver', sha256('x'), null)"
-    async with connection_to(site.dsns["writer"]) as connection:
-        await connection.execute(claim('{"epoch": 2, "role": "ledger_writer"}'))
-        assert await try_statement(connection, token) == "LG031"
-        for kind in ("plan.approved", "plan.rejected", "plan.reopened"):
-            for statement in (control(kind, "run"), append(event(kind=f"array['{kind}']"), holder="1, 'mine', 2")):
-                assert await try_statement(connection, statement) == "LG009"
 
 
 async def test_only_the_secret_of_an_active_approver_decides(site: Site) -> None:

@@ -1,0 +1,111 @@
+"""Installing and migrating the schema."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+import uuid
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from ledger.store.errors import LedgerPermissionError, LedgerSetupError, StoreError
+from ledger.store.ledger import Ledger
+from ledger.store.migrate import get_schema_state, migrate, set_role_passwords
+from ledger.store.records import Lease
+from ledger.store.sql_files import BASE_VERSION
+from tests.support.ledgers.store import applied, assert_chain_intact, connection_to, open_writer
+from tests.support.servers.postgres import PASSWORD, PostgresServer, get_binaries
+
+ADD_TABLE = "set local role ledger_owner; create table ledger.label (name text);"
+
+
+async def fetch_value(dsn: str, query: str) -> Any:
+    async with connection_to(dsn) as connection:
+        return await connection.fetchval(query)
+
+
+async def test_concurrent_runs_install_the_schema_once(empty_dsn: str) -> None:
+    assert (await get_schema_state(empty_dsn)).missing[0] == BASE_VERSION
+    with pytest.raises(LedgerSetupError, match="apply-ledger migrate"):
+        await Ledger.open(empty_dsn, allow_unsafe_fsync=True)
+
+    results = await asyncio.gather(migrate(empty_dsn), migrate(empty_dsn))
+
+    state = await get_schema_state(empty_dsn)
+    assert (sorted(results), state.missing) == ([[], list(state.applied)], ())
+
+
+async def test_migration_follows_the_schema_and_cannot_be_edited(private_dsns: dict[str, str], tmp_path: Path) -> None:
+    admin = private_dsns["admin"]
+    (tmp_path / "0002_labels.sql").write_text(ADD_TABLE)
+    assert await migrate(admin, folder=tmp_path) == ["0002_labels"]
+    assert await fetch_value(private_dsns["reader"], "select count(*) from ledger.label") == 0
+
+    with pytest.raises(LedgerSetupError, match="newer version of apply-ledger: 0002_labels"):
+        await Ledger.open(private_dsns["reader"], allow_unsafe_fsync=True)
+    (tmp_path / "0002_labels.sql").write_text(ADD_TABLE + " ")
+    with pytest.raises(LedgerSetupError, match="0002_labels"):
+        await migrate(admin, folder=tmp_path)
+    (tmp_path / "0001_too_late.sql").write_text("select 1")
+    with pytest.raises(LedgerSetupError, match="0001_too_late"):
+        await migrate(admin, folder=tmp_path)
+
+
+async def test_failed_migration_changes_nothing(private_dsns: dict[str, str], tmp_path: Path) -> None:
+    (tmp_path / "0001_labels.sql").write_text(ADD_TABLE)
+    (tmp_path / "0002_broken.sql").write_text("select 1 / 0")
+    with pytest.raises(StoreError, match="0002_broken: division by zero"):
+        await migrate(private_dsns["admin"], folder=tmp_path)
+    assert await fetch_value(private_dsns["admin"], "select to_regclass('ledger.label')") is None
+
+
+async def test_database_of_an_earlier_release_is_refused_and_left_untouched(empty_dsn: str) -> None:
+    async with connection_to(empty_dsn) as admin:
+        await admin.execute(
+            "create schema ledger;"
+            "create table ledger.schema_migration as select '0001_roles' as version, sha256('') as checksum"
+        )
+    snapshot = """
+        select (array(select t::text from ledger.schema_migration t), (select count(*) from pg_class),
+                (select datacl from pg_database where datname = current_database()))::text
+    """
+    before = await fetch_value(empty_dsn, snapshot)
+
+    for call in (migrate(empty_dsn), get_schema_state(empty_dsn), Ledger.open(empty_dsn, allow_unsafe_fsync=True)):
+        with pytest.raises(LedgerSetupError, match=r"0\.1\.0 or 0\.2\.0.*Nothing was changed"):
+            await call
+    assert await fetch_value(empty_dsn, snapshot) == before
+
+
+async def test_service_role_cannot_migrate(ledger_dsns: dict[str, str]) -> None:
+    with pytest.raises(LedgerPermissionError):
+        await migrate(ledger_dsns["writer"])
+
+
+async def test_administrator_need_not_be_a_superuser(server: PostgresServer, admin: Any) -> None:
+    role, database = f"dba_{uuid.uuid4().hex}", server.create_database()
+    await admin.execute(
+        f"create role {role} createrole; grant ledger_owner to {role} with admin option;"
+        f"alter database {database} owner to {role}"
+    )
+    await set_role_passwords(server.dsn(database), {role: PASSWORD})
+    assert BASE_VERSION in await migrate(server.dsn(database, user=role))
+    await (await Ledger.open(server.dsn(database, user="ledger_writer"), allow_unsafe_fsync=True)).close()
+    server.drop_database(database)
+
+
+@pytest.mark.rules("G8")
+async def test_restored_dump_verifies_and_accepts_events(
+    server: PostgresServer, dsns: dict[str, str], lease: Lease
+) -> None:
+    binaries, database = get_binaries(server.version), server.create_database()
+    dump = subprocess.check_output([binaries / "pg_dump", "--format=custom", dsns["admin"]])
+    subprocess.run([binaries / "pg_restore", "--exit-on-error", "-d", server.dsn(database)], input=dump, check=True)
+
+    restored = server.get_dsns(database)["writer"]
+    async with open_writer(restored) as writer, await Ledger.open(restored, allow_unsafe_fsync=True) as ledger:
+        await writer.append(lease, [applied(lease, 0)])
+        assert await assert_chain_intact(ledger, lease.binding_id) == 2
+    server.drop_database(database)
