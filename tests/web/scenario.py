@@ -83,15 +83,16 @@ async def _record_hostile_run(recording: Recorder) -> None:
     for ordinal in range(len(HOSTILE_RUN.operations) - 2):
         await recording.outcome(HOSTILE_RUN, ordinal, "applied")
     failed = OperationFailed(error="RefusedError", message=ALL_HOSTILE, next_action=ALL_HOSTILE)
-    await _record_outcome(recording, HOSTILE_RUN, len(HOSTILE_RUN.operations) - 2, "failed", failed)
+    await record_outcome(recording, HOSTILE_RUN, len(HOSTILE_RUN.operations) - 2, "failed", failed)
     unknown = OperationUnknown(error="ReadTimeout", message=ALL_HOSTILE, sent=True, next_action=ALL_HOSTILE)
-    await _record_outcome(recording, HOSTILE_RUN, len(HOSTILE_RUN.operations) - 1, "unknown", unknown)
+    await record_outcome(recording, HOSTILE_RUN, len(HOSTILE_RUN.operations) - 1, "unknown", unknown)
     await recording.ended(HOSTILE_RUN, "run.interrupted")
 
 
-async def _record_outcome(
+async def record_outcome(
     recording: Recorder, plan: RecordedPlan, ordinal: int, outcome: str, body: OperationFailed | OperationUnknown
 ) -> None:
+    """Append the first attempt at an operation, with a given body."""
     event = new_event(
         f"operation.{outcome}",
         body,

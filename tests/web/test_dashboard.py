@@ -11,7 +11,7 @@ import pytest
 
 from ledger.app.tokens import Role
 from ledger.core.errors import Finding, Remedy
-from ledger.events.catalog import PlanRefused
+from ledger.events.catalog import OperationFailed, PlanRefused
 from ledger.web.dashboard.templating import format_datetime_input, format_duration
 from tests.support.ledgers.recorded_runs import make_plan
 from tests.support.ledgers.store import connection_to
@@ -20,7 +20,7 @@ from tests.support.web.api import BASE, Served, served
 from tests.support.web.visitors import visitor
 from tests.web.conftest import SHARED_LOOP, WritableSite, copy_database
 from tests.web.pages import PAGES
-from tests.web.scenario import OBJECT_PAGES, PICTURE, SCRIPT
+from tests.web.scenario import OBJECT_PAGES, PICTURE, SCRIPT, record_outcome
 
 pytestmark = SHARED_LOOP
 
@@ -120,6 +120,17 @@ async def test_new_plan_is_offered_by_remedy_not_by_wording(writable: WritableSi
     await writable.recording.event("plan.refused", PlanRefused(findings=[finding]), plan.run_id, n=0)
     page = await _read(writable.server, f"/bindings/1/runs/{plan.run_id}")
     assert ("Next: create a new plan" in page) == (remedy is Remedy.REPLAN)
+
+
+@pytest.mark.rules("G11")
+async def test_new_plan_is_offered_after_a_final_failure(writable: WritableSite) -> None:
+    plan, recording = make_plan("run-final"), writable.recording
+    await recording.commit(plan)
+    await recording.started(plan)
+    failed = OperationFailed(error="StaleDestinationIdError", message="Gone.", next_action="look", remedy=Remedy.REPLAN)
+    await record_outcome(recording, plan, 0, "failed", failed)
+    await recording.ended(plan, "run.failed")
+    assert "Next: create a new plan" in await _read(writable.server, "/bindings/1/runs/run-final", Role.READER)
 
 
 @pytest.mark.rules("G11")

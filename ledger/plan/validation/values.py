@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from ledger.core.errors import ApplyLedgerError
+from ledger.core.errors import ApplyLedgerError, Remedy
 from ledger.core.schema import Attribute, DestinationSchema, Kind, Relationship
 from ledger.plan.describe import SecretFields, format_object, format_value, is_reference, quote_name
 from ledger.plan.errors import NullRelationshipValueError, SchemaMismatchError, SecretValueRefusedError
@@ -126,6 +126,7 @@ def require_known_kind(operation: PlannedOperation, schema: DestinationSchema) -
         found=quote_name(operation.kind)
         + (", a generic" if operation.kind in schema.kinds else ", which the schema does not have"),
         next_action="load the schema that this plan was made for, or make a new plan",
+        remedy=Remedy.RETRY,
     )
 
 

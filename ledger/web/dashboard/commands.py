@@ -18,24 +18,16 @@ from ledger.app.commands import CommitRequest, IdempotencyConflictError, ResumeR
 from ledger.app.queries.runs import RunDetail
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import Policy
-from ledger.web.auth import (
-    CAN_OPERATE,
-    CSRF_CHECK,
-    get_caller,
-)
+from ledger.web.auth import CAN_OPERATE, CSRF_CHECK, get_caller
 from ledger.web.dashboard.rendering import render
 from ledger.web.dashboard.templating import href
-from ledger.web.parameters import (
-    BindingId,
-    RunId,
-)
+from ledger.web.parameters import BindingId, RunId
 from ledger.web.problems import build_problem, build_validation_error, get_http_status
 from ledger.web.service import Service, WebService
 
 router = APIRouter(dependencies=[CAN_OPERATE])
 
 _RUN = "/bindings/{binding_id}/runs/{run_id}"
-_MAX_REASON_LENGTH = 70_000
 RequestT = TypeVar("RequestT", bound=BaseModel)
 
 
@@ -71,24 +63,24 @@ class PolicyForm(BaseModel):
 class CommitForm(PolicyForm):
     """The fields of the commit form."""
 
-    run: Annotated[str, Field(max_length=300)] = ""
-    expected_checksum: Annotated[str, Field(max_length=300)] = ""
-    url: Annotated[str, Field(max_length=300)] = ""
-    branch: Annotated[str, Field(max_length=300)] = ""
-    reason: Annotated[str, Field(max_length=_MAX_REASON_LENGTH)] = ""
+    run: str = ""
+    expected_checksum: str = ""
+    url: str = ""
+    branch: str = ""
+    reason: str = ""
 
 
 class ResumeForm(PolicyForm):
     """The fields of the resume form."""
 
-    reason: Annotated[str, Field(max_length=_MAX_REASON_LENGTH)] = ""
+    reason: str = ""
     command_key: Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{1,64}$")]
 
 
 class StopForm(BaseModel):
     """The fields of the stop form."""
 
-    reason: Annotated[str, Field(max_length=_MAX_REASON_LENGTH)] = ""
+    reason: str = ""
     command_key: Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{1,64}$")]
 
 
@@ -124,7 +116,7 @@ async def commit(request: Request, service: Service, form: Annotated[CommitForm,
 
 
 @router.get(_RUN + "/resume")
-async def resume_page(request: Request, service: Service, binding_id: BindingId, run_id: RunId) -> Response:
+async def show_resume_form(request: Request, service: Service, binding_id: BindingId, run_id: RunId) -> Response:
     """Show the resume form, with the policy of the run's commit selected."""
     committed = (await service.reader.get_run_detail(binding_id, run_id)).commit.policy
     form = ResumeForm(command_key=_generate_key(), **PolicyForm.from_policy(committed).model_dump())
@@ -151,7 +143,7 @@ async def resume(
 
 
 @router.get(_RUN + "/stop")
-async def stop_page(request: Request, service: Service, binding_id: BindingId, run_id: RunId) -> Response:
+async def show_stop_form(request: Request, service: Service, binding_id: BindingId, run_id: RunId) -> Response:
     """Show the stop form."""
     return await _render_run_form(service, request, binding_id, run_id, StopForm(command_key=_generate_key()))
 

@@ -10,20 +10,10 @@ from starlette.responses import RedirectResponse, Response
 from ledger.app.queries.models import BindingView
 from ledger.app.queries.reader import RunFilter
 from ledger.app.queries.runs import RunView
-from ledger.web.auth import (
-    CAN_OPERATE,
-    CAN_READ,
-    CSRF_CHECK,
-    CurrentCaller,
-)
+from ledger.web.auth import CAN_OPERATE, CAN_READ, CSRF_CHECK, CurrentCaller
 from ledger.web.dashboard.rendering import PageQuery, render
 from ledger.web.dashboard.runs import parse_refusal
-from ledger.web.parameters import (
-    BindingFilter,
-    BindingId,
-    Cursor,
-    SyncName,
-)
+from ledger.web.parameters import BindingFilter, BindingId, Cursor, SyncName
 from ledger.web.service import Service, WebService
 
 router = APIRouter(dependencies=[CAN_READ])

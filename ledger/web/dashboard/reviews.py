@@ -13,21 +13,10 @@ from ledger.app.plans import Plans
 from ledger.app.reviews import ReviewFilter
 from ledger.app.tokens import Permission
 from ledger.core.errors import ApplyLedgerError
-from ledger.web.auth import (
-    CAN_OPERATE,
-    CAN_READ,
-    CSRF_CHECK,
-    check_permission,
-    get_authenticator,
-    get_caller,
-)
+from ledger.web.auth import CAN_OPERATE, CAN_READ, CSRF_CHECK, check_permission, get_authenticator, get_caller
 from ledger.web.dashboard.commands import CommitForm, render_form
 from ledger.web.dashboard.rendering import PageQuery, render
-from ledger.web.parameters import (
-    BindingId,
-    RunId,
-    SyncName,
-)
+from ledger.web.parameters import BindingId, RunId, SyncName
 from ledger.web.service import Service, WebService
 
 router = APIRouter(dependencies=[CAN_READ])

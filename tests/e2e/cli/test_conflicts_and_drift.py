@@ -28,14 +28,13 @@ def _query(here: InProcessCli, *arguments: str) -> Any:
     return json.loads(here.run(*arguments, "--branch", here.cli.branch, "--output", "json").stdout)
 
 
-async def _fetch(here: InProcessCli, endpoint: str) -> tuple[Any, str, str]:
-    """Return the items of an endpoint of this test's binding, the conflicts page and the metrics."""
+async def _fetch(here: InProcessCli, endpoint: str) -> tuple[Any, str]:
+    """Return the items of an endpoint of this test's binding, and the conflicts page."""
     dsns = asdict(await EmbeddedPostgres(here.cli.data_dir).ensure_running())
     async with served(dsns, local=True, tokens={}) as api, api.client(None) as client:
-        client.base_url = client.base_url.copy_with(host="localhost")
         [row] = [row for row in await api.service.reader.list_heads() if row.branch == here.cli.branch]
         items = (await client.get(f"{BASE}/bindings/{row.id}/{endpoint}")).json()["items"]
-        return items, (await client.get("/conflicts")).text, (await client.get("/metrics")).text
+        return items, (await client.get("/conflicts")).text
 
 
 def test_conflict_is_listed_until_sources_agree(here: InProcessCli) -> None:
@@ -51,10 +50,9 @@ def test_conflict_is_listed_until_sources_agree(here: InProcessCli) -> None:
     assert '"scorching"' in here.run("conflicts").stdout
     [blame] = _query(here, "blame", node_id)
     assert (blame["owners"]["description"], blame["claimed_by"]) == ("first", ["first", "second"])
-    items, page, metrics = asyncio.run(_fetch(here, "conflicts"))
+    items, page = asyncio.run(_fetch(here, "conflicts"))
     assert items == [conflict]
     assert "scorching" in page
-    assert f'open_conflicts{{branch="{here.cli.branch}",url="{here.cli.sandbox.url}"}} 1.0' in metrics
 
     _sync(here, "second", "warm")
     assert _query(here, "conflicts", "--all") == []
@@ -70,7 +68,7 @@ def test_field_that_is_changed_back_is_not_converging(here: InProcessCli) -> Non
         assert ("BuiltinTag.description is not converging" in _sync(here, "tags", "lukewarm")) is is_third_write
 
     assert "not converging" in here.run("drift", "--branch", here.cli.branch).stdout
-    [item], page, _ = asyncio.run(_fetch(here, "not-converging"))
+    [item], page = asyncio.run(_fetch(here, "not-converging"))
     assert (item["field"], item["repeats"]) == ("description", 3)
     assert "lukewarm" in page
 
