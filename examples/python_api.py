@@ -9,11 +9,11 @@ from ledger.app import Application
 async def sync(config_file: str) -> int:
     """Apply the changes of one sync, with the same settings as the command line."""
     async with Application.open() as app:
-        plan = await app.plans.create(config_file)
+        plan = await app.plan(config_file)
         print(f"{plan.run}: {plan.counts['create']} to create, {plan.counts['update']} to update")
         if not plan.has_changes:
             return 0
-        run = await app.runs.apply(plan.run, expected_checksum=plan.plan_checksum, reason="Nightly sync")
+        run = await app.apply(plan.run, expected_checksum=plan.plan_checksum, reason="Nightly sync")
         print(f"{run.state}: {run.applied} of {run.planned} operations written to {run.destination}")
         return run.exit_code
 

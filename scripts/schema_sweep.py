@@ -22,8 +22,10 @@ import httpx
 import yaml
 
 from ledger.app import Application
+from ledger.app.inputs import ConfigSource
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import Attribute, DestinationSchema, Kind, Relationship, parse_schema
+from producers.planner.request import PlanOptions
 
 Row = dict[str, Any]
 
@@ -185,13 +187,15 @@ async def sweep(schema: DestinationSchema, branch: str, folder: Path) -> bool:
         for stage in STAGES:
             inventory.advance(stage)
             config = inventory.write(folder)
-            result = await app.syncs.run(config, branch=branch, allow_rowcount_drop=True, reason=f"Sweep: {stage}")
+            result = await app.sync(
+                ConfigSource(config, branch=branch), PlanOptions(allow_rowcount_drop=True), reason=f"Sweep: {stage}"
+            )
             print(f"{stage}, {len(kinds)} kinds: {result.plan.counts}")
             if result.run is not None and result.run.state != "applied":
                 print(f"  {result.run.state}: {result.run.failure or result.run.findings}")
                 return False
-            plan = await app.plans.create(config, branch=branch)
-            for operation in (await app.plans.review(plan.run)).plan.operations:
+            plan = await app.plan(ConfigSource(config, branch=branch))
+            for operation in (await app.review(plan.run)).plan.operations:
                 print(f"  planned again: {operation.record()}")
             converged &= not plan.has_changes and not plan.counts.get("skip")
     return converged

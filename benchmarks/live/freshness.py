@@ -60,12 +60,12 @@ async def _time_apply(app: Application, config_file: Path) -> tuple[float, float
 
         return call
 
-    plan = await app.plans.create(config_file)
+    plan = await app.plan(config_file)
     with ExitStack() as patches:
         for name in ("check_plan", "check_batch"):
             patches.enter_context(patch.object(FreshnessMonitor, name, time_calls(getattr(FreshnessMonitor, name))))
         started = time.perf_counter()
-        run = await app.runs.apply(plan.run, expected_checksum=plan.plan_checksum)
+        run = await app.apply(plan.run, expected_checksum=plan.plan_checksum)
     if run.state != "applied" or run.freshness is None or run.freshness.result != "fresh":
         raise RuntimeError(f"The run ended as {run.state}, with freshness {run.freshness}.")
     return sum(checks), time.perf_counter() - started - sum(checks)

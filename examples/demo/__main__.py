@@ -22,8 +22,11 @@ from examples.demo.environment import (
 from ledger.app import Application, ApplyLedgerError, Policy, audit
 from ledger.app.history import blame as load_blame
 from ledger.app.history import history as load_history
+from ledger.app.inputs import ConfigSource
 from ledger.app.plans import Plan
+from ledger.app.submit import decide_plan
 from ledger.app.tokens import Role, create_token
+from producers.planner.request import PlanOptions
 
 NETBOX = CONFIGS / "netbox-demo.config.yml"
 LIBRARY = CONFIGS / "overlap-devicetype-library.config.yml"
@@ -38,7 +41,7 @@ def print_plan(plan: Plan) -> None:
 
 async def print_changes(app: Application, plan: Plan, action: str, kind: str) -> None:
     """Print the first two creates or updates of a kind."""
-    review = await app.plans.review(plan.run)
+    review = await app.review(plan.run)
     require(not review.plan.problems, "the saved plan does not match its checksum.")
     changes = [item.line for item in review.plan.resources(kind) if item.line and item.action == action]
     require(changes, f"the plan has no {action} of {kind}.")
@@ -53,7 +56,7 @@ async def print_changes(app: Application, plan: Plan, action: str, kind: str) ->
 
 
 async def apply(app: Application, plan: Plan, actor: str, reason: str) -> None:
-    run = await app.runs.apply(plan.run, expected_checksum=plan.plan_checksum, actor=actor, reason=reason)
+    run = await app.acting_as(actor).apply(plan.run, expected_checksum=plan.plan_checksum, reason=reason)
     require(run.state == "applied", f"run {run.run_id} is {run.state}: {run.failure or run.findings}")
     planned = (plan.counts["create"] + plan.counts["update"], plan.counts["remove"])
     require((run.applied, run.skipped) == planned, f"the outcomes of run {run.run_id} differ from its plan.")
@@ -63,7 +66,7 @@ async def apply(app: Application, plan: Plan, actor: str, reason: str) -> None:
 
 async def sync_netbox(app: Application, sandbox: Sandbox) -> None:
     print_step("1. Plan and review the import of NetBox's demo inventory")
-    plan = await app.plans.create(NETBOX, source_settings={"directory": "../netbox-demo-data/day0"})
+    plan = await app.plan(ConfigSource(NETBOX, settings={"directory": "../netbox-demo-data/day0"}))
     print_plan(plan)
     await print_changes(app, plan, "create", "DcimDevice")
     require(sandbox.count_writes() == 0, "planning wrote to Infrahub.")
@@ -74,8 +77,8 @@ async def sync_netbox(app: Application, sandbox: Sandbox) -> None:
 
     print_step("3. NetBox has changed: plan its next export, and prune what it dropped")
     # Nine of the fourteen AS numbers are gone, and the export is in another directory. Both need confirmation.
-    plan = await app.plans.create(
-        NETBOX, prune=True, allow_rowcount_drop_of=["IpamASN"], confirm_prune=True, full_extract=True
+    plan = await app.plan(
+        NETBOX, PlanOptions(prune=True, allow_rowcount_drop_of=["IpamASN"], confirm_prune=True, full_extract=True)
     )
     print_plan(plan)
     await print_changes(app, plan, "update", "DcimDeviceType")
@@ -87,26 +90,22 @@ async def sync_netbox(app: Application, sandbox: Sandbox) -> None:
 
 async def apply_with_approval(app: Application, plan: Plan, sandbox: Sandbox) -> None:
     writes_before, asns_before = sandbox.count_writes(), sandbox.count_objects("IpamASN")
-    run = await app.runs.apply(
-        plan.run,
-        expected_checksum=plan.plan_checksum,
-        actor="ada",
-        reason="CHG-1002 Sync NetBox",
-        policy=Policy(allow_deletes=True),
+    run = await app.acting_as("ada").apply(
+        plan.run, expected_checksum=plan.plan_checksum, reason="CHG-1002 Sync NetBox", policy=Policy(allow_deletes=True)
     )
     require(run.state == "waiting", f"run {run.run_id} is {run.state} instead of waiting for approval.")
     require(sandbox.count_writes() == writes_before, "the waiting plan wrote to Infrahub.")
     print_line("Committed by ada: waiting for approval, nothing written", "yellow")
 
-    token = await create_token(app.context, "grace", Role.APPROVER)
-    await app.approvals.decide("approve", plan.run, reason="These AS numbers are retired", token=SecretStr(token.text))
-    run = await app.runs.wait(plan.run)
+    token = await create_token(app, "grace", Role.APPROVER)
+    await decide_plan(app, "approve", plan.run, reason="These AS numbers are retired", token=SecretStr(token.text))
+    run = await app.wait(plan.run)
     require(run.state == "applied", f"run {run.run_id} is {run.state}: {run.failure or run.findings}")
     deleted = asns_before - sandbox.count_objects("IpamASN")
     require(deleted == plan.counts["remove"], f"the deletes of run {run.run_id} differ from its plan.")
     print_line(f"Approved by grace: {run.applied:,} writes, including {deleted} deletes", "green")
 
-    [history] = await load_history(app.context, "IpamASN", {"asn": 65013})
+    [history] = await load_history(app, "IpamASN", {"asn": 65013})
     last = history.assertions[-1].provenance
     require(last["action"] == "delete" and last["approval"], "history does not show the approved delete.")
     print_line("History of IpamASN 65013: deleted by {actor}, approved by {approval[by]}".format_map(last))
@@ -114,10 +113,10 @@ async def apply_with_approval(app: Application, plan: Plan, sandbox: Sandbox) ->
 
 async def add_library(app: Application) -> None:
     print_step("5. Add a second source: the community's device-type library")
-    plan = await app.plans.create(LIBRARY)
+    plan = await app.plan(LIBRARY)
     print_plan(plan)
     await apply(app, plan, "grace", "CHG-1003 Add device types")
-    conflicts = await app.ownership.conflicts()
+    conflicts = await app.conflicts()
     slug = next(item for item in conflicts if (item.identity["name"], item.field) == ("MX480", "slug"))
     print_line(f"{len(conflicts)} conflicts were left out, because NetBox owns those fields:")
     print_line(f"  * {slug.kind} MX480: slug is {slug.owner_value!r}, the library has {slug.value!r}", "yellow")
@@ -131,20 +130,20 @@ def add_setting(settings_file: Path, line: str) -> None:
 async def resolve_conflicts(app: Application, sandbox: Sandbox) -> None:
     print_step("6. Give the library precedence for device types, and plan it again")
     print_line(f"apply-ledger.toml: {PRECEDENCE}")
-    plan = await app.plans.create(LIBRARY)
+    plan = await app.plan(LIBRARY)
     print_plan(plan)
 
     print_step("7. Apply that plan with one changed byte, and then as reviewed")
     await apply_modified_plan(app, plan, sandbox)
     await apply(app, plan, "grace", "CHG-1004 Prefer the library")
-    require(not await app.ownership.conflicts(), "precedence left conflicts open.")
+    require(not await app.conflicts(), "precedence left conflicts open.")
     print_line("No open conflicts remain.")
 
 
 async def blame(app: Application) -> None:
     print_step("8. Blame: who set the slug of the Juniper MX480, and why?")
     juniper = {"peer_kind": "OrganizationManufacturer", "identity": {"name": "Juniper"}}
-    fields = await load_blame(app.context, "DcimDeviceType", {"manufacturer": juniper, "name": "MX480"})
+    fields = await load_blame(app, "DcimDeviceType", {"manufacturer": juniper, "name": "MX480"})
     slug = next(field for field in fields if field.name == "slug")
     first = min(slug.earlier, key=lambda write: write.provenance["position"], default=None)
     writes = [write for write in (slug.last, first) if write]
@@ -160,7 +159,7 @@ async def apply_modified_plan(app: Application, plan: Plan, sandbox: Sandbox) ->
     operations.write_bytes(reviewed.replace(b"mx480", b"mx490", 1))
     writes_before = sandbox.count_writes()
     try:
-        await app.runs.apply(plan.run, expected_checksum=plan.plan_checksum)
+        await app.apply(plan.run, expected_checksum=plan.plan_checksum)
     except ApplyLedgerError as error:
         require("checksum" in str(error), f"unexpected error: {error}")
         print_line(f"Refused: {error.findings[0].message}", "yellow")
@@ -172,7 +171,7 @@ async def apply_modified_plan(app: Application, plan: Plan, sandbox: Sandbox) ->
 
 async def verify(app: Application) -> None:
     print_step("9. Verify the ledger")
-    verification = await audit.verify(app.context)
+    verification = await audit.verify(app)
     require(verification.is_intact, "the ledger failed verification.")
     print_line(
         f"{verification.reports[0].head_position:,} events: hash chain, plans, approvals and outcomes are intact.",

@@ -16,10 +16,11 @@ from consumers.writer.errors import DispatchRefusedError, LeaseLostError
 from consumers.writer.progress import AppendObserver, WriterObserver, WriterProgress, ignore_events
 from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
-from ledger.app.context import Context, ProgressCallback, Reporter, build_infrahub_settings, get_schema_cache
-from ledger.app.planning.replan import SourceReplanner
+from ledger.app.context import Context, ProgressCallback, Reporter
+from ledger.app.destinations import build_infrahub_settings, get_schema_cache
 from ledger.app.queries.runs import Run, SummaryView, build_open_command
-from ledger.core.binding import DestinationBinding
+from ledger.app.replan import SourceReplanner
+from ledger.app.settings import DestinationSettings
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import shorten_text
 from ledger.infrahub.destination import InfrahubOpener
@@ -127,7 +128,7 @@ class WaitNoticeFilter:
 def create_writer(
     context: Context,
     dsn: str,
-    binding: DestinationBinding,
+    destination: DestinationSettings,
     *,
     observe: WriterObserver,
     on_append: AppendObserver = ignore_events,
@@ -136,7 +137,7 @@ def create_writer(
     replan: Replanner | None = None,
 ) -> BindingWriter:
     """Return a writer for a declared destination. It announces settle periods through the reporter."""
-    settings, notices = context.settings, WaitNoticeFilter()
+    settings, binding, notices = context.settings, destination.binding, WaitNoticeFilter()
 
     def report(progress: WriterProgress) -> None:
         observe(progress)
@@ -147,7 +148,7 @@ def create_writer(
         dsn,
         binding,
         InfrahubOpener(
-            lambda target: build_infrahub_settings(settings, context.get_destination(target)),
+            lambda _: build_infrahub_settings(settings, destination),
             schema_cache=get_schema_cache(),
         ),
         WriterSettings(
@@ -155,8 +156,8 @@ def create_writer(
             **settings.get_declared_policy(binding),
             **settings.writer.model_dump(),
         ),
-        aliases=context.get_destination(binding).alias_bindings,
-        replan=replan or SourceReplanner(context, binding),
+        aliases=destination.alias_bindings,
+        replan=replan or SourceReplanner(context, destination),
         observe=report,
         on_append=on_append,
         balancer=balancer,

@@ -5,13 +5,20 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
 
 from pydantic import Field
 
+from ledger.app.context import Context
+from ledger.app.destinations import Target, read_destination, resolve_run_destination
+from ledger.app.lookup import require_kind, select_binding, select_bindings
+from ledger.app.ownership import get_projected_ledger
 from ledger.app.queries.models import Position, View
+from ledger.app.settings import DestinationSettings, Settings
+from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.core.schema import DestinationSchema
 from ledger.infrahub.nodes import NodeLookup, get_pointers, is_readable, iter_batches, list_peers
 from ledger.infrahub.objects import NodeReader, ObservedObject
@@ -22,6 +29,13 @@ from ledger.plan.describe import format_object
 from ledger.projections.ownership.documents import LastWrite, ObjectWrites
 from ledger.store.ledger import Ledger
 from ledger.store.records import BindingRow
+
+MIN_REPEATS = 3
+"""Two equal writes are normal: the second one reverts a manual edit."""
+
+_BATCH_SIZE = 2000
+_RECENT_EVENTS = 200
+"""Number of events that are searched for a run whose files declare the destination."""
 
 
 class NodeView(View):
@@ -63,6 +77,79 @@ class DriftView(WriteView):
 
     status: Literal["changed", "deleted", "not_converging"]
     current: Any = Field(description="The destination's value. With `not_converging`, it may equal `written` for now.")
+
+
+async def find_conflicts(
+    context: Context, *, url: str | None = None, branch: str | None = None, resolved: bool = False
+) -> list[ConflictView]:
+    """Return the open conflicts and, with ``resolved``, those that the recorded precedence decides."""
+    ledger = await get_projected_ledger(context)
+    conflicts = []
+    for row in await select_bindings(ledger, url, branch):
+        conflicts += await list_conflicts(ledger, row, resolved=resolved)
+    return conflicts
+
+
+async def check_drift(context: Context, target: Target = Target(), *, kind: str | None = None) -> list[DriftView]:
+    """Read one destination and return what differs from the values that the ledger last wrote.
+
+    Raises the same errors as :meth:`DriftChecker.check`.
+    """
+    ledger = await get_projected_ledger(context)
+    row = await select_binding(ledger, target.url, target.branch)
+    destination = await _find_destination(context, ledger, row, target)
+    return await DriftChecker(context.settings).check(ledger, row, kind, destination)
+
+
+async def _find_destination(context: Context, ledger: Ledger, row: BindingRow, target: Target) -> DestinationSettings:
+    """Return the declared destination of a binding. The files of any recent run can declare it."""
+    events = ledger.iter_events(row.id, after=max(row.head_position - _RECENT_EVENTS, 0))
+    run_ids = [event.run_id async for event in events if event.run_id]
+    for run_id in dict.fromkeys(reversed(run_ids)):
+        with suppress(ConfigurationError):
+            return resolve_run_destination(context, row.binding, run_id, target)
+    return context.settings.get_destination(row.binding)
+
+
+class DriftChecker:
+    """Reads destinations for drift, one at a time, so that concurrent requests do not multiply the load on them."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self._lock = asyncio.Lock()
+
+    async def check(
+        self, ledger: Ledger, row: BindingRow, kind: str | None, destination: DestinationSettings | None = None
+    ) -> list[DriftView]:
+        """Return the drift of all kinds, or of one. ``destination`` defaults to the one in the settings.
+
+        Raises:
+            ConfigurationError: The destination is not declared, or has no token.
+            UsageError: The destination's schema has no such kind.
+            DestinationReadError: The destination cannot be read.
+            UnavailableError: A run wrote to the destination meanwhile.
+        """
+        destination = destination or self._settings.get_destination(row.binding)
+        async with self._lock, read_destination(self._settings, destination) as reader:
+            schema = await reader.schema()
+            require_kind(kind, schema.kinds, scope="the destination's schema")
+            position = await _require_idle(ledger, row, since=None)
+            found = await find_drift(ledger, row, await ledger.read_writes(row.id), reader, schema, kind)
+            await _require_idle(ledger, row, since=position)
+        return found
+
+
+async def _require_idle(ledger: Ledger, row: BindingRow, *, since: int | None) -> int:
+    """Return the head position, unless an operation is in flight or was applied after position ``since``."""
+    row = await ledger.get_binding(row.binding) or row
+    outcomes = await ledger.list_recent_outcomes(row.id, scan_limit=1 if since is None else row.head_position - since)
+    applied = next((item for item in outcomes if item.kind == "operation.applied"), None)
+    if last := row.in_flight or applied:
+        raise UnavailableError(
+            f"Cannot check for drift while run {last.run_id} writes to {row.binding}.",
+            next_action=f"try again when it has ended (`apply-ledger runs show {last.run_id}`)",
+        )
+    return row.head_position
 
 
 async def list_conflicts(ledger: Ledger, row: BindingRow, *, resolved: bool = False) -> list[ConflictView]:
@@ -116,10 +203,6 @@ async def name_nodes(ledger: Ledger, binding_id: int, node_ids: set[str]) -> dic
     }
 
 
-MIN_REPEATS = 3
-"""Two equal writes are normal: the second one reverts a manual edit."""
-
-
 async def list_not_converging(ledger: Ledger, row: BindingRow) -> list[WriteView]:
     """Return the fields to which the last :data:`MIN_REPEATS` or more runs of a source wrote the same value."""
     objects = await ledger.read_repeated_writes(row.id, MIN_REPEATS)
@@ -171,8 +254,6 @@ def _build_warnings(objects: Mapping[str, ObjectWrites], run_dir: Path) -> list[
         for path, (example, repeats) in sorted(examples.items())
     ]
 
-
-_BATCH_SIZE = 2000
 
 _End = tuple[str, str]
 """A node id and one of its relationships."""
@@ -251,7 +332,7 @@ async def find_drift(
 
 
 def _select_comparable(writes: Mapping[str, ObjectWrites], schema: DestinationSchema) -> dict[str, ObjectWrites]:
-    """Leave out passwords (G12), what the schema no longer has, and null relationships that were never sent (P88)."""
+    """Leave out passwords (G12), what the schema no longer has, and null relationships that were never sent."""
     objects = {}
     for node_id, item in writes.items():
         if kind := schema.node(item.kind):

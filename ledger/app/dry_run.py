@@ -2,26 +2,22 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
-from pathlib import Path
-
 from pydantic import BaseModel
 
 from consumers.freshness.monitor import FreshnessMonitor
 from consumers.writer.admission.admit import Admission, read_committed_plan
 from consumers.writer.errors import RunRefusedError, get_refusal_exit_code
 from consumers.writer.history import read_history
-from ledger.app.context import Context, build_infrahub_settings, get_schema_cache
-from ledger.app.lookup import find_run_directory
+from ledger.app.context import Context
+from ledger.app.destinations import Target, build_infrahub_settings, get_schema_cache
 from ledger.app.policy import predict_policy
-from ledger.app.submit import Submitter
+from ledger.app.submit import prepare_commit
 from ledger.approvals.rules import list_approval_reasons
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.infrahub.destination import InfrahubOpener
-from producers.runs.commit import build_commit
 
 
 class DryRunResult(BaseModel):
@@ -56,23 +52,13 @@ async def dry_run(
     *,
     policy: Policy,
     expected_checksum: str | None = None,
-    url: str | None = None,
-    branch: str | None = None,
-    config_file: Path | None = None,
+    target: Target = Target(),
 ) -> DryRunResult:
     """Check a saved plan as the writer would. Nothing is written or recorded. The arguments are those of a commit."""
-    settings, submitter = context.settings, Submitter(context)
-    commit = build_commit(
-        find_run_directory(settings.cache_dir, run),
-        actor="dry-run",
-        reason="",
-        policy=policy,
-        clock=lambda: datetime.now(UTC),
-        expected_checksum=expected_checksum,
-        configuration=config_file,
-        select_binding=lambda planned: submitter.select_destination(planned, url, branch, policy),
+    settings = context.settings
+    commit, destination = prepare_commit(
+        context, run, expected_checksum=expected_checksum, reason="", policy=policy, target=target
     )
-    destination = submitter.get_destination(commit.binding, run, config_file)
     enforced = await predict_policy(context, destination.binding)
     ledger = await context.get_ledger()
     row = await ledger.get_binding(destination.binding)

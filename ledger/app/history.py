@@ -12,7 +12,7 @@ from typing import Any
 
 from ledger.app.context import Context
 from ledger.app.lookup import find_run_binding, parse_run_id, select_binding, select_bindings
-from ledger.app.projector import get_projected_ledger
+from ledger.app.ownership import get_projected_ledger
 from ledger.audit.history.lookup import require_known_kind
 from ledger.audit.history.objects import AttributeBlame, ObjectHistory, require_histories
 from ledger.audit.history.state import ObjectState, StateChange, list_state_changes, list_states

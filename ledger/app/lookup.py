@@ -8,11 +8,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ledger.core.binding import normalise_url
-from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, UsageError
 from ledger.core.text import escape_text, with_close_match
 from ledger.plan.files import PLAN_DIRECTORY, require_run_id, unreadable_error
 from ledger.review.origin import EndpointCount, PlanOrigin
 from producers.errors import RunDirectoryError
+from producers.runs.run_directory import read_run_record
 
 if TYPE_CHECKING:
     from ledger.store.ledger import ApiLedger
@@ -25,10 +26,6 @@ _MAX_CANDIDATES = 1000
 """Number of committed runs that are searched for a close match."""
 
 
-class RunNotFoundError(ApplyLedgerError):
-    """The run does not exist, or its name is ambiguous."""
-
-
 def parse_run_id(name: str) -> str:
     """Return the run ID in ``<sync-name>/<run-id>`` or ``<run-id>``."""
     return require_run_id(name.rsplit("/", 1)[-1])
@@ -38,7 +35,7 @@ def find_run_directory(root: Path, name: str) -> Path:
     """Return the directory of a saved plan below ``root``.
 
     Raises:
-        RunNotFoundError: There is no such plan, or several syncs have this run ID.
+        NotFoundError: There is no such plan, or several syncs have this run ID.
         PlanArtifactUnreadableError: ``root`` cannot be read.
     """
     run_id = parse_run_id(name)
@@ -51,11 +48,8 @@ def find_run_directory(root: Path, name: str) -> Path:
     if not matches:
         raise _build_not_found_error(root, name)
     if len(matches) > 1:
-        raise RunNotFoundError(
-            f"Several syncs have a run {name!r}.",
-            checked=f"the run {name!r} below {root}",
-            expected="exactly one run directory",
-            found=", ".join(map(get_run_name, matches)),
+        raise NotFoundError(
+            f"Several syncs have a run {name!r}: {', '.join(map(get_run_name, matches))}.",
             next_action="name it as <sync-name>/<run-id>",
         )
     return matches[0]
@@ -66,25 +60,20 @@ def get_run_name(run_dir: Path) -> str:
     return f"{run_dir.parent.name}/{run_dir.name}"
 
 
-def _build_not_found_error(root: Path, name: str) -> RunNotFoundError:
+def _build_not_found_error(root: Path, name: str) -> NotFoundError:
     run_dirs = sorted((path.parent for path in root.glob(f"*/*/{PLAN_DIRECTORY}")), key=lambda path: path.name)
     names = [get_run_name(path) for path in reversed(run_dirs)]
     suggestion = with_close_match(name, names if "/" in name else [path.name for path in run_dirs])
-    return RunNotFoundError(
+    recent = ", ".join(names[:MAX_SUGGESTIONS])
+    advice = f"use a recent plan: {recent}" if names else "run `apply-ledger plan` first"
+    return NotFoundError(
         f"There is no saved plan {suggestion} in {root}.",
-        checked=f"the run {name!r} below {root}",
-        expected="exactly one run directory",
-        found="none",
-        next_action=f"check INFRAHUB_SYNC_CACHE_DIR, or use a recent plan: {', '.join(names[:MAX_SUGGESTIONS])}"
-        if names
-        else "check INFRAHUB_SYNC_CACHE_DIR, or run `apply-ledger plan` first",
+        next_action=f"check INFRAHUB_SYNC_CACHE_DIR, or {advice}",
     )
 
 
 def read_plan_origin(run_dir: Path) -> PlanOrigin:
     """Return the configuration, overrides and row counts of a plan, or an empty origin if ``run.json`` is unusable."""
-    from producers.runs.run_directory import read_run_record  # Loads pyarrow, which would slow down --help.
-
     try:
         record = read_run_record(run_dir)
     except RunDirectoryError:
@@ -131,25 +120,25 @@ def get_replan_command(root: Path, run: str) -> str:
 
 
 async def find_run_binding(ledger: ApiLedger, run_id: str) -> BindingRow:
-    """Return the binding that a run was last committed to, or raise ``RunNotFoundError``."""
+    """Return the binding that a run was last committed to, or raise ``NotFoundError``."""
     return (await find_run_bindings(ledger, run_id))[-1]
 
 
 async def find_run_bindings(ledger: ApiLedger, run_id: str) -> list[BindingRow]:
-    """Return the bindings of a run in the order of its commits, or raise ``RunNotFoundError``.
+    """Return the bindings of a run in the order of its commits, or raise ``NotFoundError``.
 
     There are several if a plan was committed again with ``allow_destination_change``.
     """
     rows = await ledger.list_bindings()
-    times = {row.id: commit.committed_at for row in rows if (commit := await ledger.get_run_commit(row.id, run_id))}
+    times = {}
+    for row in rows:
+        if commit := await ledger.get_run_commit(row.id, run_id):
+            times[row.id] = commit.committed_at
     if times:
         return sorted((row for row in rows if row.id in times), key=lambda row: times[row.id])
     committed = [row.run_id for row in await ledger.list_runs(before=None, limit=_MAX_CANDIDATES)]
-    raise RunNotFoundError(
+    raise NotFoundError(
         f"Run {with_close_match(run_id, committed)} has not been committed to this ledger.",
-        checked=f"the run {run_id} in the ledger",
-        expected="the full ID of a committed run",
-        found="no commit",
         next_action="list the committed runs with `apply-ledger runs`",
     )
 
@@ -161,9 +150,6 @@ def parse_url_option(url: str) -> str:
     except ConfigurationError as exc:
         raise UsageError(
             "The destination URL is not valid.",
-            checked="--url",
-            expected=exc.expected,
-            found=exc.found,
             next_action="give a full URL, such as https://infrahub.example.com",
         ) from exc
 
@@ -175,7 +161,7 @@ async def select_bindings(
 
     Raises:
         UsageError: ``url`` or ``branch`` is given and matches nothing.
-        RunNotFoundError: The run has not been committed.
+        NotFoundError: The run has not been committed.
     """
     rows = await (ledger.list_bindings() if run_id is None else find_run_bindings(ledger, run_id))
     url = None if url is None else parse_url_option(url)
@@ -184,10 +170,7 @@ async def select_bindings(
         requested = f"{url or 'any url'} [{branch or 'any branch'}]"
         raise UsageError(
             f"No destination in the ledger matches {requested}.",
-            checked="--url and --branch",
-            expected=_format_bindings(rows) or "a destination in the ledger, which has none yet",
-            found=requested,
-            next_action="list the destinations with `apply-ledger runs`",
+            next_action=f"choose one of {_format_bindings(rows)}" if rows else "commit a plan first",
         )
     return matches
 
@@ -200,10 +183,9 @@ async def select_binding(
     if len(rows) == 1:
         return rows[0]
     raise UsageError(
-        f"The ledger has {len(rows)} matching destinations." if rows else "The ledger has no destinations yet.",
-        checked="the destination",
-        expected="one binding",
-        found=_format_bindings(rows) or "none in this ledger",
+        f"The ledger has several destinations: {_format_bindings(rows)}."
+        if rows
+        else "The ledger has no destinations yet.",
         next_action="choose one with --url and --branch" if rows else "commit a plan first",
     )
 
@@ -218,8 +200,5 @@ def require_kind(kind: str | None, kinds: Collection[str], *, option: str = "--k
         return
     raise UsageError(
         f"There is no kind {with_close_match(kind, sorted(kinds))} in {scope}.",
-        checked=option,
-        expected=f"a kind of {scope}: {', '.join(sorted(kinds)) or 'it has none'}",
-        found=kind,
         next_action=f"correct the name, or omit {option}",
     )

@@ -246,8 +246,5 @@ def create_client(receiver: NotificationSettings) -> Apprise:
         next_action = "set it to a URL such as slack://TOKEN/channel or jsons://HOST/path"
     raise ConfigurationError(
         f"Cannot send notifications to '{receiver.name}': {found}.",
-        checked=f"the receiver '{receiver.name}'",
-        expected="a URL that Apprise can send to",
-        found=found,
         next_action=next_action,
     )

@@ -1,131 +1,225 @@
-"""Reading and changing the ownership of a destination's objects."""
+"""Reading which source owns what, keeping that projection current, and transferring a source's claims."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from difflib import get_close_matches
 
-from ledger.app.context import Context, build_infrahub_settings, get_schema_cache
+import structlog
+from pydantic import BaseModel, ConfigDict, ValidationError
+
+from ledger.app.context import Context
 from ledger.app.lookup import select_binding
-from ledger.app.projector import update_ownership
-from ledger.app.reports import OwnershipReports
-from ledger.app.transfer import Transfer, build_transfer_event, transfer_ownership
+from ledger.app.queries.runs import is_served
+from ledger.app.submit import validate_reason
 from ledger.core.binding import DestinationBinding
-from ledger.events.precedence import Precedence
+from ledger.core.errors import ApplyLedgerError, UnavailableError, UsageError
+from ledger.core.text import with_close_match
+from ledger.events.catalog import NewEvent, OwnershipTransferred, new_event
 from ledger.ownership.model import Ownership
-from ledger.ownership.precedence import resolve_precedence
+from ledger.projections.ownership.fold import FOLDED_KINDS
+from ledger.store.errors import LedgerPermissionError, StoreError
+from ledger.store.ledger import ApiLedger, Ledger
+from ledger.store.projections import ProjectionStore
+from ledger.store.records import BindingRow
+
+_log = structlog.get_logger(__name__)
+
+_MIN_INTERVAL = 2.0
+_WATCHED_KINDS = frozenset({*FOLDED_KINDS, "approval.requested", "plan.superseded"})
+_HEAD_MOVED = "LG005"
 
 
-class OwnershipService(OwnershipReports):
-    """Reads and changes ownership. Available as ``app.ownership``."""
+async def read_ownership(context: Context, binding: DestinationBinding, *, apply_here: bool = False) -> Ownership:
+    """Return the current ownership of a destination's objects, with the precedence that its writer will use.
 
-    def __init__(self, context: Context) -> None:
-        self._context = context
-        self._settings = context.settings
+    That is the precedence in the settings, or else the recorded one. With ``apply_here``, this process will be the
+    writer unless one is running, so even a declared destination without a precedence counts.
+    """
+    ledger = await context.get_ledger()
+    row = await ledger.get_binding(binding)
+    declared = context.settings.get_precedence(binding)
+    if row is None:
+        return Ownership({}, declared, 0)
+    dsns = await context.get_dsns()
+    await update_ownership(dsns.projector)
+    ownership = await ledger.read_ownership(row.id)
+    if declared.source_names:
+        return replace(ownership, precedence=declared)
+    may_write = apply_here and context.settings.restricts_destinations and not ledger.is_committer
+    if ownership.precedence.source_names and may_write and not await is_served(ledger, row):
+        context.reporter.warning(
+            "These settings have no precedence, so applying this plan removes the recorded one. "
+            "To keep it, use the apply-ledger.toml that has [destination.precedence]."
+        )
+        return replace(ownership, precedence=declared)
+    return ownership
 
-    async def read(self, binding: DestinationBinding, *, apply_here: bool = False) -> Ownership:
-        """Return the current ownership of a destination's objects, with the precedence that its writer will use.
 
-        That is the precedence in the settings, or else the recorded one. With ``apply_here``, this process will be
-        the writer unless one is running, so even a declared destination without a precedence counts.
-
-        Raises:
-            LedgerUnavailableError: The ledger cannot be reached.
-            ConfigurationError: The server at ``ledger_url`` rejects the request.
-        """
-        if self._settings.ledger_url is not None:
-            from ledger.app.remote import fetch_ownership
-
-            ownership, apply_here = await fetch_ownership(self._settings, binding), False
-        else:
-            ledger = await self._context.get_ledger()
-            row = await ledger.get_binding(binding)
-            if row is not None:
-                await update_ownership((await self._context.get_dsns()).projector)
-            ownership = Ownership({}, Precedence(), 0) if row is None else await ledger.read_ownership(row.id)
-            can_write = not ledger.is_committer and not (row and row.has_live_lease)
-            apply_here = apply_here and self._settings.restricts_destinations and can_write
-        declared = self._settings.get_precedence(binding)
-        if apply_here and ownership.precedence.source_names and not declared.source_names:
-            self._context.reporter.warning(
-                "These settings have no precedence, so applying this plan removes the recorded one. "
-                "To keep it, use the apply-ledger.toml that has [destination.precedence]."
+def warn_about_misspelt_source(context: Context, source: str, ownership: Ownership) -> None:
+    """Warn if the precedence lacks ``source`` but has a similar name that claims nothing."""
+    names = ownership.precedence.source_names
+    if source in names:
+        return
+    for name in get_close_matches(source, sorted(names), n=1, cutoff=0.6):
+        if not any(name in item.claims for item in ownership.objects.values()):
+            context.reporter.warning(
+                f"The precedence names '{name}', which claims nothing. Did you mean this sync, '{source}'?"
             )
-        return replace(ownership, precedence=declared) if apply_here or declared.source_names else ownership
 
-    async def has_unrecorded_policy(self, binding: DestinationBinding) -> bool:
-        """Return whether this process would be the writer, and its policy differs from the recorded one."""
-        from ledger.infrahub.reader import open_reader
 
-        ledger = await self._context.get_ledger()
-        row = await ledger.get_binding(binding)
-        if row is None or row.has_live_lease or ledger.is_committer:
-            return False
-        _, recorded = await ledger.get_last_policy(row.id)
-        declared = recorded.model_copy(update=self._settings.get_declared_policy(binding))
-        if declared != recorded and declared.precedence.needs_schema:
-            connection = build_infrahub_settings(self._settings, self._context.get_destination(binding))
-            async with open_reader(connection, schema_cache=get_schema_cache()) as reader:
-                precedence = resolve_precedence(declared.precedence, await reader.schema())
-            declared = declared.model_copy(update={"precedence": precedence})
-        return declared != recorded
+async def update_ownership(dsn: str, *, with_runs: bool = False) -> bool:
+    """Update the ownership projection, and optionally those of runs. Return False if the login may not do so."""
+    try:
+        async with await ProjectionStore.open(dsn) as projections:
+            await (projections.catch_up() if with_runs else projections.catch_up_ownership())
+    except LedgerPermissionError:
+        return False
+    return True
 
-    def warn_about_misspelt_source(self, source: str, ownership: Ownership) -> None:
-        """Warn if the precedence lacks ``source`` but has a similar name that claims nothing."""
-        names = ownership.precedence.source_names
-        for name in () if source in names else get_close_matches(source, sorted(names), n=1, cutoff=0.6):
-            if not any(name in item.claims for item in ownership.objects.values()):
-                self._context.reporter.warning(
-                    f"The precedence names '{name}', which claims nothing. Did you mean this sync, '{source}'?"
-                )
 
-    async def release(
-        self,
-        source: str,
-        *,
-        reason: str = "",
-        actor: str | None = None,
-        url: str | None = None,
-        branch: str | None = None,
-        confirm: Callable[[Transfer], bool] | None = None,
-    ) -> Transfer:
-        """Release all claims of a retired source. See :meth:`transfer` for the arguments and errors."""
-        return await self.transfer(source, None, reason=reason, actor=actor, url=url, branch=branch, confirm=confirm)
+class OwnershipProjector:
+    """Updates the projections when a service starts, and after its writers have ended or held a run."""
 
-    async def transfer(
-        self,
-        source: str,
-        to: str | None,
-        *,
-        reason: str = "",
-        actor: str | None = None,
-        url: str | None = None,
-        branch: str | None = None,
-        confirm: Callable[[Transfer], bool] | None = None,
-    ) -> Transfer:
-        """Give all claims of a source to another one. Earlier plans of both become stale.
+    def __init__(self) -> None:
+        self._due = asyncio.Event()
 
-        ``url`` and ``branch`` select the destination if the ledger has several. If ``confirm`` returns False, nothing
-        is recorded and the result has no position.
+    def notice(self, events: Sequence[NewEvent]) -> None:
+        """Schedule an update if the events that a writer has appended need one."""
+        if any(event.kind in _WATCHED_KINDS for event in events):
+            self._due.set()
 
-        Raises:
-            UsageError: The source claims nothing, or a name or the reason is invalid.
-            DestinationBusyError: A run is queued or in progress.
-        """
-        from ledger.app.commands import validate_command
-        from ledger.app.submit import get_current_user
+    async def run_until(self, dsn: str, stop: asyncio.Event) -> None:
+        """Run until ``stop`` is set. An update in progress is then rolled back."""
+        async with asyncio.TaskGroup() as tasks:
+            following = tasks.create_task(self._follow(dsn))
+            await stop.wait()
+            following.cancel()
 
-        await asyncio.to_thread(validate_command, self._settings, reason=reason, actor=actor)
-        body = build_transfer_event(source, to, by=actor or get_current_user(), reason=reason)
-        ledger = await self._context.get_existing_ledger()
-        row = await select_binding(ledger, url, branch)
-        result = await transfer_ownership(ledger, row, body, confirm)
-        recorded = (await ledger.read_ownership(row.id, node_ids=())).precedence
-        ranked = self._settings.get_precedence(row.binding).source_names or recorded.source_names
-        if result.position and to and source in ranked and to not in ranked:
-            self._context.reporter.warning(
-                f"The precedence names '{source}' but not '{to}', which ranks last. Update [destination.precedence]."
-            )
-        return result
+    async def _follow(self, dsn: str) -> None:
+        while True:
+            self._due.clear()
+            try:
+                # A committer's login can list runs, but cannot update their projections.
+                if not await update_ownership(dsn, with_runs=True):
+                    _log.warning("this login lacks the role ledger_projector, so another process must update ownership")
+                    return
+            except ApplyLedgerError as exc:
+                _log.warning("projection update failed", error=str(exc))
+            await asyncio.sleep(_MIN_INTERVAL)
+            await self._due.wait()
+
+
+async def get_projected_ledger(context: Context) -> ApiLedger:
+    """Return the existing ledger after storing its ownership, so that each read need not fold the same runs again."""
+    ledger = await context.get_existing_ledger()
+    await update_ownership((await context.get_dsns()).projector)
+    return ledger
+
+
+class Transfer(BaseModel):
+    """A release or a transfer.
+
+    Attributes:
+        to: The source that takes over, or None for a release.
+        objects: The number of objects that ``source`` claims, created or has dropped.
+        fields: The number of fields that it owns.
+        position: The position of the event, or None if nothing has been recorded.
+    """
+
+    model_config = ConfigDict(frozen=True)
+
+    destination: str
+    source: str
+    to: str | None
+    objects: int
+    fields: int
+    position: int | None = None
+
+
+async def transfer_ownership(
+    context: Context,
+    source: str,
+    to: str | None,
+    *,
+    reason: str = "",
+    url: str | None = None,
+    branch: str | None = None,
+    confirm: Callable[[Transfer], bool] | None = None,
+) -> Transfer:
+    """Give all claims of a source to another one, or release them if ``to`` is None. Earlier plans become stale.
+
+    ``url`` and ``branch`` select the destination if the ledger has several. If ``confirm`` returns False, nothing is
+    recorded and the result has no position.
+
+    Raises:
+        UsageError: The source claims nothing, or a name or the reason is invalid.
+        UnavailableError: A run is queued or in progress. It must keep the ownership with which it was admitted.
+    """
+    validate_reason(context, reason)
+    body = _build_transfer_event(source, to, actor=context.actor, reason=reason)
+    ledger = await context.get_existing_ledger()
+    row = await select_binding(ledger, url, branch)
+    await _require_idle(ledger, row)
+    ownership = await ledger.read_ownership(row.id)
+    transfer = _count_claims(ownership, row, body)
+    if confirm is not None and not confirm(transfer):
+        return transfer
+    await _require_idle(ledger, row)  # A resume command does not move the head.
+    event = new_event("ownership.transferred", body, url=row.url, branch=row.branch, n=row.head_position)
+    try:
+        appended = await ledger.append_control(row.id, [event], expected_head=row.head_hash)
+    except StoreError as exc:
+        if exc.sqlstate != _HEAD_MOVED:
+            raise
+        raise _build_busy_error("the ledger has changed in the meantime") from exc
+    ranked = context.settings.get_precedence(row.binding).source_names or ownership.precedence.source_names
+    if to and source in ranked and to not in ranked:
+        context.reporter.warning(
+            f"The precedence names '{source}' but not '{to}', which ranks last. Update [destination.precedence]."
+        )
+    return transfer.model_copy(update={"position": appended.last_position})
+
+
+def _build_transfer_event(source: str, to: str | None, *, actor: str, reason: str) -> OwnershipTransferred:
+    advice = "use the `name` in the sync's configuration file"
+    if source == to:
+        raise UsageError("The old and the new source are the same.", next_action=advice)
+    try:
+        return OwnershipTransferred(source=source, to=to, actor=actor, reason=reason)
+    except ValidationError:
+        raise UsageError(
+            "A source's name can contain only letters, digits, dots, dashes and underscores.", next_action=advice
+        ) from None
+
+
+async def _require_idle(ledger: Ledger, row: BindingRow) -> None:
+    for command in await ledger.list_open_commands(row.id):
+        if command.kind != "stop":
+            raise _build_busy_error(f"run {command.run_id} is queued or in progress")
+
+
+def _build_busy_error(cause: str) -> UnavailableError:
+    return UnavailableError(
+        f"Ownership was not changed, because {cause}.",
+        next_action="try again when `apply-ledger runs` shows no open run",
+    )
+
+
+def _count_claims(ownership: Ownership, row: BindingRow, body: OwnershipTransferred) -> Transfer:
+    known: set[str] = set()
+    objects = fields = 0
+    for item in ownership.objects.values():
+        # Only a transfer affects objects that the source no longer claims.
+        sources = {*item.claims, *filter(None, (item.created_by, item.orphan_of) if body.to else ())}
+        known |= sources
+        objects += body.source in sources
+        fields += sum(owner == body.source for owner in item.owners.values())
+    if not objects:
+        raise UsageError(
+            f"Source {with_close_match(body.source, known)} claims nothing at {row.binding}.",
+            next_action="check the name with `apply-ledger runs`",
+        )
+    return Transfer(destination=str(row.binding), source=body.source, to=body.to, objects=objects, fields=fields)

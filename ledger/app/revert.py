@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
-from consumers.writer.history import read_history
-from ledger.app.context import ProgressCallback
-from ledger.app.transfer import DestinationBusyError
-from ledger.core.errors import UsageError
+from consumers.writer.history import RunHistory, read_history
+from ledger.app.context import Context
+from ledger.app.destinations import Target, read_destination, resolve_run_destination
+from ledger.app.lookup import find_plan_origin, parse_run_id
+from ledger.app.planning import describe_plan
+from ledger.app.plans import Plan
+from ledger.app.submit import select_run_binding
+from ledger.core.errors import UnavailableError, UsageError
 from ledger.infrahub.mutations import derive_client_id
-from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.manifest import decode_manifest, parse_manifest
 from ledger.store.ledger import Ledger
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
@@ -18,54 +22,77 @@ from producers.revert.changes import StoredRun
 from producers.revert.planning import make_revert_plan
 
 
-async def plan_revert(
-    ledger: Ledger,
-    binding_id: int,
-    run_id: str,
-    reader: InfrahubReader,
-    *,
-    root: Path,
-    report: ProgressCallback,
-    configuration: Path | None = None,
+async def plan_revert(context: Context, run: str, target: Target = Target()) -> Plan:
+    """Save the plan that undoes a run. Whatever has changed since is left out as a conflict.
+
+    Raises:
+        NotFoundError, UsageError: The run was never committed, or never started.
+        UnavailableError: The run is queued or in progress.
+    """
+    ledger = await context.get_existing_ledger()
+    run_id = parse_run_id(run)
+    row = await select_run_binding(context, run_id, target)
+    destination = resolve_run_destination(context, row.binding, run, target)
+    configuration = _find_configuration(context, run, target)
+    async with read_destination(context.settings, destination) as reader:
+        with context.reporter.progress("objects") as report:
+            request = PlanRequest(
+                reader, context.settings.cache_dir, progress=lambda step: report(step.phase, step.done, step.total)
+            )
+            planned = await save_revert_plan(ledger, row.id, run_id, request, configuration=configuration)
+        for warning in planned.warnings:
+            context.reporter.warning(warning)
+        for sync in await ledger.list_syncs():
+            if sync.schedule and (sync.source, sync.binding_id) == (planned.manifest.source, row.id):
+                context.reporter.info(
+                    f"Applying this plan pauses the sync '{sync.name}', which would undo it otherwise."
+                )
+        return await describe_plan(context, planned, reader)
+
+
+async def save_revert_plan(
+    ledger: Ledger, binding_id: int, run_id: str, request: PlanRequest, *, configuration: str | None = None
 ) -> PlannedRun:
-    """Save the inverse plan of a run below ``root``. ``configuration`` is only recorded, to declare the destination."""
+    """Save the inverse plan of a run. This sets the options and the ledger state of ``request`` itself."""
     # Take the position first, so that resuming the run makes this plan stale.
     ownership = await ledger.read_ownership(binding_id)
-    history = await read_history(run_id, ledger.iter_events(binding_id, run_id=run_id))
-    commands = await ledger.list_open_commands(binding_id)
-    if history.open or any(command.run_id == run_id and command.kind != "stop" for command in commands):
-        raise DestinationBusyError(
-            f"Run {run_id} is queued or in progress.",
-            checked=f"run {run_id}",
-            expected="a run that has ended",
-            found="an open run",
-            next_action=f"wait for it, or stop it with `apply-ledger stop {run_id}`",
-        )
+    history = await _read_ended_run(ledger, binding_id, run_id)
     artifact = await ledger.get_artifact(binding_id, run_id)
     if artifact is None or not history.started:
         raise UsageError(
             f"Run {run_id} never started, so there is nothing to revert.",
-            checked=f"run {run_id}",
-            expected="a run that was applied, at least in part",
-            found="no writes",
             next_action="list the runs with `apply-ledger runs`",
         )
+    binding = request.reader.binding
     stored = StoredRun(
         ledger,
         binding_id,
         parse_manifest(decode_manifest(artifact.manifest)),
         outcomes={**dict.fromkeys(history.in_doubt), **history.node_ids},
-        derive_id=lambda operation_id: derive_client_id(reader.binding, run_id=run_id, operation_id=operation_id),
+        derive_id=lambda operation_id: derive_client_id(binding, run_id=run_id, operation_id=operation_id),
     )
-    request = PlanRequest(
-        reader,
-        root,
-        PlanOptions(continue_on_error=True),
-        LedgerState(position=ownership.position),
-        progress=lambda state: report(state.phase, state.done, state.total),
+    request = replace(
+        request, options=PlanOptions(continue_on_error=True), ledger=LedgerState(position=ownership.position)
     )
     with open_run(artifact.source, request) as run:
-        run.details["configuration"] = configuration and str(Path.cwd() / configuration)
+        run.details["configuration"] = configuration
         if history.in_doubt:
             run.warnings.append("One outcome of the run is unknown. If that write arrives late, revert the run again.")
         return await make_revert_plan(run, stored, ownership)
+
+
+async def _read_ended_run(ledger: Ledger, binding_id: int, run_id: str) -> RunHistory:
+    history = await read_history(run_id, ledger.iter_events(binding_id, run_id=run_id))
+    commands = await ledger.list_open_commands(binding_id)
+    if history.open or any(command.run_id == run_id and command.kind != "stop" for command in commands):
+        raise UnavailableError(
+            f"Run {run_id} is queued or in progress.",
+            next_action=f"wait for it, or stop it with `apply-ledger stop {run_id}`",
+        )
+    return history
+
+
+def _find_configuration(context: Context, run: str, target: Target) -> str | None:
+    """Return the file of the reverted run's sync. The new plan records it, because it may declare the destination."""
+    path = target.config_file or find_plan_origin(context.settings.cache_dir, run).config_file
+    return str(Path.cwd() / path) if path is not None and path.exists() else None

@@ -1,196 +1,343 @@
-"""Listing, controlling and running scheduled syncs."""
+"""Scheduled syncs: their status, their control, and the scheduler that runs their passes.
+
+A worker leases a due sync in the database and runs its pass in a child process, so that a slow source delays nothing
+else (ADR 0033). A pass only plans and commits. The destination's writer applies the plan.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import difflib
-import re
+import os
+import pickle
 import shlex
-from collections.abc import Sequence
+import signal
+import sys
+import time
+import uuid
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
-from pathlib import Path
+from functools import partial
+from typing import cast
 
-from ledger.app.commands import validate_command
+import structlog
+
 from ledger.app.context import Context
-from ledger.app.documents import DocumentSource
-from ledger.app.settings import SyncSettings
-from ledger.app.submit import Submitter, get_current_user
-from ledger.app.tracking import PassTracker, describe_error, mark_disposable, resolve_target
-from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError
+from ledger.app.inputs import ResolvedSource, get_scheduled_source, resolve_source
+from ledger.app.passes import (
+    describe_error,
+    get_sync_target,
+    list_run_ages,
+    mark_disposable,
+    record_failure,
+    record_pass,
+    remove_old_runs,
+)
+from ledger.app.plans import review_plan
+from ledger.app.settings import Settings, SyncSettings
+from ledger.app.submit import commit_plan, validate_reason
+from ledger.core.cancellation import wait_unless_stopped
+from ledger.core.errors import ApplyLedgerError, ConflictError, NotFoundError
+from ledger.core.exit_codes import ExitCode
+from ledger.core.logs import configure_logging
+from ledger.core.tracing import export_spans
 from ledger.events.commit import Policy
 from ledger.store.syncs import SyncAction, SyncStatus, SyncTarget
 from producers.errors import SyncBusyError
+from producers.planner.request import PlanOptions
 
-__all__ = ["Schedules", "SyncStatus"]
+__all__ = ["SyncStatus"]
+
+_log = structlog.get_logger(__name__)
 
 ACTOR = "scheduler"
-MIN_BACKOFF, MAX_BACKOFF = 300, 6 * 3600
+MIN_BACKOFF = 300
 """Seconds before a plan that has failed twice is committed again. The time doubles with each further failure."""
-_GUARD_OPTION = re.compile("--(allow-rowcount-drop|confirm-)")
+MAX_BACKOFF = 6 * 3600
+MAX_LEASE_TTL = 30.0
+POLL_INTERVAL = 1.0
+RETENTION_INTERVAL = 3600.0
+
+_UNFINISHED = (os.EX_TEMPFAIL, -signal.SIGALRM, -signal.SIGTERM)
+"""Exit statuses of a pass that found its source busy, lost its lease or was shut down."""
 
 
-class Schedules:
-    """Shows the status of syncs and controls their schedules. Available as ``app.schedules``.
+# Status and control. These raise NotFoundError for an unknown name, and ConflictError if the sync has no schedule.
 
-    Methods raise ``NotFoundError`` for an unknown name, and ``ConfigurationError`` if the sync has no schedule.
+
+async def list_syncs(context: Context) -> Sequence[SyncStatus]:
+    """Return the status of every source, scheduled or not, sorted by name."""
+    ledger = await context.get_ledger()
+    statuses = {status.name: status for status in await ledger.list_syncs()}
+    for entry in context.settings.sync:
+        statuses.setdefault(entry.name, SyncStatus(name=entry.name, source=entry.name, schedule=entry.schedule))
+    return sorted(statuses.values(), key=lambda status: status.name)
+
+
+async def trigger_sync(context: Context, name: str, *, retry: bool = True) -> SyncStatus:
+    """Ask for a pass of a sync that is not paused. Any number of triggers during a pass cause one more.
+
+    With ``retry``, a plan that keeps failing is committed without further delay.
     """
+    return await _control(context, name, "retry" if retry else "trigger")
 
-    def __init__(self, context: Context) -> None:
-        self._context = context
-        self._entries = {entry.name: entry for entry in context.settings.sync}
 
-    async def list(self) -> Sequence[SyncStatus]:
-        """Return the status of every source, scheduled or not, sorted by name."""
-        stored = await (await self._context.get_ledger()).list_syncs()
-        new = self._entries.keys() - {status.name for status in stored}
-        stored += [SyncStatus(name=name, source=name, schedule=self._entries[name].schedule) for name in new]
-        return sorted(stored, key=lambda status: status.name)
+async def pause_sync(context: Context, name: str, *, reason: str = "") -> SyncStatus:
+    """Stop scheduling a sync. A pass that is planning commits nothing, but a committed run continues."""
+    validate_reason(context, reason)
+    return await _control(context, name, "pause", context.actor, reason)
 
-    async def trigger(self, name: str, *, retry: bool = True) -> SyncStatus:
-        """Ask for a pass. Any number of triggers during a pass cause one more.
 
-        With ``retry``, a plan that keeps failing is committed without further delay.
+async def unpause_sync(context: Context, name: str) -> SyncStatus:
+    """Schedule a sync again. If it has missed any passes, one starts now."""
+    return await _control(context, name, "unpause")
 
-        Raises:
-            ConfigurationError: The sync is paused.
-        """
-        return await self._control(name, "retry" if retry else "trigger")
 
-    async def pause(self, name: str, *, reason: str = "", actor: str | None = None) -> SyncStatus:
-        """Stop scheduling a sync. A pass that is planning commits nothing, but a committed run continues."""
-        await asyncio.to_thread(validate_command, self._context.settings, reason=reason, actor=actor)
-        return await self._control(name, "pause", actor or get_current_user(), reason)
-
-    async def unpause(self, name: str) -> SyncStatus:
-        """Schedule a sync again. If it has missed any passes, one starts now."""
-        return await self._control(name, "unpause")
-
-    async def forget(self, name: str) -> None:
-        """Remove a retired sync from lists and alerts, until it runs again. Its runs stay in the ledger."""
-        if name in self._entries:
-            raise _build_state_error(name, "still in the settings", "remove its [[sync]] and restart the workers")
-        await self._get(name)
-        await (await self._context.get_ledger()).control_schedule(name, "forget")
-
-    async def declare(self, entry: SyncSettings) -> SyncStatus:
-        """Store a ``[[sync]]`` entry. An unreadable configuration makes it fail without affecting the others."""
-        ledger, problem = await self._context.get_ledger(), None
-        try:
-            target = await asyncio.to_thread(resolve_target, self._context, _get_source(entry), entry.branch)
-        except ApplyLedgerError as error:
-            target, problem = SyncTarget(entry.name), describe_error(error)
-        cron = f"{entry.schedule} {entry.timezone or ''}".strip()
-        await ledger.declare_schedule(entry.name, target, cron, entry.get_next_pass(datetime.now(UTC)))
-        if problem:
-            await self.record_error(entry.name, problem)
-        return await self._get(entry.name)
-
-    async def record_error(self, name: str, message: str) -> None:
-        """Record that a scheduled pass failed."""
-        await self._build_tracker(await self._get(name)).record_error(message)
-
-    async def run_pass(self, entry: SyncSettings) -> bool:
-        """Plan a scheduled sync, commit the plan if necessary, and record the result. A writer applies the plan.
-
-        The caller must hold the sync's lease. Return False if the source was busy and the pass must be repeated.
-        """
-        tracker = self._build_tracker(await self.declare(entry))
-        try:
-            await self._require_own_source(entry.name, tracker.target)
-            return await self._plan_and_commit(entry, tracker)
-        except SyncBusyError:
-            return False
-        except ApplyLedgerError as error:
-            await tracker.record_error(_describe_failure(entry, error))
-            return True
-
-    async def _plan_and_commit(self, entry: SyncSettings, tracker: PassTracker) -> bool:
-        from ledger.app.plans import Plans
-        from ledger.app.sync import Syncs
-
-        plans = Plans(self._context)
-        policy = Policy(
-            on_unknown="converge", allow_deletes=True, require_approval="deletes" if entry.approve_deletes else None
+async def forget_sync(context: Context, name: str) -> None:
+    """Remove a retired sync from lists and alerts, until it runs again. Its runs stay in the ledger."""
+    if context.settings.find_sync(name):
+        raise ConflictError(
+            f"Sync '{name}' is still in the settings.", next_action="remove its [[sync]] and restart the workers"
         )
-        plan = await plans.create(
-            _get_source(entry), branch=entry.branch, prune=entry.prune, continue_on_error=entry.continue_on_error
+    await _get_status(context, name)
+    ledger = await context.get_ledger()
+    await ledger.control_schedule(name, "forget")
+
+
+async def declare_sync(context: Context, entry: SyncSettings) -> SyncStatus:
+    """Store a ``[[sync]]`` entry. An unreadable configuration makes it fail without affecting the others."""
+    await _declare(context, entry)
+    return await _get_status(context, entry.name)
+
+
+async def record_sync_error(context: Context, name: str, message: str) -> None:
+    """Record that a scheduled pass failed."""
+    status = await _get_status(context, name)
+    await record_failure(context, SyncTarget(status.source, status.url, status.branch), message)
+
+
+async def _declare(context: Context, entry: SyncSettings) -> ResolvedSource | None:
+    """Store an entry and return its source. If that cannot be loaded, record the error and return None."""
+    ledger = await context.get_ledger()
+    cron = f"{entry.schedule} {entry.timezone or ''}".strip()
+    next_pass = entry.get_next_pass(datetime.now(UTC))
+    try:
+        source = await asyncio.to_thread(resolve_source, context.settings, get_scheduled_source(entry))
+    except ApplyLedgerError as error:
+        await ledger.declare_schedule(entry.name, SyncTarget(entry.name), cron, next_pass)
+        await record_sync_error(context, entry.name, describe_error(error))
+        return None
+    await ledger.declare_schedule(entry.name, get_sync_target(source), cron, next_pass)
+    return source
+
+
+async def _control(context: Context, name: str, action: SyncAction, actor: str = "", reason: str = "") -> SyncStatus:
+    ledger = await context.get_ledger()
+    entry = context.settings.find_sync(name)
+    if entry is not None and await ledger.read_schedule_clock(name) is None:
+        await _declare(context, entry)
+    status = await _get_status(context, name)
+    if status.schedule is None:
+        raise ConflictError(
+            f"Sync '{name}' is not scheduled.", next_action="add a [[sync]] to the settings of `apply-ledger work`"
         )
-        mark_disposable(plan, approve_deletes=entry.approve_deletes)
-        needs_commit = await Syncs(self._context).needs_commit(plan, await plans.review(plan.run), policy)
-        # A revert pauses the sync before its first write. One that starts after this check makes the plan stale.
-        status = await self._get(entry.name)
-        if status.paused or status.applying:
-            return False
-        if needs_commit and not await self._is_backing_off(entry.name, plan.plan_checksum):
-            await Submitter(self._context, remote=True).commit(
-                plan.run,
-                expected_checksum=plan.plan_checksum,
-                actor=ACTOR,
-                reason=f"Scheduled sync '{entry.name}'",
-                policy=policy,
-                authenticated=True,
-            )
-        await tracker.record(plan, succeeded=not needs_commit)
+    if status.paused and action in ("trigger", "retry"):
+        raise ConflictError(f"Sync '{name}' is paused.", next_action=f"run `apply-ledger syncs unpause {name}`")
+    await ledger.control_schedule(name, action, actor, reason)
+    return await _get_status(context, name)
+
+
+async def _get_status(context: Context, name: str) -> SyncStatus:
+    ledger = await context.get_ledger()
+    if matches := await ledger.list_syncs(name):
+        return matches[0]
+    statuses = await list_syncs(context)
+    similar = [status.name for status in statuses if status.source == name]
+    similar += difflib.get_close_matches(name, [status.name for status in statuses])
+    advice = f"try '{similar[0]}', or list" if similar else "list"
+    raise NotFoundError(f"There is no sync '{name}'.", next_action=f"{advice} the syncs with `apply-ledger syncs`")
+
+
+# One pass
+
+
+async def run_pass(context: Context, entry: SyncSettings) -> bool:
+    """Plan a scheduled sync, commit the plan if necessary, and record the result.
+
+    The caller must hold the sync's lease. Return False if the source was busy and the pass must be repeated.
+    """
+    source = await _declare(context, entry)
+    if source is None:
+        return True
+    try:
+        await _require_own_source(context, entry.name, get_sync_target(source))
+        return await _plan_and_commit(context, entry, source)
+    except SyncBusyError:
+        return False
+    except ApplyLedgerError as error:
+        await record_failure(context, get_sync_target(source), _describe_failure(entry, error))
         return True
 
-    async def _is_backing_off(self, name: str, checksum: str) -> bool:
-        failures, age = await (await self._context.get_ledger()).count_plan_failures(name, checksum)
-        return failures >= 2 and age < min(MIN_BACKOFF << (failures - 2), MAX_BACKOFF)
 
-    async def _require_own_source(self, name: str, target: SyncTarget) -> None:
-        """Refuse two entries for one source, which would prune each other's objects."""
-        for other in await self.list():
-            if other.name in self._entries.keys() - {name} and (other.source, other.url, other.branch) == target:
-                raise _build_state_error(name, f"the same source as '{other.name}'", "rename one configuration")
+async def _plan_and_commit(context: Context, entry: SyncSettings, source: ResolvedSource) -> bool:
+    from ledger.app.planning import plan_source  # Only the child process needs the planner.
+    from ledger.app.sync import needs_commit
 
-    async def _control(self, name: str, action: SyncAction, by: str = "", reason: str = "") -> SyncStatus:
-        ledger = await self._context.get_ledger()
-        if name in self._entries and await ledger.read_schedule_clock(name) is None:
-            await self.declare(self._entries[name])
-        status = await self._get(name)
-        if status.schedule is None:
-            raise _build_state_error(name, "not scheduled", "add a [[sync]] to the settings of `apply-ledger work`")
-        if status.paused and action in ("trigger", "retry"):
-            raise _build_state_error(name, "paused", f"run `apply-ledger syncs unpause {name}`")
-        await ledger.control_schedule(name, action, by, reason)
-        return await self._get(name)
-
-    async def _get(self, name: str) -> SyncStatus:
-        if matches := await (await self._context.get_ledger()).list_syncs(name):
-            return matches[0]
-        statuses = await self.list()
-        similar = difflib.get_close_matches(name, [status.name for status in statuses], n=1)
-        similar = [status.name for status in statuses if status.source == name] or similar
-        advice = f"try '{similar[0]}', or list" if similar else "list"
-        raise NotFoundError(
-            f"Sync '{name}' does not exist.", next_action=f"{advice} the syncs with `apply-ledger syncs`"
+    policy = Policy(
+        on_unknown="converge", allow_deletes=True, require_approval="deletes" if entry.approve_deletes else None
+    )
+    plan = await plan_source(context, source, PlanOptions(prune=entry.prune, continue_on_error=entry.continue_on_error))
+    mark_disposable(plan, approve_deletes=entry.approve_deletes)
+    review = await review_plan(context, plan.run)
+    has_news = await needs_commit(context, source, plan, review.plan, policy)
+    # A revert pauses the sync before its first write. One that starts after this check makes the plan stale.
+    status = await _get_status(context, entry.name)
+    if status.paused or status.applying:
+        return False
+    if has_news and not await _is_backing_off(context, entry.name, plan.plan_checksum):
+        await commit_plan(
+            context.on_behalf_of(ACTOR, authenticated=True),
+            plan.run,
+            expected_checksum=plan.plan_checksum,
+            reason=f"Scheduled sync '{entry.name}'",
+            policy=policy,
         )
+    await record_pass(context, get_sync_target(source), plan, succeeded=not has_news)
+    return True
 
-    def _build_tracker(self, status: SyncStatus) -> PassTracker:
-        return PassTracker(self._context, SyncTarget(status.source, status.url, status.branch))
+
+async def _is_backing_off(context: Context, name: str, checksum: str) -> bool:
+    ledger = await context.get_ledger()
+    failures, age = await ledger.count_plan_failures(name, checksum)
+    return failures >= 2 and age < min(MIN_BACKOFF * 2 ** (failures - 2), MAX_BACKOFF)
 
 
-def _get_source(entry: SyncSettings) -> Path | DocumentSource:
-    return entry.config_file or DocumentSource(str(entry.document), entry.name, entry.url)
+async def _require_own_source(context: Context, name: str, target: SyncTarget) -> None:
+    """Refuse two entries for one source, which would prune each other's objects."""
+    for other in await list_syncs(context):
+        is_other_entry = other.name != name and context.settings.find_sync(other.name) is not None
+        if is_other_entry and (other.source, other.url, other.branch) == target:
+            raise ConflictError(
+                f"Sync '{name}' has the same source as '{other.name}'.", next_action="rename one configuration"
+            )
 
 
 def _describe_failure(entry: SyncSettings, error: ApplyLedgerError) -> str:
-    """Describe a failed pass. If a guard asks for an option, add the command that repeats the pass by hand."""
+    """Describe a failed pass. A refusal may ask for an option, so add the command that can take it."""
     text = describe_error(error)
-    if entry.config_file is None or not _GUARD_OPTION.search(text):
+    if entry.config_file is None or error.exit_code is not ExitCode.REFUSED:
         return text
     command = ["apply-ledger", "sync", "--config-file", str(entry.config_file)]
-    command += ["--branch", entry.branch] if entry.branch else []
-    command += ["--prune", "--allow-deletes"] if entry.prune else []
-    command += ["--continue-on-error"] if entry.continue_on_error else []
-    return f"{text} Add the option to `{shlex.join(command)}`, and run that once."
+    if entry.branch:
+        command += ["--branch", entry.branch]
+    if entry.prune:
+        command += ["--prune", "--allow-deletes"]
+    if entry.continue_on_error:
+        command.append("--continue-on-error")
+    return f"{text} To run this pass by hand, use `{shlex.join(command)}`."
 
 
-def _build_state_error(name: str, state: str, next_action: str) -> ConfigurationError:
-    return ConfigurationError(
-        f"Sync '{name}' is {state}.",
-        checked=f"sync {name}",
-        expected="a state that allows the request",
-        found=state,
-        next_action=next_action,
-    )
+# The scheduler
+
+
+class Scheduler:
+    """Runs the ``[[sync]]`` entries of one worker."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._ttl = min(context.settings.writer.lease_ttl, MAX_LEASE_TTL)
+
+    def build_components(self) -> dict[str, Callable[[asyncio.Event], Awaitable[None]]]:
+        """Return the scheduler's tasks by name. Each runs until the event that it receives is set."""
+        syncs = {f"sync {entry.name}": partial(self._serve, entry) for entry in self._context.settings.sync}
+        return {**syncs, "retention": self._enforce_retention}
+
+    async def _serve(self, entry: SyncSettings, stop: asyncio.Event) -> None:
+        ledger = await self._context.get_ledger()
+        status = await declare_sync(self._context, entry)
+        paused = " (paused)" if status.paused else ""
+        self._context.reporter.info(f"Scheduling {entry.name} at '{status.schedule}'{paused}")
+        await self._log_failure(entry)
+        while not stop.is_set():
+            holder, claimed_at = uuid.uuid4().hex, time.monotonic()
+            now = await ledger.read_schedule_clock(entry.name)
+            if now is None:  # Somebody has made the ledger forget this sync.
+                await declare_sync(self._context, entry)
+            elif await ledger.claim_pass(entry.name, holder, self._ttl, entry.get_next_pass(now)):
+                finished = await self._run_pass(entry, holder, claimed_at, stop)
+                await ledger.release_pass(entry.name, holder, repeat=not finished)
+                await self._log_failure(entry)
+                _log.info("pass ended", sync=entry.name, seconds=round(time.monotonic() - claimed_at, 1))
+            await wait_unless_stopped(stop, POLL_INTERVAL)
+
+    async def _log_failure(self, entry: SyncSettings) -> None:
+        ledger = await self._context.get_ledger()
+        for status in await ledger.list_syncs(entry.name):
+            if status.error:
+                _log.warning("sync is failing", sync=entry.name, error=status.error)
+
+    async def _run_pass(self, entry: SyncSettings, holder: str, claimed_at: float, stop: asyncio.Event) -> bool:
+        """Run a claimed pass and return whether it has a result."""
+        try:
+            async with asyncio.timeout(entry.timeout):
+                code = await self._run_process(entry, holder, claimed_at, stop)
+        except TimeoutError:
+            error = f"The pass did not end within {entry.timeout:g} s. Check the source, or raise the sync's timeout."
+        except OSError as exc:
+            error = f"The pass could not start: {exc.strerror}. Check the worker's resource limits."
+        else:
+            if code == os.EX_OK or code in _UNFINISHED:
+                return code == os.EX_OK
+            error = f"The pass ended unexpectedly with status {code}. Check the worker's log and memory limit."
+        await record_sync_error(self._context, entry.name, error)
+        return True
+
+    async def _run_process(self, entry: SyncSettings, holder: str, renewed_at: float, stop: asyncio.Event) -> int:
+        """Renew the lease while the child process runs, and return its exit status."""
+        ledger = await self._context.get_ledger()
+        job = pickle.dumps(partial(_run_job, self._context.settings, entry))
+        command = (sys.executable, "-Pm", "ledger.app.pass_process", entry.name)  # The name is only for `ps`.
+        process = await asyncio.create_subprocess_exec(*command, stdin=asyncio.subprocess.PIPE, start_new_session=True)
+        pipe = cast("asyncio.StreamWriter", process.stdin)
+        exited, stopped = asyncio.create_task(process.wait()), asyncio.create_task(stop.wait())
+        try:
+            pipe.write(f"{job.hex()}\n".encode())
+            while True:
+                pipe.write(f"{renewed_at + self._ttl * 0.9}\n".encode())
+                await asyncio.wait([exited, stopped], timeout=self._ttl / 6, return_when=asyncio.FIRST_COMPLETED)
+                if exited.done():
+                    return exited.result()
+                renewed_at = time.monotonic()
+                if stop.is_set() or not await ledger.renew_pass(entry.name, holder, self._ttl):
+                    return os.EX_TEMPFAIL
+        finally:
+            stopped.cancel()
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)  # A pass never writes to the destination.
+            pipe.close()
+            await exited
+
+    async def _enforce_retention(self, stop: asyncio.Event) -> None:
+        """Remove the expired runs of all sources, including those that only use ``plan`` and ``apply``."""
+        settings = self._context.settings
+        while not stop.is_set():
+            with suppress(OSError):  # A worker that reads plans from a bucket may have no such folder.
+                for source in await asyncio.to_thread(os.listdir, settings.cache_dir):
+                    ages = await asyncio.to_thread(list_run_ages, settings.cache_dir / source)
+                    if any(age > settings.retention_days for age in ages.values()):
+                        await remove_old_runs(self._context, source)
+            await wait_unless_stopped(stop, RETENTION_INTERVAL)
+
+
+def _run_job(settings: Settings, entry: SyncSettings) -> int:
+    """Run a pass in the child process, with the settings that its worker started with."""
+
+    async def run() -> bool:
+        async with Context.open(settings) as context:
+            return await run_pass(context, entry)
+
+    configure_logging(settings.log_level)
+    structlog.contextvars.bind_contextvars(sync=entry.name)
+    with export_spans():
+        return os.EX_OK if asyncio.run(run()) else os.EX_TEMPFAIL

@@ -16,7 +16,7 @@ from ledger.app.apply import create_writer
 from ledger.app.context import Context
 from ledger.app.monitoring import Monitor
 from ledger.app.notifications import Notifier
-from ledger.app.projector import OwnershipProjector
+from ledger.app.ownership import OwnershipProjector
 from ledger.app.supervisor import Component, Run, run_components
 from ledger.audit.keys import KeyFolder
 from ledger.core.errors import ConfigurationError, UnavailableError
@@ -87,18 +87,18 @@ async def _build_writers(context: Context) -> list[Component]:
     balancer = LoadBalancer(bindings)
     listener = CommandListener(dsns.writer)
     writers = []
-    for binding in bindings:
+    for destination in context.settings.destination:
         writer = create_writer(
             context,
             dsns.writer,
-            binding,
+            destination,
             balancer=balancer,
             listener=listener,
             observe=lambda _progress: None,
             on_append=projector.notice,
         )
         writers.append(writer)
-        context.reporter.info(f"Serving {binding}")
+        context.reporter.info(f"Serving {destination.binding}")
 
     async def share_work(stop: asyncio.Event) -> None:
         await asyncio.gather(balancer.run_until(await context.get_ledger(), stop), listener.run_until(stop))

@@ -22,18 +22,17 @@ from pydantic import (
     field_validator,
     model_validator,
 )
-from pydantic.fields import FieldInfo
 from pydantic_settings import (
     BaseSettings,
     PydanticBaseSettingsSource,
     SettingsConfigDict,
     SettingsError,
-    TomlConfigSettingsSource,
 )
 
 from consumers.writer.settings import WriterTimes
 from ledger.core.binding import DestinationBinding, normalise_url
-from ledger.core.errors import ConfigurationError
+from ledger.core.errors import ConfigurationError, format_sentence
+from ledger.core.logs import LogLevel
 from ledger.core.secret_files import read_secret_file
 from ledger.core.text import with_close_match
 from ledger.events.approval_policy import ApprovalPolicy, ApprovalRules
@@ -122,8 +121,7 @@ class NotificationSettings(BaseModel):
 
 PREFIX = "APPLY_LEDGER_"
 FILE_NAME = "apply-ledger.toml"
-LogLevel = Literal["error", "warning", "info"]
-"""The lowest level that is logged."""
+_SECRET_KEYS = ("dsn", "admin_dsn", "approver_token")
 
 
 class DestinationSettings(BaseModel):
@@ -194,9 +192,6 @@ class ImplicitDestination(DestinationSettings):
 def _build_token_error(found: str, next_action: str) -> ConfigurationError:
     return ConfigurationError(
         f"There is no API token for the destination: {found}.",
-        checked="the destination's API token",
-        expected="a token in a file or an environment variable",
-        found=found,
         next_action=next_action,
     )
 
@@ -225,8 +220,7 @@ class Settings(BaseSettings):
 
     dsn: SecretStr | None = None
     admin_dsn: SecretStr | None = None
-    ledger_url: str | None = None
-    ledger_token: SecretStr | None = None
+    approver_token: SecretStr | None = None
     dashboard_url: str = "http://127.0.0.1:8400"
     data_dir: Path | None = None
     cache_dir: Path = Field(
@@ -259,18 +253,18 @@ class Settings(BaseSettings):
     @field_validator("cache_dir")
     @classmethod
     def _expand_cache_dir(cls, path: Path) -> Path:
-        """Expand variables and ``~``, and reject a path that contains ``..`` (C9)."""
+        """Expand variables and ``~``, and reject a path that contains ``..``."""
         from producers.runs.run_directory import CACHE_VARIABLE, get_cache_root
 
         return get_cache_root({CACHE_VARIABLE: str(path)})
 
-    @field_validator("ledger_url", "dashboard_url")
+    @field_validator("dashboard_url")
     @classmethod
-    def _normalise_url(cls, url: str | None) -> str | None:
+    def _normalise_url(cls, url: str) -> str:
         try:
-            return None if url is None else normalise_url(url)
-        except ConfigurationError as exc:
-            raise ValueError(f"expected {exc.expected}") from None
+            return normalise_url(url)
+        except ConfigurationError:
+            raise ValueError("expected an absolute http:// or https:// URL") from None
 
     @field_validator("artifact_store")
     @classmethod
@@ -279,7 +273,7 @@ class Settings(BaseSettings):
             try:
                 ObjectStore.from_url(address)
             except ConfigurationError as exc:
-                raise ValueError(f"expected {exc.expected}; {exc.next_action}") from None
+                raise ValueError(f"{exc.message} {format_sentence(exc.next_action)}".removesuffix(".")) from None
         return address
 
     @property
@@ -303,14 +297,15 @@ class Settings(BaseSettings):
         """Whether destinations are declared explicitly, so that a sync's file cannot name another one."""
         return not all(isinstance(destination, ImplicitDestination) for destination in self.destination)
 
+    def find_sync(self, name: str) -> SyncSettings | None:
+        """Return the ``[[sync]]`` entry with this name, if there is one."""
+        return next((entry for entry in self.sync if entry.name == name), None)
+
     def require_destinations(self) -> tuple[DestinationSettings, ...]:
         """Return the declared destinations, or raise ``ConfigurationError`` if there are none."""
         if not self.destination:
             raise ConfigurationError(
                 "No destination is declared.",
-                checked="the declared destinations",
-                expected="at least one",
-                found="none",
                 next_action=f"add a [[destination]] to {FILE_NAME}, or set INFRAHUB_ADDRESS and INFRAHUB_API_TOKEN",
             )
         return self.destination
@@ -343,10 +338,7 @@ class Settings(BaseSettings):
                 return destination
         known = ", ".join(str(destination.binding) for destination in self.destination) or "none"
         raise ConfigurationError(
-            f"The destination {binding.normalised()} is not declared.",
-            checked=f"the destination {binding.normalised()}",
-            expected=f"a declared destination ({known})",
-            found="not declared",
+            f"The destination {binding.normalised()} is not declared (declared: {known}).",
             next_action=f"add a [[destination]] with this url and branch to {FILE_NAME}, or set "
             "INFRAHUB_ADDRESS and INFRAHUB_DEFAULT_BRANCH",
         )
@@ -363,6 +355,21 @@ _TABLES: Mapping[str, type[BaseModel]] = {
 """The tables of the settings file. The keys of repeated tables have no environment variables."""
 
 
+class _LoadedSettings(Settings):
+    """Settings in which the environment overrides the constructor's arguments, because those come from a file."""
+
+    @classmethod
+    def settings_customise_sources(
+        cls,
+        settings_cls: type[BaseSettings],
+        init_settings: PydanticBaseSettingsSource,
+        env_settings: PydanticBaseSettingsSource,
+        dotenv_settings: PydanticBaseSettingsSource,
+        file_secret_settings: PydanticBaseSettingsSource,
+    ) -> tuple[PydanticBaseSettingsSource, ...]:
+        return (env_settings, init_settings)
+
+
 def load_settings(*, config: Path | None = None) -> Settings:
     """Load the settings file and apply the environment's overrides.
 
@@ -373,35 +380,37 @@ def load_settings(*, config: Path | None = None) -> Settings:
         ConfigurationError: The file is unreadable or malformed, or a setting is unknown or invalid.
     """
     _reject_unknown_variables()
-    path = _find_file(config, os.environ)
-
-    class FromFile(Settings):
-        @classmethod
-        def settings_customise_sources(
-            cls,
-            settings_cls: type[BaseSettings],
-            init_settings: PydanticBaseSettingsSource,
-            env_settings: PydanticBaseSettingsSource,
-            dotenv_settings: PydanticBaseSettingsSource,
-            file_secret_settings: PydanticBaseSettingsSource,
-        ) -> tuple[PydanticBaseSettingsSource, ...]:
-            return (
-                env_settings,
-                _SecretFileSource(settings_cls),
-                TomlConfigSettingsSource(settings_cls, path),
-                _DefaultDestinationSource(settings_cls),
-            )
-
+    path = _find_file(config)
     try:
-        settings = FromFile()
+        values = tomllib.loads(path.read_text(encoding="utf-8")) if path else {}
+        settings = _LoadedSettings(**(_read_default_destination() | values | _read_secret_files()))
     except ValidationError as exc:
         # Pydantic's own text includes the input, which may be a secret.
         problems = "; ".join(_describe_problem(error["type"], error["loc"], error["msg"]) for error in exc.errors())
         raise _build_settings_error(path, problems) from None
     except (OSError, UnicodeDecodeError, tomllib.TOMLDecodeError, SettingsError) as exc:
-        raise _build_settings_error(path, f"{type(exc).__name__}: {exc}") from exc
+        raise _build_settings_error(path, str(exc)) from exc
     folder = path.absolute().parent if path else Path.cwd()
     return settings.model_copy(update={"sync": tuple(entry.resolve_paths(folder) for entry in settings.sync)})
+
+
+def _read_default_destination() -> dict[str, Any]:
+    """Return the destination in ``INFRAHUB_ADDRESS``, which counts if the file declares none."""
+    address = os.environ.get("INFRAHUB_ADDRESS") or os.environ.get("INFRAHUB_URL")
+    if not address:
+        return {}
+    branch = os.environ.get("INFRAHUB_DEFAULT_BRANCH") or "main"
+    return {"destination": [ImplicitDestination(url=address, branch=branch)]}
+
+
+def _read_secret_files() -> dict[str, Any]:
+    """Return the secrets in the files that ``APPLY_LEDGER_<KEY>_FILE`` names."""
+    secrets = {}
+    for key in _SECRET_KEYS:
+        variable = f"{PREFIX}{key.upper()}_FILE"
+        if path := os.environ.get(variable):
+            secrets[key] = read_secret_file(variable, Path(path))
+    return secrets
 
 
 def _describe_problem(error_type: str, location: tuple[int | str, ...], message: str) -> str:
@@ -437,9 +446,6 @@ def _reject_unknown_variables() -> None:
     if unknown:
         raise ConfigurationError(
             f"The environment contains unknown settings: {', '.join(unknown)}.",
-            checked=f"the variables that begin with {PREFIX}",
-            expected="names of settings",
-            found=", ".join(unknown),
             next_action="correct or unset them; docs/reference/settings.md lists all settings",
         )
 
@@ -447,53 +453,18 @@ def _reject_unknown_variables() -> None:
 def _build_settings_error(path: Path | None, found: str) -> ConfigurationError:
     return ConfigurationError(
         f"The settings in {path or 'the environment'} cannot be loaded: {found}.",
-        checked=f"the settings ({path or 'environment'})",
-        expected="readable TOML in UTF-8 with known keys and values in range",
-        found=found,
         next_action="correct the file or the variable; docs/reference/settings.md lists all keys",
     )
 
 
-def _find_file(config: Path | None, environ: Mapping[str, str]) -> Path | None:
+def _find_file(config: Path | None) -> Path | None:
     """Return the settings file, if any. A file that is named explicitly must exist."""
-    explicit = config or (Path(environ[f"{PREFIX}CONFIG"]) if environ.get(f"{PREFIX}CONFIG") else None)
-    if explicit is not None:
-        if not explicit.is_file():
-            raise _build_settings_error(explicit, "no such file")
-        return explicit
+    explicit = config or os.environ.get(f"{PREFIX}CONFIG")
+    if explicit:
+        return Path(explicit)
     candidates = (Path(FILE_NAME), _get_config_folder() / FILE_NAME)
     return next((path for path in candidates if path.is_file()), None)
 
 
 def _get_config_folder() -> Path:
     return Unix("apply-ledger").user_config_path  # Also on macOS, so that existing signing keys are found.
-
-
-_SECRET_KEYS = ("dsn", "admin_dsn", "ledger_token")
-
-
-class _SecretFileSource(PydanticBaseSettingsSource):
-    """Reads ``APPLY_LEDGER_<KEY>_FILE`` for the settings that are secrets."""
-
-    def get_field_value(self, field: FieldInfo, field_name: str) -> tuple[Any, str, bool]:
-        name = f"{PREFIX}{field_name.upper()}_FILE"
-        path = os.environ.get(name)
-        return (read_secret_file(name, Path(path)) if path else None), field_name, False
-
-    def __call__(self) -> dict[str, Any]:
-        values = {key: self.get_field_value(Settings.model_fields[key], key)[0] for key in _SECRET_KEYS}
-        return {key: value for key, value in values.items() if value is not None}
-
-
-class _DefaultDestinationSource(PydanticBaseSettingsSource):
-    """Declares the destination in ``INFRAHUB_ADDRESS`` if the file declares none."""
-
-    def get_field_value(self, field: FieldInfo, field_name: str) -> tuple[Any, str, bool]:
-        return None, field_name, False
-
-    def __call__(self) -> dict[str, Any]:
-        address = os.environ.get("INFRAHUB_ADDRESS") or os.environ.get("INFRAHUB_URL")
-        if not address:
-            return {}
-        branch = os.environ.get("INFRAHUB_DEFAULT_BRANCH") or "main"
-        return {"destination": [ImplicitDestination(url=address, branch=branch)]}

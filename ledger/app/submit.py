@@ -1,405 +1,220 @@
 """The one path by which the command line, the HTTP API, the dashboard and Python callers submit commands.
 
-A commit goes into the inbox, or to a Kafka topic from which an intake moves it there. Resume and stop commands always
-go into the inbox.
+A commit goes into the inbox, or to a Kafka topic from which an intake moves it there. All other commands go straight
+to the database. Submitting the same command twice is safe (G7).
 """
 
 from __future__ import annotations
 
 import asyncio
-import getpass
-import os
+import re
 from collections.abc import Mapping
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Literal
 from uuid import UUID
+
+from pydantic import SecretStr
 
 from consumers.writer.errors import AliasRecordedError, DestinationBindingMismatchError
 from consumers.writer.history import read_history
-from ledger.app.commands import IdempotencyConflictError, validate_command
-from ledger.app.context import Context, LogReporter, ledger_exists
-from ledger.app.lookup import (
-    RunNotFoundError,
-    find_plan_origin,
-    find_run_bindings,
-    find_run_directory,
-    parse_run_id,
-    parse_url_option,
-)
+from ledger.app.context import Context, ledger_exists
+from ledger.app.destinations import Target, get_default_address, resolve_run_destination
+from ledger.app.lookup import find_run_bindings, find_run_directory, parse_run_id, parse_url_option
 from ledger.app.queries.models import Receipt
 from ledger.app.queries.runs import build_open_command, is_served
 from ledger.app.settings import DestinationSettings
+from ledger.app.tokens import TOKEN_PATTERN, parse_token_id
+from ledger.approvals.model import Approval
 from ledger.core import tracing
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ConfigurationError, NotFoundError, UsageError
+from ledger.core.errors import ConfigurationError, ConflictError, NotFoundError, UsageError
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
 from ledger.plan.errors import DeletesNotAllowedError
 from ledger.store import records
-from producers.config.binding import ADDRESS_VARIABLES, BRANCH_VARIABLE, DEFAULT_BRANCH
+from ledger.store.errors import DecisionForbiddenError
+from ledger.store.ledger import ApiLedger
+from ledger.store.records import BindingRow
+from producers.config.binding import BRANCH_VARIABLE, DEFAULT_BRANCH
 from producers.runs.commit import build_commit, store_run
 
+Decision = Literal["approve", "reject", "reopen"]
 
-class Submitter:
-    """Submits commit, resume and stop commands. Submitting the same command twice is safe (G7).
+MAX_DECISION_REASON = 4096
+_DECISION_EVENTS = {"approve": "plan.approved", "reject": "plan.rejected", "reopen": "plan.reopened"}
+_UNSTORABLE = re.compile("[\0\ud800-\udfff]")
+"""NUL, and the surrogates that stand for bytes that are not UTF-8. PostgreSQL stores neither."""
 
-    Every method checks ``reason`` and ``actor`` with :func:`ledger.app.commands.validate_command`. The actor defaults
-    to the current user.
 
-    With ``remote``, commands come from another machine: this process's environment does not select their destination,
-    and a missing plan does not reveal local paths.
+class IdempotencyConflictError(ConflictError):
+    """The idempotency key was already used for a different request."""
+
+
+async def commit_plan(
+    context: Context,
+    run: str,
+    *,
+    expected_checksum: str | None,
+    reason: str = "",
+    policy: Policy = Policy(),
+    target: Target = Target(),
+) -> Receipt:
+    """Queue a saved plan for the writer of its destination.
+
+    Args:
+        context: The installation and the caller.
+        run: ``<sync-name>/<run-id>``, or just the run ID.
+        expected_checksum: The checksum of the reviewed plan (G1). None accepts the plan as it is.
+        reason: Why the plan is applied.
+        policy: How the writer handles deletes, unknown outcomes, crashes and a stale plan.
+        target: Where to write. The address defaults to ``INFRAHUB_ADDRESS``, then to the plan's.
+
+    Raises:
+        RefusalError: The plan is altered, is not the reviewed one, or is for another destination.
+        ApplyLedgerError: The plan is missing, its destination is not declared, or the commit could not be delivered.
     """
-
-    def __init__(self, context: Context, *, remote: bool = False) -> None:
-        self._context = context
-        self._settings = context.settings
-        self._moved_configs: dict[str, Path] = {}
-        self._remote = remote
-        self._reporter = LogReporter() if remote else context.reporter
-        self._environ: Mapping[str, str] = {} if remote else os.environ
-
-    @property
-    def context(self) -> Context:
-        """The settings and connections that commands use."""
-        return self._context
-
-    async def commit(
-        self,
-        run: str,
-        *,
-        expected_checksum: str | None,
-        reason: str = "",
-        actor: str | None = None,
-        policy: Policy | None = None,
-        url: str | None = None,
-        branch: str | None = None,
-        config_file: Path | None = None,
-        traceparent: str | None = None,
-        authenticated: bool = False,
-    ) -> Receipt:
-        """Queue a saved plan for the writer of its destination.
-
-        Args:
-            run: ``<sync-name>/<run-id>``, or just the run ID.
-            expected_checksum: The checksum of the reviewed plan (G1). None accepts the plan as it is.
-            reason: Why the plan is applied.
-            actor: Who applies it.
-            policy: How the writer handles unknown outcomes, crashes and a stale plan.
-            url: The destination to write to. Defaults to ``INFRAHUB_ADDRESS``, then to the plan's destination.
-            branch: The branch to write to. Defaults to the plan's branch.
-            config_file: The sync's configuration file, if it has moved since planning.
-            traceparent: The W3C trace context to continue. Defaults to ``TRACEPARENT``.
-            authenticated: The caller has verified the actor. The commit then bypasses Kafka, which cannot vouch for it.
-
-        Raises:
-            DestinationBindingMismatchError: The plan is for another destination, and the policy does not allow that.
-            ConfigurationError: The destination is not declared.
-            ApplyLedgerError: The plan is missing, altered or not the reviewed one, or it could not be delivered.
-        """
-        await asyncio.to_thread(self._validate, run, reason, actor, config_file)
-        policy = policy or Policy()
-        with tracing.span("commit", parent=traceparent or self._environ.get("TRACEPARENT")) as span:
-            commit = await asyncio.to_thread(
-                build_commit,
-                self._find_plan(run),
-                actor=actor or get_current_user(),
-                reason=reason,
-                policy=policy,
-                clock=lambda: datetime.now(UTC),
-                expected_checksum=None if expected_checksum is None else parse_checksum(expected_checksum),
-                configuration=config_file,
-                select_binding=lambda planned: self.select_destination(planned, url, branch, policy),
-                traceparent=span.traceparent or traceparent,
-            )
-            span.set_attribute("apply_ledger.run_id", commit.run_id)
-            declared = self.get_destination(commit.binding, run, config_file).binding
-            return await self._deliver(commit.model_copy(update={"binding": declared, "authenticated": authenticated}))
-
-    async def resume(
-        self,
-        run: str,
-        *,
-        reason: str = "",
-        actor: str | None = None,
-        policy: PolicyChanges | None = None,
-        url: str | None = None,
-        branch: str | None = None,
-        binding_id: int | None = None,
-        command_id: UUID | None = None,
-    ) -> Receipt:
-        """Queue a stopped, failed, interrupted or refused run to continue from its first unfinished operation.
-
-        Args:
-            run: ``<sync-name>/<run-id>``, or just the run ID.
-            reason: Why the run is resumed.
-            actor: Who resumes it.
-            policy: Changes to the policy of the commit.
-            url: The destination that the run was committed to. Defaults to ``INFRAHUB_ADDRESS``.
-            branch: The branch that the run was committed to.
-            binding_id: Identifies the destination instead of ``url`` and ``branch``.
-            command_id: An idempotency key. Using it for a different command raises ``IdempotencyConflictError``.
-        """
-        await asyncio.to_thread(self._validate, run, reason, actor)
-        run_id, actor = parse_run_id(run), actor or get_current_user()
-        row = await self.find_binding(run_id, url or self._get_address(), branch, binding_id)
-        await self._require_single_binding(self.get_destination(row.binding, run))
-        ledger = await self._context.get_ledger()
-        commit = await ledger.get_run_commit(row.id, run_id)  # If there is none, the inbox rejects the command.
-        merged = (policy or PolicyChanges()).apply_to(Policy() if commit is None else commit.policy)
-        stored = await ledger.submit_resume(
-            row.id, run_id=run_id, by=actor, reason=reason, policy=merged, command_id=command_id
-        )
-        body = {"actor": actor, "reason": reason, "policy": merged.model_dump(mode="json")}
-        await self._check_duplicate(row, stored, command_id, body)
-        return await self._build_receipt(row, run_id, stored)
-
-    async def stop(
-        self,
-        run: str,
-        *,
-        reason: str = "",
-        actor: str | None = None,
-        url: str | None = None,
-        branch: str | None = None,
-        binding_id: int | None = None,
-        command_id: UUID | None = None,
-    ) -> Receipt:
-        """Ask the writer to stop a run after the operation in flight. Nothing is rolled back.
-
-        The arguments are those of :meth:`resume`, except that ``url`` has no default.
-        """
-        await asyncio.to_thread(self._validate, run, reason, actor)
-        run_id, actor = parse_run_id(run), actor or get_current_user()
-        row = await self.find_binding(run_id, url, branch, binding_id)
-        ledger = await self._context.get_ledger()
-        if command_id is None or await ledger.get_command(row.id, command_id) is None:
-            # Otherwise the next scheduled pass would write the rest.
-            await ledger.pause_source(row.id, run_id, by=actor, reason=f"Run {run_id} was stopped.")
-        stored = await ledger.submit_stop(row.id, run_id=run_id, by=actor, reason=reason, command_id=command_id)
-        await self._check_duplicate(row, stored, command_id, {"actor": actor, "reason": reason})
-        return await self._build_receipt(row, run_id, stored)
-
-    def _validate(self, run: str, reason: str, actor: str | None, config_file: Path | None = None) -> None:
-        validate_command(
-            self._settings,
+    validate_reason(context, reason)
+    with tracing.span("commit", parent=context.traceparent) as span:
+        commit, destination = await asyncio.to_thread(
+            prepare_commit,
+            context,
+            run,
+            expected_checksum=expected_checksum,
             reason=reason,
-            actor=actor,
-            config_file=config_file or find_plan_origin(self._settings.cache_dir, run).config_file,
+            policy=policy,
+            target=target,
         )
+        span.set_attribute("apply_ledger.run_id", commit.run_id)
+        commit = commit.model_copy(update={"traceparent": span.traceparent or context.traceparent})
+        return await _deliver(context, commit, destination)
 
-    def get_destination(
-        self, binding: DestinationBinding, run: str, config_file: Path | None = None
-    ) -> DestinationSettings:
-        """Return the declared destination of a run. For a local caller, its file or document can declare it."""
-        if self._remote:
-            return self._settings.get_destination(binding)
-        if config_file is not None:
-            self._moved_configs[parse_run_id(run)] = config_file
-        origin = find_plan_origin(self._settings.cache_dir, run)
-        if origin.is_standalone and not self._settings.restricts_destinations:
-            return self._context.select_destination(binding.url, binding.branch)
-        return self._context.get_destination(binding, config_file or origin.config_file)
 
-    def _find_plan(self, run: str) -> Path:
-        try:
-            return find_run_directory(self._settings.cache_dir, run)
-        except RunNotFoundError:
-            if not self._remote:
-                raise
-        raise NotFoundError(
-            f"Saved plan {run} does not exist.",
-            next_action="name it as SOURCE/RUN, and check that it was saved in this server's cache_dir",
-        )
+def prepare_commit(
+    context: Context, run: str, *, expected_checksum: str | None, reason: str, policy: Policy, target: Target
+) -> tuple[PlanCommit, DestinationSettings]:
+    """Return the commit that :func:`commit_plan` would deliver, and its declared destination."""
+    commit = build_commit(
+        _find_plan(context, run),
+        actor=context.actor,
+        reason=reason,
+        policy=policy,
+        clock=lambda: datetime.now(UTC),
+        expected_checksum=None if expected_checksum is None else parse_checksum(expected_checksum),
+        configuration=target.config_file,
+        select_binding=lambda planned: _select_other_binding(context, planned, target, policy),
+    )
+    destination = resolve_run_destination(context, commit.binding, run, target)
+    commit = commit.model_copy(update={"binding": destination.binding, "authenticated": context.authenticated})
+    return commit, destination
 
-    def _get_address(self) -> str | None:
-        return next(filter(None, map(self._environ.get, ADDRESS_VARIABLES)), None)
 
-    def select_destination(
-        self, planned: DestinationBinding | None, url: str | None, branch: str | None, policy: Policy
-    ) -> DestinationBinding | None:
-        """Return the destination that :meth:`commit` would use, or None for the one in the plan (C27, C28)."""
-        address, default_branch = url or self._get_address(), self._environ.get(BRANCH_VARIABLE)
-        url = parse_url_option(address) if address else None
-        if planned is None:
-            return DestinationBinding(url=url, branch=branch or default_branch or DEFAULT_BRANCH) if url else None
-        if not branch and default_branch and default_branch != planned.branch:
-            # The variable is only a default, which --branch or the sync's file may have overridden during planning.
-            conflict = f"The plan is for branch {planned.branch!r}, but {BRANCH_VARIABLE} is {default_branch!r}."
-            if policy.allow_destination_change:
-                raise UsageError(
-                    conflict,
-                    checked="the branch to write to",
-                    expected=planned.branch,
-                    found=default_branch,
-                    next_action="choose one with --branch",
-                )
-            self._reporter.warning(f"{conflict} The plan's branch takes precedence.")
-        original = self._settings.resolve_alias(planned)
-        target = self._settings.resolve_alias(
-            DestinationBinding(url=url or planned.url, branch=branch or planned.branch)
-        )
-        if target == original:
-            if policy.allow_destination_change:
-                self._reporter.warning(f"No other destination is named, so the plan goes to {original}.")
-            return None
-        if not policy.allow_destination_change:
-            raise DestinationBindingMismatchError(
-                f"The plan was created for {original}, not for {target}.",
-                checked="the plan's destination",
-                expected=str(target),
-                found=str(original),
-                next_action="check --url, --branch and INFRAHUB_ADDRESS, or add --allow-destination-change",
-            )
-        try:
-            self._settings.get_destination(target)
-        except ConfigurationError as exc:  # The caller chose this destination, so the installation is not at fault.
-            raise UsageError(
-                exc.message, checked=exc.checked, expected=exc.expected, found=exc.found, next_action=exc.next_action
-            ) from None
-        self._reporter.warning(f"The plan was created for {original} and goes to {target} instead.")
-        return target
+async def resume_run(
+    context: Context,
+    run: str,
+    *,
+    reason: str = "",
+    policy: PolicyChanges = PolicyChanges(),
+    target: Target = Target(),
+    command_id: UUID | None = None,
+) -> Receipt:
+    """Queue a stopped, failed, interrupted or refused run to continue from its first unfinished operation.
 
-    async def _get_binding(self, binding_id: int) -> records.BindingRow:
-        ledger = await self._context.get_ledger()
-        row = await ledger.get_binding_by_id(binding_id)
-        if row is None:
-            raise NotFoundError(
-                f"Binding {binding_id} does not exist.", next_action="list the bindings: GET /api/v1/bindings"
-            )
-        return row
+    ``policy`` changes the policy of the commit. ``command_id`` is an idempotency key: using it for a different command
+    raises ``ConflictError``.
+    """
+    validate_reason(context, reason)
+    run_id = parse_run_id(run)
+    # A shell that points at another server must not resume this run by mistake.
+    selection = replace(target, url=target.url or get_default_address(context.environ))
+    row = await select_run_binding(context, run_id, selection)
+    ledger = await context.get_ledger()
+    await _require_single_binding(ledger, resolve_run_destination(context, row.binding, run, target))
+    commit = await ledger.get_run_commit(row.id, run_id)  # If there is none, the inbox rejects the command.
+    merged = policy.apply_to(Policy() if commit is None else commit.policy)
+    stored = await ledger.submit_resume(
+        row.id, run_id=run_id, by=context.actor, reason=reason, policy=merged, command_id=command_id
+    )
+    body = {"actor": context.actor, "reason": reason, "policy": merged.model_dump(mode="json")}
+    await _check_repeat(context, row, stored, command_id, body)
+    return await build_receipt(ledger, row, run_id, stored)
 
-    async def find_binding(
-        self, run_id: str, url: str | None, branch: str | None, binding_id: int | None = None
-    ) -> records.BindingRow:
-        """Return the one binding of a committed run that matches the arguments."""
-        ledger = await self._context.get_ledger()
-        if binding_id is not None:
-            return await self._get_binding(binding_id)
-        rows = await find_run_bindings(ledger, run_id)
-        url, resolve = url and parse_url_option(url), self._settings.resolve_alias
-        matches = [
-            row
-            for row in rows
-            if resolve(row.binding) == resolve(DestinationBinding(url=url or row.url, branch=branch or row.branch))
-        ]
-        if len(matches) == 1:
-            return matches[0]
-        committed = " and ".join(str(row.binding) for row in rows)
-        requested = f"{url or 'any url'} [{branch or 'any branch'}]"
+
+async def stop_run(
+    context: Context, run: str, *, reason: str = "", target: Target = Target(), command_id: UUID | None = None
+) -> Receipt:
+    """Ask the writer to stop a run after the operation in flight, and pause its schedule. Nothing is rolled back."""
+    validate_reason(context, reason)
+    run_id = parse_run_id(run)
+    row = await select_run_binding(context, run_id, target)
+    ledger = await context.get_ledger()
+    if command_id is None or await ledger.get_command(row.id, command_id) is None:
+        # Otherwise the next scheduled pass would write the rest.
+        await ledger.pause_source(row.id, run_id, by=context.actor, reason=f"Run {run_id} was stopped.")
+    stored = await ledger.submit_stop(row.id, run_id=run_id, by=context.actor, reason=reason, command_id=command_id)
+    await _check_repeat(context, row, stored, command_id, {"actor": context.actor, "reason": reason})
+    return await build_receipt(ledger, row, run_id, stored)
+
+
+async def decide_plan(
+    context: Context,
+    decision: Decision,
+    run: str,
+    *,
+    reason: str,
+    token: SecretStr | None = None,
+    expected_checksum: str | None = None,
+    target: Target = Target(),
+) -> Approval:
+    """Record an approver's decision and return the run's approval. Approving also queues the run.
+
+    The database checks the token and the run, so no front end can skip the rules. For a local caller, ``token``
+    defaults to the setting ``approver_token``. ``expected_checksum`` defaults to that of the run's commit.
+
+    Raises:
+        UsageError: The reason is empty or too long.
+        ForbiddenError: The token is not an approver's, or its owner committed the plan to approve.
+        ConflictError: The run's state does not allow the decision, or it has another checksum.
+    """
+    secret = _read_approver_token(context, token)
+    if not reason.strip() or len(reason) > MAX_DECISION_REASON:
         raise UsageError(
-            f"Run {run_id} was committed to {committed}{'' if matches else f', not to {requested}'}.",
-            checked=f"the destination of run {run_id}",
-            expected=f"one match for {requested}",
-            found=str(len(matches)),
-            next_action="name the run's destination with --url and --branch",
+            f"A decision needs a reason of 1 to {MAX_DECISION_REASON:,} characters.",
+            next_action="give one with --reason, or in the reason field",
         )
+    validate_reason(context, reason)
+    run_id = parse_run_id(run)
+    row = await select_run_binding(context, run_id, target)
+    ledger = await context.get_ledger()
+    if commit := await ledger.get_run_commit(row.id, run_id):
+        checksum = commit.plan_checksum if expected_checksum is None else parse_checksum(expected_checksum)
+        await ledger.decide_plan(row.id, run_id, _DECISION_EVENTS[decision], checksum, reason=reason, token=secret)
+    if approval := await ledger.get_approval(row.id, run_id):
+        return approval
+    raise NotFoundError(
+        f"There is no run {run_id} on {row.binding}.", next_action="list the runs with `apply-ledger runs`"
+    )
 
-    async def _require_single_binding(self, destination: DestinationSettings) -> None:
-        """Check that a destination is not also recorded under an alias, with a second writer (G2)."""
-        ledger = await self._context.get_ledger()
-        for alias in destination.alias_bindings:
-            if await ledger.get_binding(alias) is not None:
-                raise AliasRecordedError(destination.binding, alias)
 
-    async def _deliver(self, commit: PlanCommit) -> Receipt:
-        """Publish a commit if Kafka is configured and the inbox does not have it yet. Otherwise submit it directly."""
-        use_kafka = self._settings.kafka.is_configured and not commit.authenticated
-        if use_kafka and not ledger_exists(self._settings):
-            return await self._publish(commit, None)
-        await self._require_single_binding(self._context.get_destination(commit.binding))
-        ledger = await self._context.get_ledger()
-        row = await ledger.get_binding(commit.binding)
-        earlier = None if row is None else await ledger.get_run_commit(row.id, commit.run_id)
-        if not use_kafka:
-            await self._upload(commit)
-        elif earlier is None:
-            return await self._publish(commit, row)
-        if row is None and ledger.is_committer:  # Registering an alias would lock the destination's writer out.
-            raise ConfigurationError(
-                f"No writer has served {commit.binding} yet, and this login cannot add a destination.",
-                checked="the destinations in the ledger",
-                expected=str(commit.binding),
-                found="no match",
-                next_action="use the URL and branch that the worker declares, and start `apply-ledger work` first",
+def validate_reason(context: Context, reason: str) -> None:
+    """Raise ``UsageError`` if the reason is required but empty, or if it or the actor cannot go into the ledger.
+
+    Only the form of our own tokens is recognised. Comparing the text with known passwords would let a caller test
+    guesses against them.
+    """
+    if context.settings.require_reason and not reason.strip():
+        raise UsageError(
+            "A reason is required, because require_reason is set.",
+            next_action="give one with --reason, or in the reason field",
+        )
+    for name, text in (("reason", reason), ("actor", context.actor)):
+        if _UNSTORABLE.search(text):
+            raise UsageError(f"The {name} is not valid UTF-8 text.", next_action="check the locale of this terminal")
+        if TOKEN_PATTERN.search(text):
+            raise UsageError(
+                f"The {name} contains an API token, which would stay in the ledger forever.",
+                next_action="remove the token, and revoke it if others have seen the text",
             )
-        if earlier is not None:  # A repeat keeps the first actor.
-            commit = commit.model_copy(update={"authenticated": earlier.authenticated})
-        row = row or await self._get_binding(await ledger.register_binding(commit.binding))
-        stored = await ledger.submit_commit(row.id, commit)
-        if earlier is not None and commit.policy.allow_deletes and await self._was_refused_for_deletes(row, commit):
-            stored = await ledger.submit_resume(
-                row.id, run_id=commit.run_id, by=commit.actor, reason=commit.reason, policy=commit.policy
-            )
-        elif earlier is not None and commit.policy not in (earlier.policy, Policy()):
-            self._reporter.warning("The run keeps the policy of its first commit. Use `resume` to change it.")
-        return await self._build_receipt(row, commit.run_id, stored)
-
-    async def _was_refused_for_deletes(self, row: records.BindingRow, commit: PlanCommit) -> bool:
-        """Return whether the writer refused the run because another client committed it without ``allow_deletes``."""
-        ledger = await self._context.get_ledger()
-        history = await read_history(commit.run_id, ledger.iter_events(row.id, run_id=commit.run_id))
-        return not history.open and any(finding.code == DeletesNotAllowedError.code for finding in history.refusal)
-
-    async def _upload(self, commit: PlanCommit) -> None:
-        """Copy the plan to the artifact store, if one is configured."""
-        store = self._settings.artifact_root
-        if not isinstance(store, Path) and await asyncio.to_thread(store_run, store, self._settings.cache_dir, commit):
-            self._reporter.info(f"Run {commit.run_id} is stored at {store}/{commit.artifact}")
-
-    async def _publish(self, commit: PlanCommit, row: records.BindingRow | None) -> Receipt:
-        from producers.publish import publish_commit
-
-        await self._upload(commit)
-        location = await publish_commit(self._settings.kafka, commit)
-        return Receipt(
-            run_id=commit.run_id,
-            commit_id=commit.commit_id,
-            plan_checksum=commit.plan_checksum,
-            binding=commit.binding,
-            binding_id=None if row is None else row.id,
-            command_id=None,
-            first=None,
-            position=None,
-            message=str(location),
-            message_body=commit.canonical_bytes(),
-            served=None,
-        )
-
-    async def _check_duplicate(
-        self, row: records.BindingRow, stored: records.Receipt, command_id: UUID | None, body: Mapping[str, object]
-    ) -> None:
-        """Report a command that was submitted before, and reject a reused idempotency key."""
-        ledger = await self._context.get_ledger()
-        earlier = None if stored.first else await ledger.get_command(row.id, stored.command_id)
-        if earlier is None:
-            return
-        if stored.command_id == command_id and dict(earlier.body) != body:
-            raise IdempotencyConflictError(
-                "The idempotency key was already used for a different request.",
-                checked="the header Idempotency-Key",
-                expected="the same request as before",
-                found="a different request",
-                next_action="use a new key for each command",
-            )
-        self._reporter.info(
-            f"A {earlier.kind} of run {earlier.run_id} was already requested"
-            f" ({build_open_command(earlier).describe()}). This request was not recorded."
-        )
-
-    async def _build_receipt(self, row: records.BindingRow, run_id: str, stored: records.Receipt | None) -> Receipt:
-        ledger = await self._context.get_ledger()
-        commit = await ledger.get_run_commit(row.id, run_id)
-        return Receipt(
-            run_id=run_id,
-            commit_id=None if commit is None else commit.commit_id,
-            plan_checksum=None if commit is None else commit.plan_checksum,
-            binding=row.binding,
-            binding_id=row.id,
-            command_id=str(stored.command_id) if stored else None,
-            first=stored.first if stored else None,
-            position=stored.position if stored else None,
-            message=None,
-            served=await is_served(ledger, row),
-        )
 
 
 def parse_checksum(text: str) -> str:
@@ -407,17 +222,226 @@ def parse_checksum(text: str) -> str:
     if not text.strip():
         raise UsageError(
             "The checksum of the reviewed plan is missing.",
-            checked="--expected-checksum",
-            expected="a checksum, unless the command runs in a terminal",
-            found="nothing",
             next_action="pass --expected-checksum with the value from `apply-ledger show RUN`",
         )
     return "".join(text.split()).lower()
 
 
-def get_current_user() -> str:
-    """Return the login name of this process, or "unknown"."""
+async def select_run_binding(context: Context, run_id: str, target: Target) -> BindingRow:
+    """Return the one binding of a committed run that matches ``target``.
+
+    Raises:
+        NotFoundError: The run has not been committed.
+        UsageError: None of its bindings matches, or several do.
+    """
+    ledger = await context.get_ledger()
+    if target.binding_id is not None:
+        return await _get_binding(ledger, target.binding_id)
+    rows = await find_run_bindings(ledger, run_id)
+    url = parse_url_option(target.url) if target.url else None
+    matches = []
+    for row in rows:
+        requested = DestinationBinding(url=url or row.url, branch=target.branch or row.branch)
+        if context.settings.resolve_alias(requested) == context.settings.resolve_alias(row.binding):
+            matches.append(row)
+    if len(matches) == 1:
+        return matches[0]
+    message = f"Run {run_id} was committed to {' and '.join(str(row.binding) for row in rows)}"
+    if not matches:
+        message += f", not to {url or 'any url'} [{target.branch or 'any branch'}]"
+    raise UsageError(f"{message}.", next_action="name the run's destination with --url and --branch")
+
+
+async def build_receipt(ledger: ApiLedger, row: BindingRow, run_id: str, stored: records.Receipt | None) -> Receipt:
+    """Return the receipt of a command in the inbox. Without ``stored``, it only identifies the run."""
+    commit = await ledger.get_run_commit(row.id, run_id)
+    return Receipt(
+        run_id=run_id,
+        commit_id=None if commit is None else commit.commit_id,
+        plan_checksum=None if commit is None else commit.plan_checksum,
+        binding=row.binding,
+        binding_id=row.id,
+        command_id=str(stored.command_id) if stored else None,
+        first=stored.first if stored else None,
+        position=stored.position if stored else None,
+        message=None,
+        served=await is_served(ledger, row),
+    )
+
+
+def _find_plan(context: Context, run: str) -> Path:
     try:
-        return getpass.getuser()
-    except (KeyError, OSError):
-        return "unknown"
+        return find_run_directory(context.settings.cache_dir, run)
+    except NotFoundError:
+        if not context.remote:
+            raise
+    raise NotFoundError(
+        f"There is no saved plan {run}.",
+        next_action="name it as SOURCE/RUN, and check that it was saved in this server's cache_dir",
+    )
+
+
+def _select_other_binding(
+    context: Context, planned: DestinationBinding | None, target: Target, policy: Policy
+) -> DestinationBinding | None:
+    """Return the binding that the caller names instead of the plan's, or None if the plan's applies."""
+    address = target.url or get_default_address(context.environ)
+    url = parse_url_option(address) if address else None
+    if planned is None:
+        branch = target.branch or context.environ.get(BRANCH_VARIABLE) or DEFAULT_BRANCH
+        return DestinationBinding(url=url, branch=branch) if url else None
+    if not target.branch:
+        _check_default_branch(context, planned, policy)
+    settings = context.settings
+    original = settings.resolve_alias(planned)
+    other = settings.resolve_alias(DestinationBinding(url=url or planned.url, branch=target.branch or planned.branch))
+    if other == original:
+        if policy.allow_destination_change:
+            context.reporter.warning(f"No other destination is named, so the plan goes to {original}.")
+        return None
+    if not policy.allow_destination_change:
+        raise DestinationBindingMismatchError(
+            f"The plan was created for {original}, not for {other}.",
+            checked="the plan's destination",
+            expected=str(other),
+            found=str(original),
+            next_action="check --url, --branch and INFRAHUB_ADDRESS, or add --allow-destination-change",
+        )
+    try:
+        settings.get_destination(other)
+    except ConfigurationError as error:  # The caller chose this destination, so the installation is not at fault.
+        raise UsageError(error.message, next_action=error.next_action) from None
+    context.reporter.warning(f"The plan was created for {original} and goes to {other} instead.")
+    return other
+
+
+def _check_default_branch(context: Context, planned: DestinationBinding, policy: Policy) -> None:
+    """Report a default branch that is not the plan's. --branch or the sync's file may have overridden it."""
+    default = context.environ.get(BRANCH_VARIABLE)
+    if not default or default == planned.branch:
+        return
+    conflict = f"The plan is for branch {planned.branch!r}, but {BRANCH_VARIABLE} is {default!r}."
+    if policy.allow_destination_change:
+        raise UsageError(conflict, next_action="choose one with --branch")
+    context.reporter.warning(f"{conflict} The plan's branch takes precedence.")
+
+
+async def _deliver(context: Context, commit: PlanCommit, destination: DestinationSettings) -> Receipt:
+    """Publish a commit if Kafka is configured and the inbox does not have it yet. Otherwise submit it directly."""
+    # Kafka cannot vouch for an actor, so an authenticated commit bypasses it.
+    use_kafka = context.settings.kafka.is_configured and not commit.authenticated
+    if use_kafka and not ledger_exists(context.settings):
+        return await _publish(context, commit, None)
+    ledger = await context.get_ledger()
+    await _require_single_binding(ledger, destination)
+    row = await ledger.get_binding(commit.binding)
+    earlier = None if row is None else await ledger.get_run_commit(row.id, commit.run_id)
+    if use_kafka and earlier is None:
+        return await _publish(context, commit, row)
+    await _upload(context, commit)
+    row = row or await _register_binding(ledger, commit.binding)
+    if earlier is None:
+        stored = await ledger.submit_commit(row.id, commit)
+    else:
+        stored = await _repeat_commit(context, row, commit, earlier)
+    return await build_receipt(ledger, row, commit.run_id, stored)
+
+
+async def _repeat_commit(context: Context, row: BindingRow, commit: PlanCommit, earlier: PlanCommit) -> records.Receipt:
+    """Submit a commit again. This has no effect, unless it now allows the deletes for which the run was refused."""
+    ledger = await context.get_ledger()
+    # The first actor stays on record.
+    stored = await ledger.submit_commit(row.id, commit.model_copy(update={"authenticated": earlier.authenticated}))
+    if commit.policy.allow_deletes:
+        history = await read_history(commit.run_id, ledger.iter_events(row.id, run_id=commit.run_id))
+        if not history.open and any(finding.code == DeletesNotAllowedError.code for finding in history.refusal):
+            return await ledger.submit_resume(
+                row.id, run_id=commit.run_id, by=commit.actor, reason=commit.reason, policy=commit.policy
+            )
+    if commit.policy not in (earlier.policy, Policy()):
+        context.reporter.warning("The run keeps the policy of its first commit. Use `resume` to change it.")
+    return stored
+
+
+async def _publish(context: Context, commit: PlanCommit, row: BindingRow | None) -> Receipt:
+    from producers.publish import publish_commit  # The Kafka client is slow to import.
+
+    await _upload(context, commit)
+    location = await publish_commit(context.settings.kafka, commit)
+    return Receipt(
+        run_id=commit.run_id,
+        commit_id=commit.commit_id,
+        plan_checksum=commit.plan_checksum,
+        binding=commit.binding,
+        binding_id=None if row is None else row.id,
+        command_id=None,
+        first=None,
+        position=None,
+        message=str(location),
+        message_body=commit.canonical_bytes(),
+        served=None,
+    )
+
+
+async def _upload(context: Context, commit: PlanCommit) -> None:
+    """Copy the plan to the artifact store, if one is configured."""
+    store = context.settings.artifact_root
+    if isinstance(store, Path):
+        return
+    if await asyncio.to_thread(store_run, store, context.settings.cache_dir, commit):
+        context.reporter.info(f"Run {commit.run_id} is stored at {store}/{commit.artifact}")
+
+
+async def _require_single_binding(ledger: ApiLedger, destination: DestinationSettings) -> None:
+    """Check that a destination is not also recorded under an alias, with a second writer (G2)."""
+    for alias in destination.alias_bindings:
+        if await ledger.get_binding(alias) is not None:
+            raise AliasRecordedError(destination.binding, alias)
+
+
+async def _register_binding(ledger: ApiLedger, binding: DestinationBinding) -> BindingRow:
+    if ledger.is_committer:  # Registering an alias would lock the destination's writer out.
+        raise ConfigurationError(
+            f"No writer has served {binding} yet, and this login cannot add a destination.",
+            next_action="use the URL and branch that the worker declares, and start `apply-ledger work` first",
+        )
+    return await _get_binding(ledger, await ledger.register_binding(binding))
+
+
+async def _get_binding(ledger: ApiLedger, binding_id: int) -> BindingRow:
+    row = await ledger.get_binding_by_id(binding_id)
+    if row is None:
+        raise NotFoundError(f"There is no binding {binding_id}.", next_action="list them with GET /api/v1/bindings")
+    return row
+
+
+async def _check_repeat(
+    context: Context, row: BindingRow, stored: records.Receipt, command_id: UUID | None, body: Mapping[str, object]
+) -> None:
+    """Report a command that was submitted before, and reject a reused idempotency key."""
+    ledger = await context.get_ledger()
+    earlier = None if stored.first else await ledger.get_command(row.id, stored.command_id)
+    if earlier is None:
+        return
+    if stored.command_id == command_id and dict(earlier.body) != body:
+        raise IdempotencyConflictError(
+            "The idempotency key was already used for a different request.",
+            next_action="use a new key for each command",
+        )
+    context.reporter.info(
+        f"A {earlier.kind} of run {earlier.run_id} was already requested"
+        f" ({build_open_command(earlier).describe()}). This request was not recorded."
+    )
+
+
+def _read_approver_token(context: Context, token: SecretStr | None) -> str:
+    if token is None and not context.remote:
+        token = context.settings.approver_token
+    text = token.get_secret_value().strip() if token else ""
+    if parse_token_id(text) is None:  # Another system's secret must not reach the database.
+        raise DecisionForbiddenError(
+            "A decision needs an approver's token.",
+            next_action="ask for one from `apply-ledger token create NAME --role approver`, "
+            "and set APPLY_LEDGER_APPROVER_TOKEN",
+        )
+    return text

@@ -1,26 +1,129 @@
-"""The ``commit``, ``apply``, ``resume`` and ``stop`` commands."""
+"""The commands that start and control runs: ``commit``, ``apply``, ``resume``, ``stop`` and an approver's decisions."""
 
 from __future__ import annotations
 
 import signal
 import sys
-from typing import TYPE_CHECKING, Annotated
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from ledger.app.context import describe_ledger
-from ledger.app.lookup import get_replan_command
-from ledger.cli import options
-from ledger.cli.invocation import call_app, create_stop_event
+from ledger.app.context import Context, describe_ledger
+from ledger.app.destinations import Target
+from ledger.app.lookup import find_run_directory, get_replan_command, read_plan_origin
+from ledger.app.queries.models import Receipt
+from ledger.app.runs import WaitOptions, find_waitable_run, wait_for_run
+from ledger.app.submit import Decision, commit_plan, decide_plan, resume_run, stop_run
+from ledger.cli.invocation import call_app, create_stop_event, get_settings
+from ledger.cli.options import (
+    ActorOption,
+    DestinationOptions,
+    MovedConfigOption,
+    OptionGroup,
+    OutputOption,
+    ReasonOption,
+    RunArgument,
+    WaitTimeoutOption,
+    build_unused_option_error,
+    with_option_groups,
+)
 from ledger.cli.output import OutputFormat, print_next, print_warning, stderr, write_result
 from ledger.cli.runs import format_apply_command, show_result
+from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
-from ledger.events.commit import Policy, PolicyChanges
+from ledger.events.commit import FreshnessMode, Policy, PolicyChanges
+from producers.config.loader import find_configuration
 
 if TYPE_CHECKING:
-    from ledger.app import Application
     from ledger.app.dry_run import DryRunResult
-    from ledger.app.queries.models import Receipt
+
+_AS_COMMITTED = "See `apply`. Default: as committed."
+_APPROVER_EPILOG = "Needs an approver's token in APPLY_LEDGER_APPROVER_TOKEN or APPLY_LEDGER_APPROVER_TOKEN_FILE."
+
+OnUnknown = Literal["stop", "converge"]
+OnCrash = Literal["resume", "stop"]
+
+ChecksumOption = Annotated[
+    str | None, typer.Option("--expected-checksum", help="Checksum of the reviewed plan, from `show`.")
+]
+WaitOption = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait for the result, as `apply` does.")]
+OnUnknownOption = Annotated[
+    OnUnknown,
+    typer.Option("--on-unknown", help="If it is unclear whether an operation was written: stop, or send it again."),
+]
+OnCrashOption = Annotated[
+    OnCrash, typer.Option("--on-crash", help="If the writer dies during the run: resume it, or stop it.")
+]
+FreshnessOption = Annotated[
+    FreshnessMode | None,
+    typer.Option("--freshness", help="Whether to check that the plan's objects are unchanged. Default: objects."),
+]
+AllowDeletesOption = Annotated[
+    bool,
+    typer.Option("--allow-deletes", help="Accept a plan that deletes objects. Recorded deletes are still skipped."),
+]
+
+
+def _build_policy(
+    on_unknown: OnUnknownOption = "stop",
+    on_crash: OnCrashOption = "resume",
+    freshness: FreshnessOption = None,
+    allow_deletes: AllowDeletesOption = False,
+    allow_stale: Annotated[
+        bool, typer.Option("--allow-stale", help="Apply even if this source has since applied a newer plan.")
+    ] = False,
+    allow_destination_change: Annotated[
+        bool,
+        typer.Option("--allow-destination-change", help="Apply even if the plan was made for another destination."),
+    ] = False,
+) -> Policy:
+    return Policy(
+        on_unknown=on_unknown,
+        on_crash=on_crash,
+        freshness=freshness,
+        allow_deletes=allow_deletes,
+        allow_stale=allow_stale,
+        allow_destination_change=allow_destination_change,
+    )
+
+
+def _build_policy_changes(
+    on_unknown: Annotated[OnUnknown | None, typer.Option("--on-unknown", help=_AS_COMMITTED)] = None,
+    on_crash: Annotated[OnCrash | None, typer.Option("--on-crash", help=_AS_COMMITTED)] = None,
+    freshness: Annotated[FreshnessMode | None, typer.Option("--freshness", help=_AS_COMMITTED)] = None,
+    allow_deletes: Annotated[
+        bool | None, typer.Option("--allow-deletes/--no-allow-deletes", help=_AS_COMMITTED)
+    ] = None,
+    allow_stale: Annotated[bool | None, typer.Option("--allow-stale/--no-allow-stale", help=_AS_COMMITTED)] = None,
+    allow_destination_change: Annotated[
+        bool | None, typer.Option("--allow-destination-change/--no-allow-destination-change", help=_AS_COMMITTED)
+    ] = None,
+) -> PolicyChanges:
+    return PolicyChanges(
+        on_unknown=on_unknown,
+        on_crash=on_crash,
+        freshness=freshness,
+        allow_deletes=allow_deletes,
+        allow_stale=allow_stale,
+        allow_destination_change=allow_destination_change,
+    )
+
+
+def _build_target(
+    url: Annotated[
+        str | None, typer.Option("--url", help="Destination to write to. Default: INFRAHUB_ADDRESS, then the plan's.")
+    ] = None,
+    branch: Annotated[str | None, typer.Option("--branch", help="Branch to write to. Default: the plan's.")] = None,
+    config_file: MovedConfigOption = None,
+) -> Target:
+    return Target(url, branch, config_file)
+
+
+PolicyOptions = Annotated[Policy, OptionGroup(_build_policy)]
+PolicyChangeOptions = Annotated[PolicyChanges, OptionGroup(_build_policy_changes)]
+TargetOptions = Annotated[Target, OptionGroup(_build_target)]
 
 
 def register(app: typer.Typer) -> None:
@@ -29,181 +132,205 @@ def register(app: typer.Typer) -> None:
     app.command("apply")(apply)
     app.command("resume")(resume)
     app.command("stop")(stop)
+    app.command("approve", epilog=_APPROVER_EPILOG)(approve)
+    app.command("reject", help="Reject a waiting plan. Later passes skip its changes.", epilog=_APPROVER_EPILOG)(decide)
+    app.command("reopen", help="Let passes propose a rejected plan's changes again.", epilog=_APPROVER_EPILOG)(decide)
 
 
+@with_option_groups
 def commit(
     context: typer.Context,
-    run: options.RunArgument,
-    expected_checksum: options.ChecksumOption = None,
-    reason: options.ReasonOption = "",
-    actor: options.ActorOption = None,
-    on_unknown: options.OnUnknownOption = "stop",
-    on_crash: options.OnCrashOption = "resume",
-    freshness: options.FreshnessOption = None,
-    allow_stale: options.AllowStaleOption = False,
-    allow_deletes: options.AllowDeletesOption = False,
-    allow_destination_change: options.AllowChangeOption = False,
-    url: options.TargetUrlOption = None,
-    branch: options.TargetBranchOption = None,
-    config_file: options.MovedConfigOption = None,
-    output: options.OutputOption = OutputFormat.TABLE,
+    *,
+    run: RunArgument,
+    expected_checksum: ChecksumOption = None,
+    reason: ReasonOption = "",
+    actor: ActorOption = None,
+    policy: PolicyOptions,
+    target: TargetOptions,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
-    """Queue a reviewed plan without waiting. The destination's writer applies queued plans one at a time."""
-    policy = Policy(
-        on_unknown=on_unknown,
-        on_crash=on_crash,
-        freshness=freshness,
-        allow_stale=allow_stale,
-        allow_deletes=allow_deletes,
-        allow_destination_change=allow_destination_change,
+    """Queue a reviewed plan without waiting. The destination's writer applies queued plans one at a time.
+
+    A script must pass --expected-checksum.
+    """
+    checksum = _resolve_checksum(expected_checksum)
+    receipt = call_app(
+        context,
+        lambda app: commit_plan(app, run, expected_checksum=checksum, reason=reason, policy=policy, target=target),
+        actor=actor,
+        traced=True,
     )
-
-    async def submit(app: Application) -> Receipt:
-        return await app.runs.commit(
-            run,
-            expected_checksum=_resolve_checksum(expected_checksum),
-            reason=reason,
-            actor=actor,
-            policy=policy,
-            url=url,
-            branch=branch,
-            config_file=config_file,
-        )
-
-    _print_commit(call_app(context, submit, traced=True), run, policy, output)
+    _print_commit(receipt, run, policy, output)
 
 
+@with_option_groups
 def apply(
     context: typer.Context,
-    run: options.RunArgument,
-    expected_checksum: options.ChecksumOption = None,
-    reason: options.ReasonOption = "",
-    actor: options.ActorOption = None,
-    on_unknown: options.OnUnknownOption = "stop",
-    on_crash: options.OnCrashOption = "resume",
-    freshness: options.FreshnessOption = None,
-    allow_stale: options.AllowStaleOption = False,
-    allow_deletes: options.AllowDeletesOption = False,
-    allow_destination_change: options.AllowChangeOption = False,
-    url: options.TargetUrlOption = None,
-    branch: options.TargetBranchOption = None,
-    config_file: options.MovedConfigOption = None,
-    wait_timeout: options.WaitTimeoutOption = None,
+    *,
+    run: Annotated[str | None, typer.Argument(metavar="RUN", help="<sync-name>/<run-id>, or just the run ID.")] = None,
+    name: Annotated[str | None, typer.Option("--name", help="The sync that --run-id belongs to.")] = None,
+    run_id: Annotated[str | None, typer.Option("--run-id", help="The plan to apply, instead of RUN.")] = None,
+    expected_checksum: ChecksumOption = None,
+    reason: ReasonOption = "",
+    actor: ActorOption = None,
+    policy: PolicyOptions,
+    target: TargetOptions,
+    wait_timeout: WaitTimeoutOption = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Run the writer's checks, and stop there.")] = False,
-    output: options.OutputOption = OutputFormat.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int:
-    """Commit a reviewed plan and wait for the result. If no worker serves the destination, this process writes it."""
-    policy = Policy(
-        on_unknown=on_unknown,
-        on_crash=on_crash,
-        freshness=freshness,
-        allow_stale=allow_stale,
-        allow_deletes=allow_deletes,
-        allow_destination_change=allow_destination_change,
-    )
+    """Commit a reviewed plan and wait for the result. If no worker serves the destination, this process writes it.
 
-    async def submit(app: Application) -> int:
-        receipt = await app.runs.commit(
-            run,
-            expected_checksum=_resolve_checksum(expected_checksum),
-            reason=reason,
-            actor=actor,
-            policy=policy,
-            url=url,
-            branch=branch,
-            config_file=config_file,
-        )
-        return await wait_and_print(app, receipt, run, actor, wait_timeout, output)
+    A script must pass --expected-checksum with RUN. --name and --run-id work without it, as in infrahub-sync.
+    """
+    saved = _select_run(run, name, run_id)
+    checksum = expected_checksum if run_id or dry_run else _resolve_checksum(expected_checksum)
+    if name is not None and target.config_file is None:
+        target = replace(target, config_file=_find_moved_configuration(context, saved, name))
 
-    async def check(app: Application) -> int:
-        from ledger.app.dry_run import dry_run as check_plan  # Loads the Infrahub client.
+    async def commit_and_wait(app: Context) -> int:
+        receipt = await commit_plan(app, saved, expected_checksum=checksum, reason=reason, policy=policy, target=target)
+        return await _wait_and_print(app, receipt, saved, target, wait_timeout, output)
 
-        result = await check_plan(
-            app.context,
-            run,
-            policy=policy,
-            expected_checksum=expected_checksum,
-            url=url,
-            branch=branch,
-            config_file=config_file,
-        )
+    async def check(app: Context) -> int:
+        from ledger.app.dry_run import dry_run as check_plan  # Only this command needs the writer's checks.
+
+        result = await check_plan(app, saved, policy=policy, expected_checksum=checksum, target=target)
         _print_dry_run(result, output)
         return result.exit_code
 
-    return call_app(context, check) if dry_run else call_app(context, submit, traced=True)
+    return call_app(context, check if dry_run else commit_and_wait, actor=actor, traced=True)
 
 
+@with_option_groups
 def resume(
     context: typer.Context,
-    run: options.RunArgument,
-    reason: options.ReasonOption = "",
-    actor: options.ActorOption = None,
-    on_unknown: options.OnUnknownOverride = None,
-    on_crash: options.OnCrashOverride = None,
-    freshness: options.FreshnessOverride = None,
-    allow_stale: options.AllowStaleOverride = None,
-    allow_deletes: options.AllowDeletesOverride = None,
-    allow_destination_change: options.AllowChangeOverride = None,
-    url: options.UrlOption = None,
-    branch: options.BranchOption = None,
-    wait: Annotated[bool, typer.Option("--wait/--no-wait", help="Wait for the result, as `apply` does.")] = True,
-    wait_timeout: options.WaitTimeoutOption = None,
-    output: options.OutputOption = OutputFormat.TABLE,
+    *,
+    run: RunArgument,
+    reason: ReasonOption = "",
+    actor: ActorOption = None,
+    policy: PolicyChangeOptions,
+    target: DestinationOptions,
+    wait: WaitOption = True,
+    wait_timeout: WaitTimeoutOption = None,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Continue a stopped, failed, interrupted or refused run from its first unfinished operation.
 
     The run keeps its destination. It also keeps the policy of its commit, except where an option overrides it.
     """
     if wait_timeout is not None and not wait:
-        raise options.build_unused_option_error("--wait-timeout", "with --no-wait")
-    policy = PolicyChanges(
-        on_unknown=on_unknown,
-        on_crash=on_crash,
-        freshness=freshness,
-        allow_stale=allow_stale,
-        allow_deletes=allow_deletes,
-        allow_destination_change=allow_destination_change,
-    )
+        raise build_unused_option_error("--wait-timeout", "with --no-wait")
 
-    async def submit(app: Application) -> int:
-        receipt = await app.runs.resume(run, reason=reason, actor=actor, policy=policy, url=url, branch=branch)
+    async def submit(app: Context) -> int:
+        receipt = await resume_run(app, run, reason=reason, policy=policy, target=target)
         if wait:
-            return await wait_and_print(app, receipt, run, actor, wait_timeout, output)
+            return await _wait_and_print(app, receipt, run, target, wait_timeout, output)
         _print_receipt(receipt, f"Run {receipt.run_id} is queued to resume.", output)
+        return ExitCode.DONE
+
+    return call_app(context, submit, actor=actor, traced=True)
+
+
+@with_option_groups
+def stop(
+    context: typer.Context,
+    run: RunArgument,
+    target: DestinationOptions,
+    reason: ReasonOption = "",
+    actor: ActorOption = None,
+    output: OutputOption = OutputFormat.TABLE,
+) -> None:
+    """Stop a run after the current operation. Nothing is rolled back, and `resume` continues the run."""
+    receipt = call_app(context, lambda app: stop_run(app, run, reason=reason, target=target), actor=actor)
+    _print_receipt(receipt, f"Run {receipt.run_id} will stop after the current operation.", output)
+
+
+@with_option_groups
+def approve(
+    context: typer.Context,
+    run: RunArgument,
+    reason: ReasonOption,
+    target: DestinationOptions,
+    expected_checksum: ChecksumOption = None,
+    wait: WaitOption = True,
+    wait_timeout: WaitTimeoutOption = None,
+    output: OutputOption = OutputFormat.TABLE,
+) -> int:
+    """Approve a waiting plan that someone else committed. Without a worker, this process applies it if it can."""
+    if wait_timeout is not None and not wait:
+        raise build_unused_option_error("--wait-timeout", "with --no-wait")
+
+    async def submit(app: Context) -> int:
+        approval = await decide_plan(
+            app, "approve", run, reason=reason, expected_checksum=expected_checksum, target=target
+        )
+        stderr.print(f"Run {approval.run_id} is {approval.state}.")
+        receipt = await find_waitable_run(app, run, target) if wait else None
+        if receipt is not None:
+            return await _wait_and_print(app, receipt, run, target, wait_timeout, output)
+        write_result(approval.model_dump(mode="json"), output, stream="approval")
+        stderr.print("It is queued for the destination's writer. If none is running, start `apply-ledger work`.")
+        print_next(f"apply-ledger runs show {approval.run_id}")
         return ExitCode.DONE
 
     return call_app(context, submit, traced=True)
 
 
-def stop(
+@with_option_groups
+def decide(
     context: typer.Context,
-    run: options.RunArgument,
-    reason: options.ReasonOption = "",
-    actor: options.ActorOption = None,
-    url: options.UrlOption = None,
-    branch: options.BranchOption = None,
-    output: options.OutputOption = OutputFormat.TABLE,
+    run: RunArgument,
+    reason: ReasonOption,
+    target: DestinationOptions,
+    expected_checksum: ChecksumOption = None,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
-    """Stop a run after the current operation. Nothing is rolled back, and `resume` continues the run."""
-    receipt = call_app(context, lambda app: app.runs.stop(run, reason=reason, actor=actor, url=url, branch=branch))
-    _print_receipt(receipt, f"Run {receipt.run_id} will stop after the current operation.", output)
-
-
-async def wait_and_print(
-    app: Application, receipt: Receipt, run: str, actor: str | None, wait_timeout: float | None, output: OutputFormat
-) -> int:
-    """Wait for a run, print it and return its exit code. Ctrl-C stops the run, whereas SIGTERM leaves it open."""
-    stderr.print(f"Using {describe_ledger(app.settings)}", style="dim")
-    interrupted, terminated = create_stop_event(signal.SIGINT), create_stop_event(signal.SIGTERM)
-    result = await app.runs.wait(receipt, wait_timeout=wait_timeout, stop=interrupted, detach=terminated, actor=actor)
-    write_result(result.model_dump(mode="json"), output, stream="run-summary")
-    show_result(result, run, table=output is OutputFormat.TABLE, fresh=get_replan_command(app.settings.cache_dir, run))
-    return result.exit_code
+    """Reject or reopen a plan, according to the name of the command."""
+    decision: Decision = "reject" if context.command.name == "reject" else "reopen"
+    approval = call_app(
+        context,
+        lambda app: decide_plan(app, decision, run, reason=reason, expected_checksum=expected_checksum, target=target),
+    )
+    write_result(approval.model_dump(mode="json"), output, stream="approval")
+    effect = "skip its changes until it is reopened" if decision == "reject" else "can propose its changes again"
+    stderr.print(f"Run {approval.run_id} is {approval.state}. Later passes of {approval.request.source} {effect}.")
 
 
 def _resolve_checksum(checksum: str | None) -> str | None:
     """Let only an interactive user omit the checksum. A script gets an empty one, which is rejected (G1)."""
     return "" if checksum is None and not sys.stdin.isatty() else checksum
+
+
+def _select_run(run: str | None, name: str | None, run_id: str | None) -> str:
+    if run is not None and name is None and run_id is None:
+        return run
+    if run is None and run_id is not None:
+        return f"{name}/{run_id}" if name else run_id
+    raise UsageError(
+        "The plan to apply must be named in exactly one way.",
+        next_action="use `apply-ledger apply RUN`, or `apply-ledger apply --name NAME --run-id ID`",
+    )
+
+
+def _find_moved_configuration(context: typer.Context, run: str, name: str) -> Path | None:
+    """Search for a sync's configuration by name, unless the plan's input is still where it was."""
+    origin = read_plan_origin(find_run_directory(get_settings(context).cache_dir, run))
+    if origin.is_standalone or (origin.config_file is not None and origin.config_file.exists()):
+        return None
+    return find_configuration(Path(), name)
+
+
+async def _wait_and_print(
+    app: Context, receipt: Receipt, run: str, target: Target, timeout: float | None, output: OutputFormat
+) -> int:
+    """Wait for a run, print it and return its exit code. Ctrl-C stops the run, whereas SIGTERM leaves it open."""
+    stderr.print(f"Using {describe_ledger(app.settings)}", style="dim")
+    wait = WaitOptions(timeout, stop=create_stop_event(signal.SIGINT), detach=create_stop_event(signal.SIGTERM))
+    result = await wait_for_run(app, receipt, wait, target)
+    write_result(result.model_dump(mode="json"), output, stream="run-summary")
+    show_result(result, run, table=output is OutputFormat.TABLE, fresh=get_replan_command(app.settings.cache_dir, run))
+    return result.exit_code
 
 
 def _print_dry_run(result: DryRunResult, output: OutputFormat) -> None:
@@ -228,9 +355,8 @@ def _print_commit(receipt: Receipt, run: str, policy: Policy, output: OutputForm
             stderr.print(f"Run {receipt.run_id} {state} (ledger position {receipt.position}).")
     if receipt.served or receipt.first is False:
         print_next(f"apply-ledger runs show {receipt.run_id}")
-    elif policy != Policy(
-        allow_deletes=policy.allow_deletes
-    ):  # A plain `apply` would ask for another policy, or another destination.
+    elif policy != Policy(allow_deletes=policy.allow_deletes):
+        # A plain `apply` would ask for another policy, or another destination.
         print_next("apply-ledger work")
     else:
         print_next(format_apply_command(run, receipt.plan_checksum, deletes=policy.allow_deletes))

@@ -53,12 +53,10 @@ def verify(
     checkpoints, keys = checkpoint or [], key or []
     if folder is None:
         result = call_app(
-            context, lambda app: audit.verify(app.context, url=url, branch=branch, checkpoints=checkpoints, keys=keys)
+            context, lambda app: audit.verify(app, url=url, branch=branch, checkpoints=checkpoints, keys=keys)
         )
     else:
-        result = call_app(
-            context, lambda app: audit.verify_exported(app.context, folder, checkpoints=checkpoints, keys=keys)
-        )
+        result = call_app(context, lambda app: audit.verify_exported(app, folder, checkpoints=checkpoints, keys=keys))
 
     if output is OutputFormat.TABLE:
         for report in result.reports:
@@ -102,7 +100,7 @@ def export(
 
     `verify --export DIR` checks the files offline. DuckDB and other Parquet tools can query them.
     """
-    manifest = call_app(context, lambda app: audit.export(app.context, folder, url=url, branch=branch))
+    manifest = call_app(context, lambda app: audit.export(app, folder, url=url, branch=branch))
     row = {"folder": str(folder), **manifest.model_dump()}
     columns = ("folder", "url", "branch", "head_position", "plans", "signed_position")
     write_rows([row], form=output, stream="exports", columns=columns)
@@ -117,7 +115,7 @@ def export(
 
 def rebuild(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> int:
     """Recompute all projections from the events and replace the live ones. Exit with code 1 if any differed."""
-    results = call_app(context, lambda app: audit.rebuild_projections(app.context))
+    results = call_app(context, lambda app: audit.rebuild_projections(app))
     rows = [asdict(result) for result in results]
     columns = ("projection", "binding", "position", "documents", "equal", "digest")
     write_rows(rows, form=output, stream="rebuild", columns=columns, spare=("digest",))
@@ -140,7 +138,7 @@ def publish_checkpoints(
 
     Store the files where the database's owner cannot change them. Otherwise they prove nothing.
     """
-    published = call_app(context, lambda app: audit.publish_checkpoints(app.context, to, url=url, branch=branch))
+    published = call_app(context, lambda app: audit.publish_checkpoints(app, to, url=url, branch=branch))
     rows = [_describe_checkpoint(item.checkpoint) | {"new": item.is_new, "file": str(item.path)} for item in published]
     columns = ("binding", "position", "new", "keys", "file")
     write_rows(rows, form=output, stream="checkpoints", columns=columns, spare=("keys",))
@@ -159,7 +157,7 @@ def list_checkpoints(
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """List published checkpoints, newest first."""
-    found = call_app(context, lambda app: audit.list_checkpoints(app.context, url=url, branch=branch, limit=limit))
+    found = call_app(context, lambda app: audit.list_checkpoints(app, url=url, branch=branch, limit=limit))
     rows = [_describe_checkpoint(checkpoint) for checkpoint in found]
     if output is OutputFormat.TABLE:
         rows = [row | {"signed_at": format_timestamp(row["signed_at"])} for row in rows]

@@ -3,27 +3,21 @@
 from __future__ import annotations
 
 from collections import Counter
-from contextlib import aclosing
-from typing import TYPE_CHECKING
 
 import typer
+from rich.text import Text
 
-from ledger.cli.invocation import call_app
-from ledger.cli.options import (
-    ConfigFileOption,
-    DirectoryOption,
-    NameOption,
-    OutputOption,
-    SyncBranchOption,
-    select_config,
-)
-from ledger.cli.output import OutputFormat, write_document, write_record_line, write_stream_header
-from ledger.cli.terminal.doctor import DoctorPage
-from ledger.core.diagnostics import CheckResult, Verdict
+from ledger.app.context import Context
+from ledger.app.doctor import CheckResult, check_installation
+from ledger.app.inputs import Source, get_scheduled_source
+from ledger.cli.invocation import call_app, get_settings
+from ledger.cli.options import OutputOption, with_option_groups
+from ledger.cli.output import OutputFormat, get_stdout_console, print_line, write_rows
+from ledger.cli.plan import SourceOptions, SourceSelection
 from ledger.core.exit_codes import ExitCode
+from ledger.core.text import format_count
 
-if TYPE_CHECKING:
-    from ledger.app import Application
+_LABELS = {"ok": ("ok    ", "green"), "warning": ("warn  ", "yellow"), "failed": ("FAIL  ", "bold red")}
 
 
 def register(app: typer.Typer) -> None:
@@ -31,48 +25,45 @@ def register(app: typer.Typer) -> None:
     app.command("doctor")(doctor)
 
 
-def doctor(
-    context: typer.Context,
-    name: NameOption = None,
-    config_file: ConfigFileOption = None,
-    directory: DirectoryOption = None,
-    branch: SyncBranchOption = None,
-    output: OutputOption = OutputFormat.TABLE,
-) -> int:
-    """Check the destinations, syncs, receivers and ledger. Nothing is written, and no secret is shown.
+@with_option_groups
+def doctor(context: typer.Context, selection: SourceOptions, output: OutputOption = OutputFormat.TABLE) -> int:
+    """Check the destinations, syncs, receivers, ledger and Kafka. Nothing is written, and no secret is shown.
 
-    With --name or --config-file, check that sync's source and destination: whether its kinds exist, how their objects
-    are matched, and whether the account may write them. The exit code is 1 if a check fails. Warnings do not change it.
+    With --name or --config-file, check only that sync and the ledger. The exit code is 1 if a check fails.
     """
-    page = DoctorPage()
+    source = _select_source(context, selection)
     results: list[CheckResult] = []
 
-    async def check(app: Application) -> None:
-        path = sync = None
-        if any(entry.name == name for entry in app.settings.sync) and not (config_file or directory or branch):
-            sync = name
-        elif name or config_file or directory:
-            path = select_config(app, name, config_file, directory)
-        if output is OutputFormat.NDJSON:
-            write_stream_header("doctor")
-        async with aclosing(app.doctor.check(path, branch=branch, sync=sync)) as checks:
-            async for result in checks:
-                results.append(result)
-                if output is OutputFormat.TABLE:
-                    page.show(result)
-                elif output is OutputFormat.NDJSON:
-                    write_record_line(result.to_dict())
+    async def check(app: Context) -> None:
+        async for result in check_installation(app, source):
+            if output is OutputFormat.TABLE:
+                _print_result(result, is_first=not results or results[-1].subject != result.subject)
+            results.append(result)
 
     call_app(context, check)
-    counts = Counter(result.diagnosis.verdict for result in results)
+    counts = Counter(result.status for result in results)
     if output is OutputFormat.TABLE:
-        page.end(counts)
-    elif output is OutputFormat.JSON:
-        document = {
-            "document": "apply-ledger.doctor",
-            "version": 1,
-            "counts": {str(verdict): counts[verdict] for verdict in Verdict},
-            "checks": [result.to_dict() for result in results],
-        }
-        write_document(document)
-    return ExitCode.ERROR if counts[Verdict.FAILURE] else ExitCode.DONE
+        print_line(
+            f"{counts['ok']} ok, {format_count(counts['warning'], 'warning')}, {counts['failed']} failed", "bold"
+        )
+    else:
+        write_rows([result.model_dump() for result in results], form=output, stream="doctor", columns=())
+    return ExitCode.ERROR if counts["failed"] else ExitCode.DONE
+
+
+def _select_source(context: typer.Context, selection: SourceSelection) -> Source | None:
+    """Return the one sync to check, if any. ``--name`` alone can also name a ``[[sync]]`` of the settings."""
+    if selection == SourceSelection():
+        return None
+    for entry in get_settings(context).sync:
+        if selection == SourceSelection(name=entry.name):
+            return get_scheduled_source(entry)
+    return selection.to_source()
+
+
+def _print_result(result: CheckResult, *, is_first: bool) -> None:
+    if is_first:
+        print_line(result.subject, "bold")
+    get_stdout_console().print(Text.assemble("  ", _LABELS[result.status], result.message), soft_wrap=True)
+    if result.next_action:
+        print_line(f"        {result.next_action}")

@@ -7,6 +7,8 @@ from typing import Annotated, Any
 
 import typer
 
+from ledger.app.destinations import Target
+from ledger.app.drift import check_drift, find_conflicts
 from ledger.app.history import history as load_history
 from ledger.audit.history.lookup import parse_object
 from ledger.audit.history.objects import ObjectHistory
@@ -122,7 +124,7 @@ def conflicts(
 
     The destination is not contacted.
     """
-    found = call_app(context, lambda app: app.ownership.conflicts(url=url, branch=branch, resolved=resolved))
+    found = call_app(context, lambda app: find_conflicts(app, url=url, branch=branch, resolved=resolved))
     write_conflicts(found, output)
     return ExitCode.DONE
 
@@ -139,9 +141,7 @@ def drift(
 
     The list includes deleted objects, and fields that are not converging because every run writes them again.
     """
-    found = call_app(
-        context, lambda app: app.ownership.drift(url=url, branch=branch, kind=kind, config_file=config_file)
-    )
+    found = call_app(context, lambda app: check_drift(app, Target(url, branch, config_file), kind=kind))
     write_drift(found, output)
     return ExitCode.DONE
 
@@ -150,7 +150,7 @@ def _load_histories(
     context: typer.Context, arguments: list[str], url: str | None, branch: str | None
 ) -> list[ObjectHistory]:
     kind, identities = parse_object(arguments)
-    entries = call_app(context, lambda app: load_history(app.context, kind, *identities, url=url, branch=branch))
+    entries = call_app(context, lambda app: load_history(app, kind, *identities, url=url, branch=branch))
     if len({(entry.url, entry.branch) for entry in entries}) < len(entries):
         stderr.print("Several objects have had this identity; the latest is first. Pass a node id to select one.")
     return entries

@@ -1,39 +1,124 @@
-"""The entry point of the command line, which turns expected errors into messages and exit codes."""
+"""The entry point of the command line: the list of commands, and the conversion of errors into exit codes.
+
+A command's module is imported only when the command is called, which keeps ``--help`` fast.
+"""
 
 from __future__ import annotations
 
-import errno
 import gc
+import io
 import os
 import platform
 import sys
 import textwrap
 from collections.abc import Sequence
+from importlib import import_module
 from importlib.metadata import version
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
+from typer.core import TyperGroup
 from typer.exceptions import TyperException
+from typer.main import get_group
 
 from ledger.cli.invocation import Invocation
 from ledger.cli.output import print_error, stderr
-from ledger.cli.registry import LazyGroup
-from ledger.cli.streams import prepare_streams
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import EXIT_CODE_DESCRIPTIONS, ExitCode
-from ledger.core.resources import find_resource_error
+from ledger.core.text import escape_text, with_close_match
+
+if TYPE_CHECKING:
+    from typer._click import Command, Context, HelpFormatter
 
 GC_THRESHOLDS = (100_000, 20, 50)
 """Thresholds of the garbage collector. With the defaults, rescanning a large plan takes most of the run time."""
 
-_OUTPUT_ERRORS = frozenset({errno.ENOSPC, errno.EIO, errno.EDQUOT, errno.EFBIG})
 
 _EPILOG = "\b\nExit codes:\n" + "\n".join(
     textwrap.fill(f"  {code.value:>3}  {meaning}", 76, subsequent_indent=" " * 7)
     for code, meaning in EXIT_CODE_DESCRIPTIONS.items()
 )
 """The leading ``\\b`` stops the help formatter from joining the lines."""
+
+
+SECTIONS = {
+    "Plan and apply": (
+        ("sync", "sync", "Plan, ask for confirmation, and apply."),
+        ("plan", "plan", "Compare a source with its destination and save the changes."),
+        ("diff", "plan", "Another name for `plan`."),
+        ("show", "plan", "Review a saved plan."),
+        ("apply", "apply", "Apply a reviewed plan and wait for the result."),
+        ("commit", "apply", "Queue a reviewed plan without waiting."),
+        ("snapshot", "plan", "Print the objects of a destination as a document."),
+    ),
+    "Manage runs": (
+        ("runs", "runs", "List runs, or show one."),
+        ("approve", "apply", "Approve a waiting plan."),
+        ("reject", "apply", "Reject a waiting plan."),
+        ("reopen", "apply", "Allow a rejected plan's changes to be proposed again."),
+        ("stop", "apply", "Stop a run after the current operation."),
+        ("resume", "apply", "Continue a run that stopped, failed or was refused."),
+        ("revert", "plan", "Save the plan that undoes a run."),
+        ("ownership", "ownership", "Release or transfer everything that a source claims."),
+    ),
+    "Audit": (
+        ("history", "history", "Show every recorded change to an object."),
+        ("blame", "history", "Show which run last set each field of an object."),
+        ("conflicts", "history", "List the fields on which sources disagree."),
+        ("drift", "history", "List the values that were changed outside the ledger."),
+        ("replay", "replay", "Read the event log, or the state at a position."),
+        ("verify", "audit", "Check that the ledger has not been altered."),
+        ("checkpoint", "audit", "Sign the state of the ledger, and manage the keys."),
+        ("export", "audit", "Export the ledger for offline verification."),
+    ),
+    "Run the service": (
+        ("work", "service", "Run scheduled syncs and apply committed plans."),
+        ("syncs", "schedules", "Show the state of each sync, or trigger or pause one."),
+        ("serve", "serve", "Serve the dashboard and the HTTP API."),
+        ("up", "service", "Run the database, a worker and the dashboard."),
+        ("down", "service", "Stop the embedded database."),
+    ),
+    "Set up and maintain": (
+        ("init", "sync", "Write a starting configuration for a sync."),
+        ("doctor", "doctor", "Check the destinations, the ledger and Kafka."),
+        ("migrate", "service", "Update the database schema."),
+        ("rebuild", "audit", "Rebuild the projections from the event log."),
+        ("token", "serve", "Create, list and revoke API tokens."),
+        ("kafka", "service", "Create and check the Kafka topics."),
+    ),
+}
+"""The name, module and summary of each command, by section of the help."""
+
+COMMANDS = {name: (module, summary) for commands in SECTIONS.values() for name, module, summary in commands}
+
+
+class LazyGroup(TyperGroup):
+    """The root command, which loads subcommands on demand and lists them in sections."""
+
+    def list_commands(self, ctx: Context) -> list[str]:  # noqa: ARG002
+        """Return the names of all commands."""
+        return list(COMMANDS)
+
+    def get_command(self, ctx: Context, cmd_name: str) -> Command | None:
+        """Import and return a command."""
+        if cmd_name not in COMMANDS:
+            if ctx.resilient_parsing:
+                return None
+            ctx.fail(f"No such command: {with_close_match(cmd_name, COMMANDS)}")
+        module, summary = COMMANDS[cmd_name]
+        app = typer.Typer(rich_markup_mode=None)
+        import_module(f"ledger.cli.{module}").register(app)
+        command = get_group(app).commands[cmd_name]
+        command.short_help = summary
+        return command
+
+    def format_commands(self, ctx: Context, formatter: HelpFormatter) -> None:  # noqa: ARG002
+        """Write the sections of the help."""
+        width = max(map(len, COMMANDS))
+        for title, commands in SECTIONS.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), summary) for name, _, summary in commands])
 
 
 def build_cli() -> typer.Typer:
@@ -54,10 +139,7 @@ def build_cli() -> typer.Typer:
 
 def _show_version(requested: bool) -> None:
     if requested:
-        from ledger.app.database import get_schema_version
-
-        schema = get_schema_version()
-        typer.echo(f"apply-ledger {version('apply-ledger')} (schema {schema}, Python {platform.python_version()})")
+        typer.echo(f"apply-ledger {version('apply-ledger')} (Python {platform.python_version()})")
         raise typer.Exit
 
 
@@ -81,65 +163,100 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run one command and return its exit code.
 
     Usage errors exit with 64, because 2 means that a plan has changes. Expected errors are printed without a traceback.
-    Anything else is a bug and propagates (P141, P142).
+    Anything else is a bug and propagates.
     """
     try:
         result = build_cli()(args=arguments, standalone_mode=False)
-    except TyperException as exc:
-        show = getattr(exc, "show", None)
-        if show is not None:
-            show()
-        else:
-            stderr.print(exc.format_message(), style="red")
+    except TyperException as error:
+        _print_usage_error(error)
         return ExitCode.USAGE
-    except typer.Abort:
+    except (typer.Abort, KeyboardInterrupt):
+        stderr.print("Interrupted.", style="yellow")
         return ExitCode.INTERRUPTED
-    except KeyboardInterrupt:
-        stderr.print("interrupted", style="yellow")
-        return ExitCode.INTERRUPTED
-    except BrokenPipeError:
-        # The reader closed the pipe, as `| head` does.
-        sys.stderr.close()
+    except BrokenPipeError:  # The reader closed the pipe, as `| head` does.
+        _discard_output()
         return ExitCode.DONE
-    except OSError as exc:
-        if exc.errno in _OUTPUT_ERRORS and exc.filename is None:
-            return _report_output_error(exc)
-        return _report_exhaustion(exc)
-    except ApplyLedgerError as exc:
-        if exc.exit_code is ExitCode.BUSY and find_resource_error(exc) is not None:
-            return _report_exhaustion(exc)  # Retrying would not help, so do not exit with BUSY.
-        print_error(exc)
-        return exc.exit_code
-    except Exception as exc:  # noqa: BLE001 - re-raised unless a resource ran out
-        return _report_exhaustion(exc)
+    except OSError as error:
+        return _report_system_error(error)
+    except ApplyLedgerError as error:
+        print_error(error)
+        return error.exit_code
     return int(result) if isinstance(result, int) else ExitCode.DONE
 
 
-def _report_output_error(exc: OSError) -> int:
-    """Report that stdout failed. The work itself is done and recorded."""
+def _print_usage_error(error: TyperException) -> None:
+    show = getattr(error, "show", None)
+    if show is not None:
+        show()
+    else:
+        stderr.print(error.format_message(), style="red")
+
+
+def _report_system_error(error: OSError) -> int:
+    """Report a problem of this machine, such as a full disk or a missing permission."""
+    path = f": {error.filename}" if error.filename else ""
+    stderr.print(escape_text(f"error: {error.strerror or error}{path}."), style="red")
+    return ExitCode.ERROR
+
+
+def _discard_output() -> None:
+    """Keep the interpreter from flushing a broken stdout again when it exits."""
     sys.stdout = open(os.devnull, "w", encoding="utf-8")  # noqa: SIM115 - open until the process ends
-    stderr.print(f"error: The output could not be written: {exc.strerror}.", style="red")
-    return ExitCode.ERROR
 
 
-def _report_exhaustion(exc: Exception) -> int:
-    """Report that a system resource ran out, or re-raise any other exception."""
-    error = find_resource_error(exc)
-    if error is None:
-        raise exc
-    print_error(error)
-    return ExitCode.ERROR
+class BestEffortOutput(io.RawIOBase):
+    """Writes to a file descriptor and ignores errors, so that a full disk or a closed pipe cannot interrupt a run."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+
+    def fileno(self) -> int:
+        """Return the file descriptor."""
+        return self._descriptor
+
+    def isatty(self) -> bool:
+        """Return whether the descriptor is a terminal."""
+        return os.isatty(self._descriptor)
+
+    def writable(self) -> bool:
+        """Return True."""
+        return True
+
+    def write(self, data: bytes | bytearray | memoryview) -> int:  # type: ignore[override] # Buffer needs Python 3.12
+        """Write ``data``, or discard it if the write fails."""
+        try:
+            return os.write(self._descriptor, data)
+        except OSError:
+            return len(data)
+
+
+def _prepare_streams() -> None:
+    """Replace closed streams with /dev/null, and escape characters that the encoding cannot represent."""
+    sys.stdout = sys.stdout or open(os.devnull, "w", encoding="utf-8")  # noqa: SIM115 - open until the process ends
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(errors="backslashreplace")
+    if sys.stderr is None:
+        sys.stderr = open(os.devnull, "w", encoding="utf-8")  # noqa: SIM115 - open until the process ends
+        return
+    sys.stderr = io.TextIOWrapper(
+        io.BufferedWriter(BestEffortOutput(sys.stderr.fileno())),
+        encoding=sys.stderr.encoding,
+        errors="backslashreplace",
+        line_buffering=True,
+    )
 
 
 def run() -> None:
     """Run the console script."""
-    prepare_streams()
+    _prepare_streams()
     gc.set_threshold(*GC_THRESHOLDS)
     code = main()
     try:
         sys.stdout.flush()
-    except OSError as exc:
-        code = _report_output_error(exc)
+    except OSError as error:
+        _discard_output()
+        if code != ExitCode.ERROR and not isinstance(error, BrokenPipeError):
+            code = _report_system_error(error)
     gc.freeze()  # Collecting every loaded module at exit would take a tenth of a short command's time.
     sys.exit(code)
 

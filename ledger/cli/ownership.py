@@ -4,22 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from itertools import groupby
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from ledger.app.drift import ConflictView, DriftView
+from ledger.app.ownership import Transfer, transfer_ownership
 from ledger.cli import options
 from ledger.cli.invocation import call_app
 from ledger.cli.options import ask, require_terminal
 from ledger.cli.output import OutputFormat, print_line, stderr, write_result, write_rows
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.describe import format_object, format_value
-
-if TYPE_CHECKING:
-    from ledger.app.transfer import Transfer
-
-YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask. Required in scripts.")]
 
 ownership = typer.Typer(help="Release or transfer everything that a source claims.", no_args_is_help=True)
 
@@ -33,7 +29,7 @@ def register(app: typer.Typer) -> None:
 def release(
     context: typer.Context,
     source: Annotated[str, typer.Argument(metavar="SOURCE", help="The name of the retired sync.")],
-    yes: YesOption = False,
+    yes: options.YesOption = False,
     reason: options.ReasonOption = "",
     actor: options.ActorOption = None,
     url: options.UrlOption = None,
@@ -44,7 +40,8 @@ def release(
     confirm = _build_prompt(yes=yes)
     result = call_app(
         context,
-        lambda app: app.ownership.release(source, reason=reason, actor=actor, url=url, branch=branch, confirm=confirm),
+        lambda app: transfer_ownership(app, source, None, reason=reason, url=url, branch=branch, confirm=confirm),
+        actor=actor,
     )
     return _print_result(result, output)
 
@@ -54,7 +51,7 @@ def transfer(
     context: typer.Context,
     old: Annotated[str, typer.Argument(metavar="OLD", help="The name of the sync that has the claims.")],
     new: Annotated[str, typer.Argument(metavar="NEW", help="The name of the sync that takes them over.")],
-    yes: YesOption = False,
+    yes: options.YesOption = False,
     reason: options.ReasonOption = "",
     actor: options.ActorOption = None,
     url: options.UrlOption = None,
@@ -65,9 +62,8 @@ def transfer(
     confirm = _build_prompt(yes=yes)
     result = call_app(
         context,
-        lambda app: app.ownership.transfer(
-            old, new, reason=reason, actor=actor, url=url, branch=branch, confirm=confirm
-        ),
+        lambda app: transfer_ownership(app, old, new, reason=reason, url=url, branch=branch, confirm=confirm),
+        actor=actor,
     )
     return _print_result(result, output)
 

@@ -1,44 +1,30 @@
-"""The ``plan``, ``revert``, ``show`` and ``snapshot`` commands."""
+"""The commands that make and show plans: ``plan``, ``diff``, ``revert``, ``show`` and ``snapshot``."""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Awaitable, Callable
-from dataclasses import replace
-from typing import TYPE_CHECKING, Annotated, Literal
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Annotated, Literal
 
 import typer
+from rich.console import Console
 
+from ledger.app.context import Context
+from ledger.app.inputs import ConfigSource, DocumentSource, Source
 from ledger.app.lookup import require_kind
+from ledger.app.plans import Plan, Review, review_plan
 from ledger.cli.invocation import call_app
 from ledger.cli.options import (
-    AllowDropOfOption,
-    AllowDropOption,
     BranchOption,
-    ConcurrentLoadOption,
-    ConfigFileOption,
-    ConfirmPruneOption,
-    ConfirmRenamesOption,
-    ContinueOnErrorOption,
-    DirectoryOption,
-    DocumentOption,
-    DocumentUrlOption,
-    ForceConflictsOption,
-    FullExtractOption,
-    MovedConfigOption,
-    NameOption,
-    OnConflictOption,
+    DestinationAndFileOptions,
+    OptionGroup,
     OutputOption,
-    PruneAdoptedOption,
-    PruneOption,
-    RebindRowsOption,
     RunArgument,
-    SourceSettingOption,
-    SyncBranchOption,
     UrlOption,
-    parse_source_settings,
-    select_config,
-    select_document,
+    build_unused_option_error,
+    with_option_groups,
 )
 from ledger.cli.output import (
     OutputFormat,
@@ -50,120 +36,218 @@ from ledger.cli.output import (
     write_result,
 )
 from ledger.cli.runs import format_apply_command, suggest_decision
+from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.review.document import build_review_document
 from ledger.review.markdown import render_markdown
 from ledger.review.render import render_review
+from producers.config.loader import find_configuration
+from producers.planner.request import PlanOptions
 
-if TYPE_CHECKING:
-    from rich.console import Console
-
-    from ledger.app import Application
-    from ledger.app.plans import Plan, Review
-
+DetailOption = Annotated[bool, typer.Option("--detail", help="Show every resource with its fields.")]
 DetailedExitcodeOption = Annotated[
     bool, typer.Option("--detailed-exitcode", help="Exit with 2 if the plan creates, updates or deletes anything.")
 ]
 
 
+@dataclass(frozen=True)
+class SourceSelection:
+    """The options that say what to plan."""
+
+    name: Annotated[
+        str | None, typer.Option("--name", help="Name of a sync below --directory, or of a document's source.")
+    ] = None
+    config_file: Annotated[Path | None, typer.Option("--config-file", help="The sync's configuration file.")] = None
+    directory: Annotated[
+        Path | None, typer.Option("--directory", help="Where to search for --name. Default: the current directory.")
+    ] = None
+    document: Annotated[
+        Path | None, typer.Option("--document", help="A document: a file, a folder, or - for stdin. Needs --name.")
+    ] = None
+    url: Annotated[
+        str | None,
+        typer.Option("--url", help="A document's destination. Default: INFRAHUB_ADDRESS, then the settings."),
+    ] = None
+    branch: Annotated[str | None, typer.Option("--branch", help="Branch of the destination.")] = None
+    source_setting: Annotated[
+        list[str] | None, typer.Option("--source-setting", metavar="NAME=VALUE", help="Override a source setting.")
+    ] = None
+
+    def to_source(self) -> Source:
+        """Return the selected configuration file or document, or raise ``UsageError``."""
+        if self.document is not None:
+            return self._to_document(self.document)
+        if self.url is not None:
+            raise build_unused_option_error("--url", "without --document")
+        return ConfigSource(self._find_config_file(), self.branch, _parse_source_settings(self.source_setting or []))
+
+    def _to_document(self, path: Path) -> DocumentSource:
+        unused = {
+            "--config-file": self.config_file,
+            "--directory": self.directory,
+            "--source-setting": self.source_setting,
+        }
+        for option, value in unused.items():
+            if value:
+                raise build_unused_option_error(option, "with --document")
+        if self.name is None:
+            raise UsageError("--document requires --name.", next_action="name the source that owns what it sets")
+        return DocumentSource(path, self.name, self.url, self.branch)
+
+    def _find_config_file(self) -> Path:
+        advice = "pass either --config-file FILE or --name NAME"
+        if self.name is not None:
+            if self.config_file is not None:
+                raise UsageError("--name and --config-file cannot be combined.", next_action=advice)
+            return find_configuration(self.directory or Path(), self.name)
+        if self.directory is not None:
+            raise build_unused_option_error("--directory", "without --name")
+        if self.config_file is None:
+            raise UsageError("Either --name or --config-file is required.", next_action=advice)
+        return self.config_file
+
+
+def _parse_source_settings(pairs: list[str]) -> dict[str, str]:
+    advice = "give each setting once, as in --source-setting directory=../data/day0"
+    settings: dict[str, str] = {}
+    for pair in pairs:
+        name, equals, value = pair.partition("=")
+        if not equals or not name:
+            raise UsageError(f"The source setting {name!r} is not of the form NAME=VALUE.", next_action=advice)
+        if name in settings:
+            raise UsageError(f"The source setting {name!r} is given twice.", next_action=advice)
+        settings[name] = value
+    return settings
+
+
+@dataclass(frozen=True)
+class PlanFlags:
+    """The command-line form of ``PlanOptions``. Each field has the name of the option that it sets."""
+
+    continue_on_error: Annotated[
+        bool, typer.Option("--continue-on-error", help="Skip and report invalid rows instead of failing.")
+    ] = False
+    allow_rowcount_drop: Annotated[
+        bool, typer.Option("--allow-rowcount-drop", help="Plan even if a kind lost more than half of its rows.")
+    ] = False
+    allow_rowcount_drop_of: Annotated[
+        list[str] | None,
+        typer.Option("--allow-rowcount-drop-of", metavar="KIND", help="Allow such a drop for one kind. Repeatable."),
+    ] = None
+    concurrent_load: Annotated[
+        bool, typer.Option("--concurrent-load/--no-concurrent-load", help="Read source and destination in parallel.")
+    ] = True
+    full_extract: Annotated[
+        bool,
+        typer.Option("--full-extract/--no-full-extract", help="Read the whole destination, not only its changes."),
+    ] = False
+    on_conflict: Annotated[
+        Literal["skip", "fail"],
+        typer.Option("--on-conflict", help="If another source owns a field with another value: skip it, or refuse."),
+    ] = "skip"
+    force_conflicts: Annotated[
+        bool, typer.Option("--force-conflicts", help="Take over conflicting fields, unless their owner has precedence.")
+    ] = False
+    confirm_renames: Annotated[
+        bool, typer.Option("--confirm-renames", help="Accept renames that look like reassigned row ids.")
+    ] = False
+    rebind_rows: Annotated[
+        bool, typer.Option("--rebind-rows", help="Match rows by key, after the source has reassigned its ids.")
+    ] = False
+    prune: Annotated[
+        bool,
+        typer.Option("--prune", help="Delete the objects that this source has dropped, if the ledger created them."),
+    ] = False
+    prune_adopted: Annotated[
+        bool, typer.Option("--prune-adopted", help="Prune, including objects that this ledger did not create.")
+    ] = False
+    confirm_prune: Annotated[
+        bool,
+        typer.Option("--confirm-prune", help="Prune although the source's address, user, filters or kinds changed."),
+    ] = False
+
+    def to_options(self) -> PlanOptions:
+        """Return the options for the planner."""
+        return PlanOptions(**{name: value for name, value in vars(self).items() if value is not None})
+
+
+SourceOptions = Annotated[SourceSelection, OptionGroup(SourceSelection)]
+PlanningOptions = Annotated[PlanFlags, OptionGroup(PlanFlags)]
+
+
 def register(app: typer.Typer) -> None:
     """Add the commands of this module."""
     app.command("plan")(plan)
+    app.command("diff")(plan)
     app.command("show")(show)
     app.command("snapshot")(snapshot)
     app.command("revert")(revert)
 
 
+@with_option_groups
 def plan(
     context: typer.Context,
-    name: NameOption = None,
-    config_file: ConfigFileOption = None,
-    directory: DirectoryOption = None,
-    document: DocumentOption = None,
-    url: DocumentUrlOption = None,
-    branch: SyncBranchOption = None,
-    source_setting: SourceSettingOption = None,
-    continue_on_error: ContinueOnErrorOption = False,
-    allow_rowcount_drop: AllowDropOption = False,
-    allow_rowcount_drop_of: AllowDropOfOption = None,
-    concurrent_load: ConcurrentLoadOption = True,
-    full_extract: FullExtractOption = False,
-    on_conflict: OnConflictOption = "skip",
-    force_conflicts: ForceConflictsOption = False,
-    confirm_renames: ConfirmRenamesOption = False,
-    rebind_rows: RebindRowsOption = False,
-    prune: PruneOption = False,
-    prune_adopted: PruneAdoptedOption = False,
-    confirm_prune: ConfirmPruneOption = False,
+    selection: SourceOptions,
+    flags: PlanningOptions,
+    from_plan: Annotated[
+        str | None, typer.Option("--from-plan", metavar="RUN_ID", help="Only show this saved plan, as `show` does.")
+    ] = None,
+    detail: DetailOption = False,
     detailed_exitcode: DetailedExitcodeOption = False,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Compare a source with its destination and save the changes as a plan. The destination is only read."""
+    if from_plan is not None:
+        if flags != PlanFlags() or detailed_exitcode:
+            raise UsageError("--from-plan does not make a plan.", next_action="omit the options for planning")
+        run = f"{selection.name}/{from_plan}" if selection.name else from_plan
+        return show(context, run, detail=detail, output=output.value)
+    from ledger.app.planning import create_plan  # The planner is slow to import, and `show` does not need it.
 
-    async def create(app: Application) -> Plan:
-        return await app.plans.create(
-            select_document(context, document, name, url) or select_config(app, name, config_file, directory),
-            branch=branch,
-            source_settings=parse_source_settings(source_setting or []),
-            continue_on_error=continue_on_error,
-            allow_rowcount_drop=allow_rowcount_drop,
-            allow_rowcount_drop_of=allow_rowcount_drop_of or (),
-            concurrent_load=concurrent_load,
-            full_extract=full_extract,
-            on_conflict=on_conflict,
-            force_conflicts=force_conflicts,
-            confirm_renames=confirm_renames,
-            rebind_rows=rebind_rows,
-            prune=prune,
-            prune_adopted=prune_adopted,
-            confirm_prune=confirm_prune,
-        )
-
-    return _run_planner(context, create, output, detailed_exitcode=detailed_exitcode)
+    source = selection.to_source()
+    saved = _save_plan(context, lambda app: create_plan(app, source, flags.to_options()), output, detail=detail)
+    return ExitCode.CHANGES_PRESENT if detailed_exitcode and saved.has_changes else ExitCode.DONE
 
 
+@with_option_groups
 def revert(
     context: typer.Context,
     run: RunArgument,
-    url: UrlOption = None,
-    branch: BranchOption = None,
-    config_file: MovedConfigOption = None,
+    target: DestinationAndFileOptions,
     detailed_exitcode: DetailedExitcodeOption = False,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Save the plan that undoes a run, except for what has changed since. The destination is only read."""
+    from ledger.app.revert import plan_revert
 
-    async def create(app: Application) -> Plan:
-        return await app.plans.revert(run, url=url, branch=branch, config_file=config_file)
-
-    return _run_planner(context, create, output, detailed_exitcode=detailed_exitcode)
+    saved = _save_plan(context, lambda app: plan_revert(app, run, target), output)
+    return ExitCode.CHANGES_PRESENT if detailed_exitcode and saved.has_changes else ExitCode.DONE
 
 
-def _run_planner(
-    context: typer.Context,
-    make: Callable[[Application], Awaitable[Plan]],
-    output: OutputFormat,
-    *,
-    detailed_exitcode: bool,
-) -> int:
-    async def create(app: Application) -> Plan:
+def _save_plan(
+    context: typer.Context, make: Callable[[Context], Awaitable[Plan]], output: OutputFormat, *, detail: bool = False
+) -> Plan:
+    """Make a plan, and print it with the commands that can follow."""
+
+    async def make_and_print(app: Context) -> Plan:
         saved = await make(app)
         if output is OutputFormat.TABLE:
-            print_summary(await app.plans.review(saved.run), get_stdout_console())
+            print_summary(await review_plan(app, saved.run), get_stdout_console(), detail=detail)
         return saved
 
-    saved = call_app(context, create)
+    saved = call_app(context, make_and_print)
     write_result(saved.model_dump(mode="json"), output, stream="planned-run")
-    print_next(f"apply-ledger show {saved.run} --detail")
+    if not detail:
+        print_next(f"apply-ledger show {saved.run} --detail")
     if saved.needs_apply:
         print_next(format_apply_command(saved.run, saved.plan_checksum, deletes=saved.deletes_count > 0))
-    return ExitCode.CHANGES_PRESENT if detailed_exitcode and saved.has_changes else ExitCode.DONE
+    return saved
 
 
 def show(
     context: typer.Context,
     run: RunArgument,
-    detail: Annotated[bool, typer.Option("--detail", help="Show every resource with its fields.")] = False,
+    detail: DetailOption = False,
     kind: Annotated[str | None, typer.Option("--kind", help="Show only resources of this kind.")] = None,
     output: Annotated[
         Literal["table", "json", "ndjson", "markdown"],
@@ -171,7 +255,7 @@ def show(
     ] = "table",
 ) -> int:
     """Show what a saved plan would change, its conflicts with other sources, and whether the plan is stale."""
-    review = call_app(context, lambda app: app.plans.review(run))
+    review = call_app(context, lambda app: review_plan(app, run))
     saved = review.plan
     require_kind(kind, saved.kinds)
     if output == "markdown":
@@ -179,13 +263,7 @@ def show(
         sys.stdout.buffer.write(text.encode())
     elif output == "table":
         render_review(saved, get_stdout_console(), detail=detail, kind=kind, ledger=review.ledger, origin=review.origin)
-        if review.ledger.committed:
-            print_next(suggest_decision(review.ledger.approval, review.run) or f"apply-ledger runs show {review.run}")
-        elif review.needs_replan:
-            print_next(review.replan_command)
-        elif saved.claims or not saved.summary.in_sync:
-            deletes = any(operation.is_executed_delete for operation in saved.operations)
-            print_next(format_apply_command(review.run, saved.manifest.plan_checksum, deletes=deletes))
+        _suggest_next_step(review)
     else:
         document = build_review_document(saved, kind=kind, ledger=review.ledger, origin=review.origin)
         if output == "json":
@@ -195,6 +273,17 @@ def show(
     return ExitCode.REFUSED if saved.problems else ExitCode.DONE
 
 
+def _suggest_next_step(review: Review) -> None:
+    saved = review.plan
+    if review.ledger.committed:
+        print_next(suggest_decision(review.ledger.approval, review.run) or f"apply-ledger runs show {review.run}")
+    elif review.needs_replan:
+        print_next(review.replan_command)
+    elif saved.claims or not saved.summary.in_sync:
+        deletes = any(operation.is_executed_delete for operation in saved.operations)
+        print_next(format_apply_command(review.run, saved.manifest.plan_checksum, deletes=deletes))
+
+
 def snapshot(
     context: typer.Context,
     kind: Annotated[list[str] | None, typer.Option("--kind", help="Only this kind or generic. Repeatable.")] = None,
@@ -202,7 +291,9 @@ def snapshot(
     branch: BranchOption = None,
 ) -> None:
     """Print the objects of a destination as a document of upserts. Restore it with `sync --document`."""
-    result = call_app(context, lambda app: app.plans.snapshot(kind or (), url=url, branch=branch))
+    from ledger.app.planning import create_snapshot
+
+    result = call_app(context, lambda app: create_snapshot(app, kind or (), url=url, branch=branch))
     sys.stdout.buffer.write(result.text.encode())  # A document is UTF-8 in any locale.
     for description in result.not_restorable:
         print_warning(f"Not restorable: {description}.")

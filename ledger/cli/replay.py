@@ -9,7 +9,7 @@ from typing import Annotated, Any, TypeVar
 import typer
 
 from ledger.app import history
-from ledger.app.application import Application
+from ledger.app.context import Context
 from ledger.app.history import ChangeRecord, EventFilter, StateRecord
 from ledger.audit.history.lookup import parse_identity
 from ledger.audit.history.window import Bound, parse_bound
@@ -101,13 +101,13 @@ def replay(
     if identities and list(identities[0]) != ["id"]:
         require_with(context, "--identity", "--kind")
 
-    async def write(app: Application) -> None:
+    async def write(app: Context) -> None:
         if diff is not None:
             first, second = (parse_bound(text, option="--diff", upper=True) for text in diff)
-            changes = history.diff(app.context, first, second, url=url, branch=branch, kind=kind)
+            changes = history.diff(app, first, second, url=url, branch=branch, kind=kind)
             await _write_stream("state-diff", changes, ChangeRecord.to_dict, limit, output)
         elif state:
-            states = history.state(app.context, url=url, branch=branch, at=as_of, kind=kind, identities=identities)
+            states = history.state(app, url=url, branch=branch, at=as_of, kind=kind, identities=identities)
             await _write_stream("state", states, StateRecord.to_dict, limit, output)
         else:
             where = EventFilter(
@@ -119,7 +119,7 @@ def replay(
                 start=None if start is None else parse_bound(start, option="--from"),
                 end=_parse_upper_bound(end, "--to"),
             )
-            events = history.replay(app.context, where, url=url, branch=branch)
+            events = history.replay(app, where, url=url, branch=branch)
             await _write_stream("events", events, event_to_dict, limit, output)
 
     call_app(context, write)

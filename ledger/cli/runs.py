@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 from rich.text import Text
 
-from ledger.app.application import Application
-from ledger.app.context import describe_ledger
+from ledger.app.context import Context, describe_ledger
 from ledger.app.lookup import get_replan_command
 from ledger.app.queries.models import BindingHead
 from ledger.app.queries.runs import RunView
+from ledger.app.runs import get_run, list_bindings, list_runs
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import OutputOption, RunArgument
 from ledger.cli.output import (
@@ -55,7 +55,7 @@ def register(app: typer.Typer) -> None:
 
 
 @runs.callback()
-def list_runs(
+def show_runs(
     context: typer.Context,
     limit: Annotated[int, typer.Option("--limit", min=1, help="Maximum number of runs.")] = 20,
     output: OutputOption = OutputFormat.TABLE,
@@ -89,7 +89,7 @@ def list_runs(
 @runs.command("show", short_help="Show the result of a run.")
 def show_run(context: typer.Context, run: RunArgument, output: OutputOption = OutputFormat.TABLE) -> int:
     """Show a run with its outcome counts, timeline and errors."""
-    result = call_app(context, lambda app: app.runs.get(run))
+    result = call_app(context, lambda app: get_run(app, run))
     if output is OutputFormat.JSON:
         write_document(result.model_dump(mode="json"))
     elif output is OutputFormat.NDJSON:
@@ -99,8 +99,8 @@ def show_run(context: typer.Context, run: RunArgument, output: OutputOption = Ou
     return ExitCode.DONE
 
 
-async def _load_runs_and_bindings(app: Application) -> tuple[Sequence[RunView], Sequence[BindingHead]]:
-    return await app.runs.list(), await app.runs.list_bindings()
+async def _load_runs_and_bindings(app: Context) -> tuple[Sequence[RunView], Sequence[BindingHead]]:
+    return await list_runs(app), await list_bindings(app)
 
 
 def _build_table_row(run: RunView) -> dict[str, Any]:

@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from ledger.app import schedules
 from ledger.app.context import require_ledger
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import ActorOption, OutputOption
@@ -32,7 +33,7 @@ def list_syncs(context: typer.Context, output: OutputOption = OutputFormat.TABLE
     settings, table = get_settings(context), output is OutputFormat.TABLE
     if not settings.sync:
         require_ledger(settings)
-    statuses = call_app(context, lambda app: app.schedules.list())
+    statuses = call_app(context, lambda app: schedules.list_syncs(app))
     rows = [
         {key: f"{value:%Y-%m-%dT%H:%MZ}" if isinstance(value, datetime) else value for key, value in status}
         if table
@@ -58,7 +59,7 @@ def list_syncs(context: typer.Context, output: OutputOption = OutputFormat.TABLE
 @syncs.command()
 def trigger(context: typer.Context, name: NameArgument) -> None:
     """Ask a worker for a pass now."""
-    status = call_app(context, lambda app: app.schedules.trigger(name))
+    status = call_app(context, lambda app: schedules.trigger_sync(app, name))
     print_line(f"A pass of {name} is queued.")
     if not status.served:
         print_warning(_describe_unserved(name))
@@ -72,21 +73,21 @@ def pause(
     actor: ActorOption = None,
 ) -> None:
     """Stop scheduling a sync. A committed run continues."""
-    call_app(context, lambda app: app.schedules.pause(name, reason=reason, actor=actor))
+    call_app(context, lambda app: schedules.pause_sync(app, name, reason=reason), actor=actor)
     print_line(f"Sync {name} is paused.")
 
 
 @syncs.command()
 def unpause(context: typer.Context, name: NameArgument) -> None:
     """Schedule a paused sync again."""
-    call_app(context, lambda app: app.schedules.unpause(name))
+    call_app(context, lambda app: schedules.unpause_sync(app, name))
     print_line(f"Sync {name} is scheduled.")
 
 
 @syncs.command()
 def forget(context: typer.Context, name: NameArgument) -> None:
     """Remove a retired sync and its status."""
-    call_app(context, lambda app: app.schedules.forget(name))
+    call_app(context, lambda app: schedules.forget_sync(app, name))
     print_line(f"Removed the status of {name}. Its runs and claims remain.")
 
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ledger.app import tokens
-from ledger.app.application import Application
+from ledger.app.context import Context
 from ledger.app.tokens import Role
 from ledger.cli.invocation import call_app, create_stop_event
 from ledger.cli.options import OutputOption
@@ -65,7 +65,7 @@ def serve(
 
 
 async def run_server(
-    app: Application,
+    app: Context,
     listener: socket.socket,
     stop: asyncio.Event,
     *,
@@ -75,16 +75,14 @@ async def run_server(
 ) -> None:
     """Print the address and how to log in, then serve the dashboard and the API until ``stop`` is set."""
     # Imported here so that the token commands do not load the web framework.
-    from ledger.app.submit import Submitter
     from ledger.core.http_server import get_listener_url, is_loopback, serve_until
     from ledger.web.application import Connections, open_app
 
     settings = app.settings
-    reporter = app.context.reporter
-    dsns = await app.context.get_dsns()
+    reporter = app.reporter
+    dsns = await app.get_dsns()
     connections = Connections(reader=dsns.reader, writer=dsns.writer, projector=dsns.projector)
-    submitter = None if read_only else Submitter(app.context, remote=True)
-    async with open_app(connections, settings, submitter=submitter, local=local) as web_app:
+    async with open_app(connections, settings, commands=None if read_only else app, local=local) as web_app:
         url = get_listener_url(listener, tls=tls is not None)
         stderr.print(f"API: {url}/api/v1")
         stderr.print(f"Dashboard: {url}/")
@@ -121,7 +119,7 @@ def create_token(
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Create a token for the HTTP API and print it. Only its digest is stored."""
-    token = call_app(context, lambda app: tokens.create_token(app.context, name, role, days=days))
+    token = call_app(context, lambda app: tokens.create_token(app, name, role, days=days))
     expires_at = _format_value(token.expires_at)
     record = {
         "token_id": token.token_id,
@@ -144,7 +142,7 @@ def create_token(
 @token_commands.command("list", short_help="List tokens.")
 def list_tokens(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> int:
     """List tokens, including revoked and expired ones. Their secrets are not stored and cannot be shown."""
-    stored = call_app(context, lambda app: tokens.list_tokens(app.context))
+    stored = call_app(context, lambda app: tokens.list_tokens(app))
     rows = [{name: _format_value(value) for name, value in asdict(token).items()} for token in stored]
     write_rows(rows, form=output, stream="tokens", columns=COLUMNS, total=len(rows), spare=("created_by", "created_at"))
     if not rows:
@@ -158,7 +156,7 @@ def revoke_token(
     context: typer.Context, id_or_name: Annotated[str, typer.Argument(help="The token's ID or name.", metavar="TOKEN")]
 ) -> int:
     """Revoke a token immediately. It stays in the list, because events refer to it."""
-    token = call_app(context, lambda app: tokens.revoke_token(app.context, id_or_name))
+    token = call_app(context, lambda app: tokens.revoke_token(app, id_or_name))
     stderr.print(f"Revoked token {token.token_id} ({token.name}).")
     return ExitCode.DONE
 

@@ -7,12 +7,14 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ledger.cli.invocation import call_app, configure_logging, create_stop_event, get_settings
+from ledger.app import database
+from ledger.app.context import get_embedded_server
+from ledger.cli.invocation import call_app, create_stop_event, get_settings
 from ledger.cli.output import print_next, print_warning, stderr
 from ledger.cli.serve import DEFAULT_PORT, run_server
 
 if TYPE_CHECKING:
-    from ledger.app import Application
+    from ledger.app.context import Context
 
 PortOption = Annotated[
     int | None,
@@ -52,14 +54,14 @@ def work(
     Any number of workers may run on any hosts. They share the destinations, each of which has one writer at a time.
     """
 
-    async def serve(app: Application) -> None:
-        from ledger.app.scheduler import Scheduler
+    async def serve(app: Context) -> None:
+        from ledger.app.schedules import Scheduler
         from ledger.app.service import ServiceOptions, run_service
 
-        scheduler = Scheduler(app, partial(configure_logging, app.settings.log_level))
+        scheduler = Scheduler(app)
         tasks = scheduler.build_components() if schedules else {}
         options = ServiceOptions(writers, intake, relay, metrics_port, metrics_host, tasks)
-        await run_service(app.context, options, create_stop_event())
+        await run_service(app, options, create_stop_event())
 
     call_app(context, serve, traced=True)
     stderr.print("The service has stopped; open runs are left for the next writer.")
@@ -74,23 +76,23 @@ def up(
     metrics_host: HostOption = "127.0.0.1",
 ) -> None:
     """Run the database, a worker and the dashboard until Ctrl-C."""
-    from ledger.app.scheduler import Scheduler
+    from ledger.app.schedules import Scheduler
     from ledger.app.service import ServiceOptions, run_service
     from ledger.core.http_server import get_listener_url, listen
 
-    async def serve(app: Application) -> None:
+    async def serve(app: Context) -> None:
         stop, dashboard = create_stop_event(), partial(run_server, app, listener, local=local)
-        async with app.database.stop_if_started():
+        async with database.stop_if_started(app):
             if not app.settings.destination and not app.settings.sync:
                 print_warning("No destination is declared, so only the dashboard runs.")
                 print_next("add a [[destination]] and a [[sync]] to apply-ledger.toml")
                 await dashboard(stop)
                 return
-            scheduler = Scheduler(app, partial(configure_logging, app.settings.log_level))
+            scheduler = Scheduler(app)
             components = dict(scheduler.build_components())
             components["dashboard"] = dashboard
             options = ServiceOptions(metrics_port=metrics_port, metrics_host=metrics_host, tasks=components)
-            await run_service(app.context, options, stop)
+            await run_service(app, options, stop)
 
     with listen(host, port, local=local) as listener:
         if "dashboard_url" not in (settings := get_settings(context)).model_fields_set:
@@ -105,9 +107,9 @@ def down(
 ) -> None:
     """Stop the embedded database. Its data is kept, and the next command starts it again."""
 
-    async def stop(app: Application) -> None:
-        state = "is stopped" if await app.database.stop(force=force) else "was not running"
-        stderr.print(f"The embedded database in {app.database.get_embedded_status().folder} {state}.")
+    async def stop(app: Context) -> None:
+        state = "is stopped" if await database.stop_embedded(app, force=force) else "was not running"
+        stderr.print(f"The embedded database in {get_embedded_server(app.settings).status().folder} {state}.")
 
     call_app(context, stop)
 
@@ -122,16 +124,16 @@ def migrate(
     call_app(context, _print_status if status else _migrate)
 
 
-async def _migrate(app: Application) -> None:
-    for name in await app.database.migrate():
+async def _migrate(app: Context) -> None:
+    for name in await database.migrate_database(app):
         stderr.print(f"Applied {name}")
     stderr.print("The database is up to date.")
     if app.settings.admin_dsn is not None:
         print_next("grant ledger_writer and ledger_projector to the login role of APPLY_LEDGER_DSN")
 
 
-async def _print_status(app: Application) -> None:
-    schema = await app.database.get_schema_state()
+async def _print_status(app: Context) -> None:
+    schema = await database.read_schema_state(app.settings)
     if schema is None:
         _print_embedded_status(app)
         return
@@ -144,8 +146,8 @@ async def _print_status(app: Application) -> None:
         stderr.print("It is up to date.")
 
 
-def _print_embedded_status(app: Application) -> None:
-    server = app.database.get_embedded_status()
+def _print_embedded_status(app: Context) -> None:
+    server = get_embedded_server(app.settings).status()
     state = f"runs as process {server.pid}" if server.pid else "is stopped" if server.exists else "does not exist yet"
     stderr.print(f"The embedded database in {server.folder} {state}.")
     if server.pid and server.reader:

@@ -1,7 +1,7 @@
 """Bindings: an Infrahub server and a branch. Each binding has a single writer (G2).
 
 A normalised binding holds no credentials: user info and fragment are dropped, and the query is replaced by its
-fingerprint (C24 to C26, A64).
+fingerprint.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from ledger.core.errors import ConfigurationError
 
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 QUERY_FINGERPRINT = re.compile(r"query-sha256=[0-9a-f]{64}")
-"""Placeholder for a URL query. infrahub-sync uses the same form, so its plans match ours (C25)."""
+"""Placeholder for a URL query. infrahub-sync uses the same form, so its plans match ours."""
 
 
 class DestinationBinding(BaseModel):
@@ -72,8 +72,5 @@ def normalise_url(url: str) -> str:
 def _invalid_url_error(found: str) -> ConfigurationError:
     return ConfigurationError(
         f"The destination URL is not a valid HTTP or HTTPS URL ({found}).",
-        checked="the destination's address",
-        expected="an absolute http:// or https:// URL",
-        found=found,
         next_action="correct the destination's url in the configuration or environment",
     )

@@ -14,8 +14,5 @@ def read_secret_file(name: str, path: Path) -> str:
     except (OSError, UnicodeDecodeError) as exc:
         raise ConfigurationError(
             f"The file {path}, set in {name}, cannot be read.",
-            checked=f"the file that {name} names",
-            expected="a readable text file",
-            found=f"{path}: {type(exc).__name__}",
             next_action="make the file readable for this user, or correct the variable",
         ) from exc

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Self
+from typing import NamedTuple, Self
 
 from ledger.store.approvals import ApprovalQueries
 from ledger.store.checkpoints import CheckpointQueries
@@ -19,6 +19,14 @@ from ledger.store.relay import RelayQueries
 from ledger.store.syncs import SyncQueries
 from ledger.store.tokens import TokenQueries
 from ledger.store.workers import WorkerQueries
+
+
+class Login(NamedTuple):
+    """A database login. An owner could rewrite the ledger."""
+
+    name: str
+    is_writer: bool
+    is_owner: bool
 
 
 class Ledger(
@@ -87,6 +95,11 @@ class Ledger(
     async def pool_next_coverage(self, binding_id: int, run_id: str, checksum: str) -> None:
         """Store the coverage lines that the objects written by a run will have in later plans. Repeating is safe."""
         await pool_next_lines(self._session, bytes.fromhex(checksum), self.iter_events(binding_id, run_id=run_id))
+
+    async def read_login(self) -> Login:
+        """Return the current login and what it may do."""
+        [row] = await self._session.fetch_all("read_login")
+        return Login(**row)
 
     async def close(self) -> None:
         """Close the connection pool."""

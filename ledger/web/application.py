@@ -20,12 +20,12 @@ from starlette.middleware.trustedhost import TrustedHostMiddleware
 from starlette.responses import Response
 from starlette.staticfiles import StaticFiles
 
+from ledger.app.context import Context
+from ledger.app.drift import DriftChecker
 from ledger.app.queries.follower import ProjectionFollower
 from ledger.app.queries.reader import LedgerReader
-from ledger.app.reports import DriftChecker
 from ledger.app.reviews import Reviews
 from ledger.app.settings import ApiSettings, Settings
-from ledger.app.submit import Submitter
 from ledger.app.tokens import TokenVerifier, redact_tokens
 from ledger.core.errors import ApplyLedgerError
 from ledger.store.ledger import ApiLedger
@@ -71,14 +71,14 @@ class Connections:
 
 @asynccontextmanager
 async def open_app(
-    connections: Connections, settings: Settings, *, submitter: Submitter | None, local: bool
+    connections: Connections, settings: Settings, *, commands: Context | None, local: bool
 ) -> AsyncIterator[FastAPI]:
     """Connect to the ledger and yield the application.
 
     Args:
         connections: The connection string of each database role.
         settings: The installation's settings.
-        submitter: Accepts commands. None makes the server read-only.
+        commands: The context in which commands are submitted. None makes the server read-only.
         local: Disable authentication. The caller must listen on a loopback address.
     """
     open_ledger = partial(
@@ -101,7 +101,7 @@ async def open_app(
             reader=reader,
             reviews=Reviews(reader.ledger, settings),
             drift=DriftChecker(settings),
-            submitter=submitter,
+            commands=commands,
         )
         yield app
 

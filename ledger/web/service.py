@@ -2,59 +2,57 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Annotated
 
 from fastapi import Depends, Request
 
-from ledger.app.approvals import Approvals
 from ledger.app.context import Context
+from ledger.app.drift import DriftChecker
 from ledger.app.queries.objects import ObjectReader
 from ledger.app.queries.reader import LedgerReader
-from ledger.app.reports import DriftChecker
 from ledger.app.reviews import Reviews
-from ledger.app.schedules import Schedules
+from ledger.app.schedules import SyncStatus, list_syncs
 from ledger.app.settings import Settings
-from ledger.app.submit import Submitter
+from ledger.app.tokens import Caller
 from ledger.audit.verify import VerifyReport, verify_binding
 from ledger.core.errors import ForbiddenError
 
 
 @dataclass(frozen=True, slots=True)
 class WebService:
-    """The use cases of a running server. ``submitter`` is None if the server is read-only."""
+    """The use cases of a running server. ``commands`` is None if the server is read-only."""
 
     settings: Settings
     reader: LedgerReader
     reviews: Reviews
     drift: DriftChecker
-    submitter: Submitter | None
+    commands: Context | None
 
     @property
     def objects(self) -> ObjectReader:
         """The reader for object search, history and blame."""
         return ObjectReader(self.reader)
 
-    @property
-    def approvals(self) -> Approvals:
-        """The decisions of approvers. A read-only server raises ``ForbiddenError``."""
-        return Approvals(self.require_submitter().context, remote=True)
+    async def list_syncs(self) -> Sequence[SyncStatus]:
+        """Return the status of every source."""
+        return await list_syncs(Context(self.settings, ledger=self.reader.ledger))
 
-    @property
-    def schedules(self) -> Schedules:
-        """The syncs. Call ``require_submitter`` before changing one."""
-        if self.submitter is None:
-            return Schedules(Context(Settings.model_construct(), ledger=self.reader.ledger))
-        return Schedules(self.submitter.context)
-
-    def require_submitter(self) -> Submitter:
-        """Return the submitter, or raise ``ForbiddenError`` if the server is read-only."""
-        if self.submitter is None:
+    def require_writable(self) -> Context:
+        """Return the context for commands, or raise ``ForbiddenError`` if the server is read-only."""
+        if self.commands is None:
             raise ForbiddenError(
                 "This server is read-only and does not accept commands.",
                 next_action="use the command line, or a server that was started without --read-only",
             )
-        return self.submitter
+        return self.commands
+
+    def act_as(self, caller: Caller, traceparent: str | None = None) -> Context:
+        """Return the context for a caller's command. Raise ``ForbiddenError`` if the server is read-only."""
+        return self.require_writable().on_behalf_of(
+            caller.actor, authenticated=caller.token_id is not None, traceparent=traceparent
+        )
 
     async def verify(self, binding_id: int) -> VerifyReport:
         """Verify the whole log of a binding, as ``apply-ledger verify`` does."""

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from ledger.app import projector
+from ledger.app import ownership as projector
 from ledger.core.errors import TamperingError
 from ledger.events.catalog import OwnershipTransferred, PolicyChanged, new_event
 from ledger.events.precedence import Precedence

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ledger.cli.registry import COMMANDS
+from ledger.cli.main import COMMANDS
 from ledger.core.exit_codes import ExitCode
 from scripts.docs import cli, errors, openapi
 from scripts.docs.__main__ import GENERATORS

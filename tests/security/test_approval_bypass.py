@@ -16,10 +16,9 @@ from pydantic import SecretStr
 from consumers.writer.ports import postgres_connector
 from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
-from ledger.app.approvals import Approvals
 from ledger.app.context import Context
 from ledger.app.settings import Settings
-from ledger.app.submit import Submitter
+from ledger.app.submit import decide_plan
 from ledger.app.tokens import Role, generate_token, hash_token, revoke_token
 from ledger.core.errors import UsageError
 from ledger.events.catalog import PlanDecided
@@ -211,12 +210,12 @@ async def test_concurrent_decisions_record_one_event(site: Site) -> None:
 
 async def test_server_does_not_lend_its_own_token(site: Site) -> None:
     await site.request()
-    approvals = Approvals(site.build_context(ledger_token=site.token), remote=True)
+    approvals = site.build_context(approver_token=site.token).on_behalf_of("ada", authenticated=True)
     with pytest.raises(errors.DecisionForbiddenError):
-        await approvals.decide("approve", "run", reason="ok")
+        await decide_plan(approvals, "approve", "run", reason="ok")
     for reason in (" ", "\0", f"see {site.token}"):
         with pytest.raises(UsageError):
-            await approvals.decide("approve", "run", reason=reason, token=SecretStr(site.token))
+            await decide_plan(approvals, "approve", "run", reason=reason, token=SecretStr(site.token))
     await site.assert_unwritten()
 
 
@@ -226,9 +225,9 @@ async def test_api_needs_a_second_person(site: Site) -> None:
     path = f"{BASE}/bindings/1/runs/{plan.run_id}"
     tokens = {Role.OPERATOR: await site.create_token("grace", "operator"), Role.APPROVER: site.token}
     second = {"Authorization": f"Bearer {await site.create_token('ada')}"}
-    submitter = Submitter(site.build_context(kafka={"brokers": "127.0.0.1:1"}), remote=True)
+    commands = site.build_context(kafka={"brokers": "127.0.0.1:1"})
     async with (
-        served(site.dsns, submitter=submitter, tokens=tokens) as api,
+        served(site.dsns, commands=commands, tokens=tokens) as api,
         api.client(Role.OPERATOR) as operator,
         api.client(Role.APPROVER) as approver,
     ):

@@ -11,7 +11,6 @@ import pytest_asyncio
 
 from ledger.app.context import Context
 from ledger.app.settings import DestinationSettings, Settings
-from ledger.app.submit import Submitter
 from ledger.store.ledger import ApiLedger
 from ledger.store.records import RunCommand
 from tests.support.ledgers.recorded_runs import BINDING, Recorder, make_plan, recorder
@@ -76,6 +75,6 @@ async def writable(postgres: PostgresServer, tmp_path_factory: pytest.TempPathFa
         async with connection_to(dsns["admin"]) as admin:
             await expire_lease(admin, 1)
         async with recorder(dsns) as recording, await ApiLedger.open(dsns["writer"], allow_unsafe_fsync=True) as ledger:
-            submitter = Submitter(Context(settings, ledger=ledger), remote=True)
-            async with served(dsns, submitter=submitter, settings=settings) as server:
+            commands = Context(settings, ledger=ledger)
+            async with served(dsns, commands=commands, settings=settings) as server:
                 yield WritableSite(server, recording, dsns)

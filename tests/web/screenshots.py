@@ -11,7 +11,6 @@ from playwright.async_api import Page
 
 from ledger.app.context import Context
 from ledger.app.settings import Settings
-from ledger.app.submit import Submitter
 from ledger.app.tokens import Role
 from tests.support.servers.postgres import PostgresServer
 from tests.support.web.api import listening, served
@@ -22,9 +21,9 @@ from tests.web.pages import PAGES
 
 async def take_screenshots(dsns: dict[str, str], names: Sequence[str], folder: Path) -> None:
     """Save each named page as an operator sees it."""
-    submitter = Submitter(Context(Settings()), remote=True)  # Makes the pages offer commands. None is sent.
+    commands = Context(Settings())  # Makes the pages offer commands. None is sent.
     async with (
-        served(dsns, submitter=submitter) as site,
+        served(dsns, commands=commands) as site,
         listening(site) as origin,
         chromium() as browser,
         open_window(browser, origin) as window,

@@ -15,7 +15,6 @@ from starlette.types import Message
 from ledger.app.context import Context
 from ledger.app.queries.reader import LedgerReader
 from ledger.app.settings import DestinationSettings, Settings
-from ledger.app.submit import Submitter
 from ledger.app.tokens import Role
 from ledger.core.errors import UnavailableError
 from ledger.events.commit import Policy
@@ -45,8 +44,8 @@ async def saved(cli: CommandLine, private_dsns: dict[str, str]) -> AsyncIterator
     destination = DestinationSettings(url=cli.sandbox.url, branch=cli.branch)
     settings = Settings(destination=(destination,), cache_dir=cli.folder / "runs")
     async with await ApiLedger.open(private_dsns["writer"], allow_unsafe_fsync=True) as ledger:
-        submitter = Submitter(Context(settings, ledger=ledger), remote=True)
-        async with served(private_dsns, submitter=submitter, settings=settings) as server:
+        commands = Context(settings, ledger=ledger)
+        async with served(private_dsns, commands=commands, settings=settings) as server:
             yield SavedPlan(server, planned["run"], planned["plan_checksum"])
 
 

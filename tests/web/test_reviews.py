@@ -48,8 +48,8 @@ async def test_approver_rejects_and_reopens(writable: WritableSite) -> None:
 
 async def test_local_mode_decides_only_with_an_approvers_token(writable: WritableSite) -> None:
     path = await _request_approval(writable, "run-local")
-    tokens, submitter = writable.server.tokens, writable.server.service.submitter
-    async with served(writable.dsns, submitter=submitter, tokens={}, local=True) as local, visitor(local, None) as user:
+    tokens, commands = writable.server.tokens, writable.server.service.commands
+    async with served(writable.dsns, commands=commands, tokens={}, local=True) as local, visitor(local, None) as user:
         form = await user.form(path) | {"reason": "no", "decision": "reject"}
         for token, accepted in (("", False), (tokens[Role.OPERATOR], False), (tokens[Role.APPROVER], True)):
             response = await user.send(path, form | {"token": token})

@@ -7,8 +7,16 @@ from typing import Annotated
 
 from fastapi import APIRouter, Header, Response
 
-from ledger.app.approvals import Action
-from ledger.app.commands import (
+from ledger.app import schedules, submit
+from ledger.app.destinations import Target
+from ledger.app.queries.models import Receipt
+from ledger.app.schedules import SyncStatus
+from ledger.app.submit import Decision
+from ledger.app.tokens import Permission
+from ledger.approvals.model import Approval
+from ledger.web.auth import CAN_APPROVE, CAN_OPERATE, CAN_TRIGGER, CurrentCaller
+from ledger.web.parameters import BindingId, RunId, SyncName
+from ledger.web.requests import (
     CommitRequest,
     DecisionRequest,
     PauseRequest,
@@ -16,12 +24,6 @@ from ledger.app.commands import (
     StopRequest,
     derive_command_id,
 )
-from ledger.app.queries.models import Receipt
-from ledger.app.schedules import SyncStatus
-from ledger.app.tokens import Permission
-from ledger.approvals.model import Approval
-from ledger.web.auth import CAN_APPROVE, CAN_OPERATE, CAN_TRIGGER, CurrentCaller
-from ledger.web.parameters import BindingId, RunId, SyncName
 from ledger.web.service import Service
 
 router = APIRouter(tags=["commands"])
@@ -44,13 +46,9 @@ async def commit_plan(
     service: Service, caller: CurrentCaller, body: CommitRequest, response: Response, traceparent: Traceparent = ""
 ) -> Receipt:
     """Queue a reviewed plan, like `apply-ledger commit`. Committing the same run again has no effect."""
-    receipt = await service.require_submitter().commit(
-        **dict(body),
-        actor=caller.actor,
-        authenticated=caller.token_id is not None,
-        # The W3C specification requires that an invalid trace context is ignored.
-        traceparent=traceparent if _TRACEPARENT.fullmatch(traceparent) else None,
-    )
+    # The W3C specification requires that an invalid trace context is ignored.
+    context = service.act_as(caller, traceparent if _TRACEPARENT.fullmatch(traceparent) else None)
+    receipt = await body.submit(context)
     if receipt.binding_id is not None:
         response.headers["Location"] = f"/api/v1/bindings/{receipt.binding_id}/runs/{receipt.run_id}"
     return receipt
@@ -67,8 +65,8 @@ async def resume_run(
 ) -> Receipt:
     """Continue from the first operation that has not succeeded, like `apply-ledger resume --no-wait`."""
     command_id = derive_command_id(caller.token_id, idempotency_key)
-    return await service.require_submitter().resume(
-        run_id, **dict(body), binding_id=binding_id, actor=caller.actor, command_id=command_id
+    return await submit.resume_run(
+        service.act_as(caller), run_id, **dict(body), target=Target(binding_id=binding_id), command_id=command_id
     )
 
 
@@ -83,18 +81,25 @@ async def stop_run(
 ) -> Receipt:
     """Stop after the operation in flight, like `apply-ledger stop`. Completed writes are not undone."""
     command_id = derive_command_id(caller.token_id, idempotency_key)
-    return await service.require_submitter().stop(
-        run_id, **dict(body), binding_id=binding_id, actor=caller.actor, command_id=command_id
+    return await submit.stop_run(
+        service.act_as(caller), run_id, **dict(body), target=Target(binding_id=binding_id), command_id=command_id
     )
 
 
-def _add_decision_route(action: Action) -> None:
+def _add_decision_route(action: Decision) -> None:
     @router.post(f"{_RUN}/{action}", name=f"{action}_plan", dependencies=[CAN_APPROVE])
     async def decide(
         service: Service, caller: CurrentCaller, binding_id: BindingId, run_id: RunId, body: DecisionRequest
     ) -> Approval:
         """Record the decision in the token's name. Approving queues the run, and is forbidden for its committer."""
-        return await service.approvals.decide(action, run_id, **dict(body), token=caller.secret, binding_id=binding_id)
+        return await submit.decide_plan(
+            service.act_as(caller),
+            action,
+            run_id,
+            **dict(body),
+            token=caller.secret,
+            target=Target(binding_id=binding_id),
+        )
 
 
 _add_decision_route("approve")
@@ -105,8 +110,7 @@ _add_decision_route("reopen")
 @router.post("/syncs/{name}/trigger", status_code=202, dependencies=[CAN_TRIGGER])
 async def trigger_sync(service: Service, caller: CurrentCaller, name: SyncName) -> dict[str, str]:
     """Ask a worker for a pass. A body, such as that of a webhook, is ignored. A paused sync returns 409."""
-    service.require_submitter()
-    await service.schedules.trigger(name, retry=caller.has(Permission.OPERATE))
+    await schedules.trigger_sync(service.act_as(caller), name, retry=caller.has(Permission.OPERATE))
     return {"triggered": name}
 
 
@@ -115,12 +119,10 @@ async def pause_sync(
     service: Service, caller: CurrentCaller, name: SyncName, body: PauseRequest | None = None
 ) -> SyncStatus:
     """Stop scheduling a sync. A committed run continues."""
-    service.require_submitter()
-    return await service.schedules.pause(name, reason=body.reason if body else "", actor=caller.actor)
+    return await schedules.pause_sync(service.act_as(caller), name, reason=body.reason if body else "")
 
 
 @router.post("/syncs/{name}/unpause", dependencies=[CAN_OPERATE])
-async def unpause_sync(service: Service, name: SyncName) -> SyncStatus:
+async def unpause_sync(service: Service, caller: CurrentCaller, name: SyncName) -> SyncStatus:
     """Schedule a sync again. If it has missed any passes, one starts now."""
-    service.require_submitter()
-    return await service.schedules.unpause(name)
+    return await schedules.unpause_sync(service.act_as(caller), name)

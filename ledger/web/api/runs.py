@@ -141,7 +141,7 @@ async def list_workers(service: Service) -> list[WorkerView]:
 @router.get("/syncs")
 async def list_syncs(service: Service, caller: CurrentCaller) -> Sequence[SyncStatus]:
     """Return the state of every source, whether it is scheduled or not."""
-    statuses = await service.schedules.list()
+    statuses = await service.list_syncs()
     if caller.can_read_events:
         return statuses
     return [status.redact() for status in statuses]

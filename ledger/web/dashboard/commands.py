@@ -14,8 +14,9 @@ from fastapi import APIRouter, Form, Request
 from pydantic import BaseModel, Field, ValidationError
 from starlette.responses import RedirectResponse, Response
 
-from ledger.app.commands import CommitRequest, IdempotencyConflictError, ResumeRequest, StopRequest, derive_command_id
+from ledger.app.destinations import Target
 from ledger.app.queries.runs import RunDetail
+from ledger.app.submit import IdempotencyConflictError, resume_run, stop_run
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import Policy
 from ledger.web.auth import CAN_OPERATE, CSRF_CHECK, get_caller
@@ -23,6 +24,7 @@ from ledger.web.dashboard.rendering import render
 from ledger.web.dashboard.templating import href
 from ledger.web.parameters import BindingId, RunId
 from ledger.web.problems import build_problem, build_validation_error, get_http_status
+from ledger.web.requests import CommitRequest, ResumeRequest, StopRequest, derive_command_id
 from ledger.web.service import Service, WebService
 
 router = APIRouter(dependencies=[CAN_OPERATE])
@@ -97,10 +99,7 @@ async def commit(request: Request, service: Service, form: Annotated[CommitForm,
             reason=form.reason,
             policy=form.to_policy_fields(),
         )
-        caller = get_caller(request)
-        receipt = await service.require_submitter().commit(
-            **dict(body), actor=caller.actor, authenticated=caller.token_id is not None
-        )
+        receipt = await body.submit(service.act_as(get_caller(request)))
     except ApplyLedgerError as exc:
         return render_form(
             request,
@@ -130,11 +129,11 @@ async def resume(
     """Resume a run from the first operation that has not succeeded."""
     caller = get_caller(request)
     try:
-        await service.require_submitter().resume(
+        await resume_run(
+            service.act_as(caller),
             run_id,
             **dict(_validate(ResumeRequest, reason=form.reason, policy=form.to_policy_fields())),
-            binding_id=binding_id,
-            actor=caller.actor,
+            target=Target(binding_id=binding_id),
             command_id=derive_command_id(caller.token_id, form.command_key),
         )
     except ApplyLedgerError as exc:
@@ -155,11 +154,11 @@ async def stop(
     """Stop a run after the operation in flight."""
     caller = get_caller(request)
     try:
-        await service.require_submitter().stop(
+        await stop_run(
+            service.act_as(caller),
             run_id,
             **dict(_validate(StopRequest, reason=form.reason)),
-            binding_id=binding_id,
-            actor=caller.actor,
+            target=Target(binding_id=binding_id),
             command_id=derive_command_id(caller.token_id, form.command_key),
         )
     except ApplyLedgerError as exc:
@@ -175,7 +174,7 @@ async def _render_run_form(
     form: ResumeForm | StopForm,
     error: ApplyLedgerError | None = None,
 ) -> Response:
-    service.require_submitter()
+    service.require_writable()
     command = "resume" if isinstance(form, ResumeForm) else "stop"
     if isinstance(error, IdempotencyConflictError):
         # A retry normally keeps its key (G7), but this one belongs to another command.

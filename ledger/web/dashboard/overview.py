@@ -10,6 +10,7 @@ from starlette.responses import RedirectResponse, Response
 from ledger.app.queries.models import BindingView
 from ledger.app.queries.reader import RunFilter
 from ledger.app.queries.runs import RunView
+from ledger.app.schedules import pause_sync, trigger_sync, unpause_sync
 from ledger.web.auth import CAN_OPERATE, CAN_READ, CSRF_CHECK, CurrentCaller
 from ledger.web.dashboard.rendering import PageQuery, render
 from ledger.web.dashboard.runs import parse_refusal
@@ -27,7 +28,7 @@ REFUSED_PER_PAGE = 20
 @router.get("/")
 async def show_home(request: Request, service: Service, caller: CurrentCaller) -> Response:
     """Show every sync, what needs attention and the latest runs."""
-    syncs = await service.schedules.list()
+    syncs = await service.list_syncs()
     bindings = await service.reader.list_bindings()
     return render(
         request,
@@ -49,14 +50,13 @@ async def control_sync(
     command: Annotated[Literal["trigger", "pause", "unpause"], Form()],
 ) -> Response:
     """Start a pass, or pause or unpause a schedule."""
-    service.require_submitter()
-    schedules = service.schedules
+    context = service.act_as(caller)
     if command == "pause":
-        await schedules.pause(name, actor=caller.actor, reason="Paused in the dashboard")
+        await pause_sync(context, name, reason="Paused in the dashboard")
     elif command == "unpause":
-        await schedules.unpause(name)
+        await unpause_sync(context, name)
     else:
-        await schedules.trigger(name)
+        await trigger_sync(context, name)
     return RedirectResponse("/", status_code=303)
 
 

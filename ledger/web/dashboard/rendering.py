@@ -94,7 +94,7 @@ def render(
         url=sanitize_local_url(_get_request_url(request)),
         caller=getattr(request.state, "caller", None),
         csrf_token=session.csrf_token if session else "",
-        accepts_commands=request.app.state.service.submitter is not None,
+        accepts_commands=request.app.state.service.commands is not None,
         now=datetime.now(UTC),
     )
     html = ENVIRONMENT.get_template(template).render(frame=frame, partial=template == fragment, **values)

@@ -8,9 +8,10 @@ from fastapi import APIRouter, Form, Query, Request
 from pydantic import BaseModel, SecretStr
 from starlette.responses import RedirectResponse, Response
 
-from ledger.app.context import Context
-from ledger.app.plans import Plans
+from ledger.app import revert
+from ledger.app.destinations import Target
 from ledger.app.reviews import ReviewFilter
+from ledger.app.submit import decide_plan
 from ledger.app.tokens import Permission
 from ledger.core.errors import ApplyLedgerError
 from ledger.web.auth import CAN_OPERATE, CAN_READ, CSRF_CHECK, check_permission, get_authenticator, get_caller
@@ -61,13 +62,14 @@ async def decide(
     if not get_authenticator(request).is_local:
         check_permission(get_caller(request), Permission.APPROVE)
     try:
-        await service.approvals.decide(
+        await decide_plan(
+            service.act_as(get_caller(request)),
             form.decision,
             run_id,
             token=get_caller(request).secret or form.token,
             expected_checksum=form.expected_checksum,
             reason=form.reason,
-            binding_id=binding_id,
+            target=Target(binding_id=binding_id),
         )
     except ApplyLedgerError as exc:
         return await _render_review(service, request, binding_id, run_id, ReviewQuery(), form.reason, exc)
@@ -128,12 +130,7 @@ async def show_plan(request: Request, service: Service, source: SyncName, run_id
 
 
 @router.post(_RUN + "/revert", dependencies=[CAN_OPERATE, CSRF_CHECK])
-async def plan_revert(service: Service, binding_id: BindingId, run_id: RunId) -> Response:
+async def plan_revert(request: Request, service: Service, binding_id: BindingId, run_id: RunId) -> Response:
     """Save the plan that undoes a run, and show its review. Nothing is written until it is committed."""
-    submitter = service.require_submitter()
-    reader = service.reader
-    row = await reader.get_binding_row(binding_id)
-    submitter.get_destination(row.binding, run_id)  # An address that only the ledger has must not receive the token.
-    plans = Plans(Context(submitter.context.settings, ledger=reader.ledger))
-    plan = await plans.revert(run_id, url=row.url, branch=row.branch)
+    plan = await revert.plan_revert(service.act_as(get_caller(request)), run_id, Target(binding_id=binding_id))
     return RedirectResponse(f"/plans/{plan.run}", status_code=303)

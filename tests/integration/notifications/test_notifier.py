@@ -38,7 +38,7 @@ def create_notifier(name: str = "ops", **settings: Any) -> Notifier:
 
 async def poll(app: Application, stop: asyncio.Event | None = None, **settings: Any) -> bool:
     """Collect and deliver once, as a newly started worker."""
-    notifier, ledger = create_notifier(**settings), await app.context.get_ledger()
+    notifier, ledger = create_notifier(**settings), await app.get_ledger()
     await notifier.collect(ledger)
     return await notifier.deliver(ledger, stop or asyncio.Event())
 
@@ -55,22 +55,22 @@ async def fail_pass(app: Application) -> None:
     config = write_source()
     Path("data/tags.jsonl").unlink()
     with pytest.raises(ApplyLedgerError):
-        await app.syncs.run(config)
+        await app.sync(config)
 
 
 async def fail_run(app: Application) -> str:
-    plan = await app.plans.create(write_source(red="refused"))
-    receipt = await app.runs.commit(plan.run, expected_checksum=plan.plan_checksum)
+    plan = await app.plan(write_source(red="refused"))
+    receipt = await app.commit(plan.run, expected_checksum=plan.plan_checksum)
     (plan.run_dir / "plan/operations.jsonl").write_text("")
-    return (await app.runs.wait(receipt)).run_id
+    return (await app.wait(receipt)).run_id
 
 
 async def test_waiting_plan_is_reported_once(app: Application, webhook: Webhook) -> None:
     destination = DestinationSettings(url=app.settings.destination[0].url, require_approval="always")
     async with Application.open(app.settings.model_copy(update={"destination": (destination,)})) as strict:
-        run = (await strict.syncs.run(write_source(red="1"))).run
+        run = (await strict.sync(write_source(red="1"))).run
         await asyncio.gather(poll(app), poll(app), poll(app))
-        await strict.syncs.run(write_source(red="1"))
+        await strict.sync(write_source(red="1"))
         await poll(app)
     [sent] = webhook.drain()
     assert run is not None
@@ -83,7 +83,7 @@ async def test_backlog_leaves_out_superseded_request(app: Application, webhook: 
     webhook.status = 503
     async with Application.open(app.settings.model_copy(update={"destination": (destination,)})) as strict:
         for description in ("first", "second"):
-            run = (await strict.syncs.run(write_source(red=description))).run
+            run = (await strict.sync(write_source(red=description))).run
             assert not await poll(app)
     webhook.drain()
     webhook.status = 200
@@ -99,7 +99,7 @@ async def test_old_and_repeated_run_failures_are_not_reported(app: Application, 
     await poll(app)
     first = await fail_run(app)
     await fail_run(app)
-    await app.syncs.run(write_source(red="1"))
+    await app.sync(write_source(red="1"))
     second = await fail_run(app)
     await poll(app, subjects=["run_failed"])
     assert [(sent["title"], sent["message"].split()[-1]) for sent in webhook.drain()] == [
@@ -108,9 +108,9 @@ async def test_old_and_repeated_run_failures_are_not_reported(app: Application, 
 
 
 async def test_only_new_conflicts_are_reported_without_values(app: Application, webhook: Webhook) -> None:
-    await app.syncs.run(write_source("netbox", a="1", b="1", c="1"))
+    await app.sync(write_source("netbox", a="1", b="1", c="1"))
     for b, c in (("private", "1"), ("changed", "1"), ("changed", "2")):
-        await app.syncs.run(write_source("cmdb", a="private", b=b, c=c))
+        await app.sync(write_source("cmdb", a="private", b=b, c=c))
         await poll(app)
     text = "cmdb disagrees with netbox on BuiltinTag.description"
     assert [sent["message"].splitlines() for sent in webhook.drain()] == [
@@ -126,7 +126,7 @@ async def test_failing_sync_is_reported_once_per_outage(app: Application, webhoo
             await fail_pass(app)
             await poll(app)
         assert [sent["title"] for sent in webhook.drain()] == ["Sync failing: tags"]
-        await app.syncs.run(write_source(red="1"))
+        await app.sync(write_source(red="1"))
 
 
 async def test_message_is_kept_until_delivered(app: Application, webhook: Webhook) -> None:
@@ -135,8 +135,8 @@ async def test_message_is_kept_until_delivered(app: Application, webhook: Webhoo
     webhook.status = 503
     assert not await poll(app)
     [refused] = webhook.drain()
-    assert SECRET not in str(await (await app.context.get_ledger()).read_outbox("ops"))
-    await app.syncs.run(write_source(red="1"))
+    assert SECRET not in str(await (await app.get_ledger()).read_outbox("ops"))
+    await app.sync(write_source(red="1"))
     webhook.status = 200
     assert await poll(app)
     assert await poll(app)

@@ -11,8 +11,8 @@ import pytest
 import yaml
 
 from ledger.app import Application
-from ledger.app.audit import verify
 from ledger.events.commit import Policy
+from producers.planner.request import PlanOptions
 from tests.support.plans.planning import LIBRARY, NETBOX, write_config
 from tests.support.servers.sandbox import RunningSandbox
 
@@ -37,23 +37,23 @@ def write_subset(config_file: Path, folder: Path, patterns: Mapping[str, str] = 
 @pytest.mark.rules("H30")
 async def test_sources_are_silent_after_first_round(app: Application, sandbox: RunningSandbox, tmp_path: Path) -> None:
     configs = [write_subset(config, tmp_path / config.stem) for config in (NETBOX, LIBRARY)]
-    ledger = await app.context.get_ledger()
+    ledger = await app.get_ledger()
     totals = set()
     for expected in ["committed"] + ["unchanged"] * 9:
         for config in configs:
-            assert (await app.syncs.run(config)).outcome == expected
+            assert (await app.sync(config)).outcome == expected
         (binding,) = await ledger.list_bindings()
         totals.add((len(sandbox.journal.entries()), binding.head_position))
     assert len(totals) == 1
-    assert ("mx480", "juniper-mx480") in [(item.owner_value, item.value) for item in await app.ownership.conflicts()]
-    assert (await verify(app.context)).is_intact
+    assert ("mx480", "juniper-mx480") in [(item.owner_value, item.value) for item in await app.conflicts()]
+    assert (await app.verify()).is_intact
 
 
 async def test_day1_prunes_what_only_netbox_had(app: Application, sandbox: RunningSandbox, tmp_path: Path) -> None:
     library = write_subset(LIBRARY, tmp_path / "library", JUNIPER | {"dcim.device-types": '"MX480"'})
     patterns = JUNIPER | {"dcim.sites": "", "ipam.rirs": "", "ipam.asns": ""}
-    await app.syncs.run(write_subset(NETBOX, tmp_path / "netbox", patterns, "day0"))
-    await app.syncs.run(library)
+    await app.sync(write_subset(NETBOX, tmp_path / "netbox", patterns, "day0"))
+    await app.sync(library)
     # Besides the nine AS numbers that day 1 really dropped, drop a type that the library has and one that it lacks.
     day1 = write_subset(NETBOX, tmp_path / "netbox", patterns | {"dcim.device-types": '"Juniper","(EX|QFX)'}, "day1")
     kept = {json.loads(line)["asn"] for line in (day1.parent / "rows/ipam.asns.jsonl").read_text().splitlines()}
@@ -63,13 +63,13 @@ async def test_day1_prunes_what_only_netbox_had(app: Application, sandbox: Runni
     sandbox.store.create("LocationSite", {"name": "manual", "asns": [in_use]})
     before = set(branch.nodes)
 
-    result = await app.syncs.run(
-        day1, prune=True, allow_rowcount_drop_of=["IpamASN"], policy=Policy(allow_deletes=True)
+    result = await app.sync(
+        day1, PlanOptions(prune=True, allow_rowcount_drop_of=["IpamASN"]), policy=Policy(allow_deletes=True)
     )
 
     assert before - set(branch.nodes) == set(dropped)
     assert (result.plan.deletes_count, result.plan.counts["skip"]) == (9, 1)
-    assert (await app.syncs.run(day1, prune=True)).outcome == "unchanged"
-    taken_over = await app.plans.create(library, prune=True)
+    assert (await app.sync(day1, PlanOptions(prune=True))).outcome == "unchanged"
+    taken_over = await app.plan(library, PlanOptions(prune=True))
     assert (taken_over.counts["update"], taken_over.deletes_count) == (1, 0)
-    assert (await verify(app.context)).is_intact
+    assert (await app.verify()).is_intact

@@ -10,6 +10,7 @@ import pytest
 from ledger.app import Application
 from ledger.events.commit import Policy
 from producers.errors import PruneRefusedError
+from producers.planner.request import PlanOptions
 from producers.runs.source_view import compute_view
 from producers.sources.context import SourceContext
 from producers.sources.rest import NetBoxSource
@@ -28,7 +29,7 @@ def hide(name: str) -> dict[str, Any]:
 async def test_changed_filter_is_confirmed_once(app: Application, sandbox: RunningSandbox, tmp_path: Path) -> None:
     async def sync(names: str, mapping: dict[str, Any], **options: Any) -> str:
         config = write_config(tmp_path, {"tags": [{"name": name} for name in names]}, [mapping]).path
-        result = await app.syncs.run(config, policy=Policy(allow_deletes=True, freshness="replan"), **options)
+        result = await app.sync(config, PlanOptions(**options), policy=Policy(allow_deletes=True, freshness="replan"))
         assert result.run is None or result.run.exit_code == 0
         return result.outcome
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from ledger.app import Application
-from ledger.core.diagnostics import Verdict
+from ledger.app.doctor import check_installation
 from producers.errors import SourceUnreadableError
 from tests.support.plans.planning import entry, mapped, write_config
 from tests.support.servers.rest_source import RECORDINGS, TOKEN, serve_recording
@@ -19,13 +19,13 @@ TAGS = entry("BuiltinTag", "BuiltinTag", ["name"], mapped("name"))
 
 
 async def assert_converges(app: Application, config: Path, objects: int) -> None:
-    plan = await app.plans.create(config)
-    assert (await app.runs.apply(plan.run, expected_checksum=plan.plan_checksum)).applied == objects
-    assert not (await app.plans.create(config)).has_changes
+    plan = await app.plan(config)
+    assert (await app.apply(plan.run, expected_checksum=plan.plan_checksum)).applied == objects
+    assert not (await app.plan(config)).has_changes
 
 
-async def check_source(app: Application, config: Path) -> list[Verdict]:
-    return [result.diagnosis.verdict async for result in app.doctor.check(config) if "the source" in result.subject]
+async def check_source(app: Application, config: Path) -> str:
+    return [result.status async for result in check_installation(app, config) if result.subject == "Sync"][-1]
 
 
 @pytest.mark.parametrize(("name", "objects"), [("netbox", 35), pytest.param("nautobot", 31, marks=pytest.mark.slow)])
@@ -47,7 +47,7 @@ async def test_doctor_reports_a_rejected_token(app: Application, monkeypatch: py
     with serve_recording("netbox") as server:
         monkeypatch.setenv("NETBOX_ADDRESS", server.url)
         monkeypatch.setenv("NETBOX_TOKEN", "wrong")
-        assert await check_source(app, RECORDINGS / "netbox/config.yml") == [Verdict.GOOD, Verdict.FAILURE]
+        assert await check_source(app, RECORDINGS / "netbox/config.yml") == "failed"
 
 
 @pytest.mark.slow
@@ -63,7 +63,7 @@ async def test_infrahub_source_copies_a_branch(app: Application, sandbox: Runnin
     mapping = [entry("LocationSite", "LocationSite", ["name"], mapped("name")), racks]
     source = {"name": "infrahub", "settings": {"branch": "staging", "page_size": 2}}
     config = write_config(tmp_path, {}, mapping, source=source).path
-    assert await check_source(app, config) == [Verdict.GOOD, Verdict.GOOD]
+    assert await check_source(app, config) == "ok"
     await assert_converges(app, config, 4)
 
 
@@ -73,6 +73,6 @@ async def test_g12_destination_token_is_not_sent_to_another_infrahub(
     with serve_recording("netbox") as server:
         loaded = write_config(tmp_path, {}, [TAGS], source={"name": "infrahub", "settings": {"url": server.url}})
         with pytest.raises(SourceUnreadableError, match="Cannot read the source Infrahub"):
-            await app.plans.create(loaded.path)
+            await app.plan(loaded.path)
     assert server.requests
     assert all(sandbox.token not in request.headers.values() for request in server.requests)

@@ -6,12 +6,13 @@ import json
 from pathlib import Path
 from typing import Any, cast
 
-from ledger.app.revert import plan_revert
+from ledger.app.revert import save_revert_plan
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.infrahub.reader import open_reader
 from ledger.plan import read_saved_plan
 from ledger.store.ledger import Ledger
+from producers.planner.request import PlanRequest
 from producers.planner.run import PlannedRun
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.documents import DocumentLab
@@ -39,7 +40,7 @@ class RevertLab(DocumentLab):
     async def plan_revert(self, run: PlannedRun | Path) -> PlannedRun:
         ledger, run_id = cast(Ledger, self.pipeline.ledger), run.name if isinstance(run, Path) else run.run_id
         async with open_reader(self.pipeline.settings()) as reader:
-            return await plan_revert(ledger, 1, run_id, reader, root=self.pipeline.root, report=lambda *_: None)
+            return await save_revert_plan(ledger, 1, run_id, PlanRequest(reader, self.pipeline.root))
 
     async def revert(self, run: PlannedRun | Path) -> PlannedRun:
         return await self.execute(await self.plan_revert(run))

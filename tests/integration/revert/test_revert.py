@@ -7,8 +7,7 @@ from typing import Any
 
 import pytest
 
-from ledger.app.transfer import DestinationBusyError
-from ledger.core.errors import UsageError
+from ledger.core.errors import UnavailableError, UsageError
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.files import COVERAGE_FILE
 from ledger.plan.manifest import PlanHeader
@@ -188,7 +187,7 @@ async def test_run_must_have_started_and_ended(lab: RevertLab) -> None:
         await lab.plan_revert(run)
     await lab.execute(run, fail_at=1)
     lab.pipeline.ledger.resume(run.run_id)
-    with pytest.raises(DestinationBusyError):
+    with pytest.raises(UnavailableError):
         await lab.plan_revert(run)
 
 

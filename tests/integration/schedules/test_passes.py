@@ -16,9 +16,20 @@ from pydantic import SecretStr
 from ledger.app import Application, ApplyLedgerError, Policy, load_settings
 from ledger.app import schedules as service
 from ledger.app.reviews import Reviews
-from ledger.app.schedules import SyncStatus
+from ledger.app.runs import list_bindings
+from ledger.app.schedules import (
+    SyncStatus,
+    declare_sync,
+    forget_sync,
+    list_syncs,
+    pause_sync,
+    record_sync_error,
+    run_pass,
+    trigger_sync,
+    unpause_sync,
+)
 from ledger.app.settings import DestinationSettings
-from ledger.app.submit import Submitter
+from ledger.app.submit import decide_plan
 from ledger.app.tokens import Role, create_token
 from ledger.events.approval_policy import ApprovalRules
 from scripts.paths import ROOT
@@ -58,16 +69,16 @@ class Installation:
         return list(self.cli.folder.glob("runs/tags/2*"))
 
     async def get_status(self) -> SyncStatus:
-        return (await self.app.schedules.list())[0]
+        return (await list_syncs(self.app))[0]
 
     async def plan(self, **changes: Any) -> SyncStatus:
-        await self.app.schedules.run_pass(self.app.settings.sync[0].model_copy(update=changes))
+        await run_pass(self.app, self.app.settings.sync[0].model_copy(update=changes))
         return await self.get_status()
 
     async def sync(self, **changes: Any) -> SyncStatus:
         """Run a pass, and a writer for its plan."""
         if (status := await self.plan(**changes)).applying:
-            await self.app.runs.wait(str(status.last_run))
+            await self.app.wait(str(status.last_run))
         return await self.get_status()
 
 
@@ -102,10 +113,10 @@ async def test_idle_passes_grow_neither_log_nor_cache(site: Installation) -> Non
     assert (await site.get_status()).state == "pending"
     first = await site.sync()
     assert (first.state, first.source, first.last_change_run) == ("in_sync", "tags", first.last_run)
-    bindings = await site.app.runs.list_bindings()
+    bindings = await list_bindings(site.app)
     for _ in range(3):
         last = await site.sync()
-    assert await site.app.runs.list_bindings() == bindings
+    assert await list_bindings(site.app) == bindings
     assert len(site.list_directories()) == 2
     assert last.last_change == first.last_change
     assert last.last_success != first.last_success
@@ -116,15 +127,15 @@ async def test_delete_waits_unless_sync_opts_out(site: Installation) -> None:
     site.write("ab")
     waiting = await site.sync()
     assert (waiting.state, waiting.waiting_run, len(site.read())) == ("waiting", waiting.last_run, 3)
-    commit = await (await site.app.context.get_ledger()).get_run_commit(1, str(waiting.last_run))
+    commit = await (await site.app.get_ledger()).get_run_commit(1, str(waiting.last_run))
     assert commit is not None
     assert (commit.actor, commit.authenticated) == ("scheduler", True)
     site.cli.sandbox.store.create("BuiltinTag", {"name": "added by hand"}, branch=site.cli.branch)
     assert (await site.sync()).waiting_run == waiting.waiting_run
     # The repeated pass leaves an uncommitted plan, which must not get around the request.
-    [copy] = await Reviews(await site.app.context.get_ledger(), site.app.settings).list_saved()
-    await Submitter(site.app.context).commit(copy, expected_checksum=None, policy=Policy(allow_deletes=True))
-    assert (await site.app.runs.wait(copy)).duplicate_of == waiting.waiting_run
+    [copy] = await Reviews(await site.app.get_ledger(), site.app.settings).list_saved()
+    await site.app.commit(copy, expected_checksum=None, policy=Policy(allow_deletes=True))
+    assert (await site.app.wait(copy)).duplicate_of == waiting.waiting_run
     assert (await site.sync(approve_deletes=False)).state == "in_sync"
     assert len(site.read()) == 2
 
@@ -134,7 +145,7 @@ async def test_status_says_why_run_was_refused(site: Installation) -> None:
     site.write(description="new")
     queued = await site.plan()
     (site.cli.folder / f"runs/tags/{queued.last_run}/plan/operations.jsonl").write_text("")
-    run = await site.app.runs.wait(str(queued.last_run))
+    run = await site.app.wait(str(queued.last_run))
     assert f"was refused. {run.findings[0].message}" in str((await site.get_status()).error)
 
 
@@ -142,15 +153,15 @@ async def test_rejected_or_reopened_plan_is_pending_until_next_pass(site: Instal
     await site.sync()
     site.write("ab")
     run = str((await site.sync()).waiting_run)
-    token = SecretStr((await create_token(site.app.context, "grace", Role.APPROVER)).text)
-    await site.app.approvals.decide("reject", run, reason="in use", token=token)
+    token = SecretStr((await create_token(site.app, "grace", Role.APPROVER)).text)
+    await decide_plan(site.app, "reject", run, reason="in use", token=token)
     assert (await site.get_status()).state == "pending"
     status = await site.sync()
     assert (status.state, status.skipped) == ("in_sync", 1)
-    await site.app.schedules.record_error(NAME, "The source is down.")
+    await record_sync_error(site.app, NAME, "The source is down.")
     assert (await site.get_status()).skipped == 1
     await site.sync()
-    await site.app.approvals.decide("reopen", run, reason="retired", token=token)
+    await decide_plan(site.app, "reopen", run, reason="retired", token=token)
     assert (await site.get_status()).state == "pending"
 
 
@@ -164,20 +175,20 @@ async def test_broken_input_fails_until_it_is_fixed(site: Installation, file: st
     assert len(site.list_directories()) <= 1
     site.write()
     await site.sync()
-    assert [status.state for status in await site.app.schedules.list()] == ["in_sync"]
+    assert [status.state for status in await list_syncs(site.app)] == ["in_sync"]
 
 
 async def test_failing_plan_backs_off(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
     site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAUTHORISED_401, count=None))
     for _ in range(3):
-        await site.app.schedules.trigger(NAME, retry=False)
+        await trigger_sync(site.app, NAME, retry=False)
         status = await site.sync()
-    assert (status.state, status.last_success, len(await site.app.runs.list())) == ("failing", None, 2)
+    assert (status.state, status.last_success, len(await site.app.list_runs())) == ("failing", None, 2)
     monkeypatch.setattr(service, "MAX_BACKOFF", 0)
     assert (await site.sync()).last_run != status.last_run
     monkeypatch.setattr(service, "MAX_BACKOFF", 3600)
     site.cli.sandbox.faults.clear()
-    await site.app.schedules.trigger(NAME)
+    await trigger_sync(site.app, NAME)
     assert (await site.sync()).state == "in_sync"
 
 
@@ -191,11 +202,11 @@ async def test_next_pass_heals_interrupted_run(site: Installation) -> None:
 async def test_pass_waits_for_queued_run_and_stop_pauses(site: Installation) -> None:
     queued = await site.plan()
     assert queued.state == "syncing"
-    await site.app.schedules.trigger(NAME)
-    ledger = await site.app.context.get_ledger()
+    await trigger_sync(site.app, NAME)
+    ledger = await site.app.get_ledger()
     assert not await ledger.claim_pass(NAME, "a", 60, datetime(2999, 1, 1, tzinfo=UTC))
-    await site.app.runs.stop(str(queued.last_run), actor="ada")
-    await site.app.runs.wait(str(queued.last_run))
+    await site.app.acting_as("ada").stop(str(queued.last_run))
+    await site.app.wait(str(queued.last_run))
     status = await site.get_status()
     assert (status.paused_by, status.error) == ("ada", None)
 
@@ -204,41 +215,41 @@ async def test_revert_pauses_sync(site: Installation, caplog: pytest.LogCaptureF
     await site.sync()
     site.write(description="new")
     with caplog.at_level(logging.INFO, "ledger.app"):
-        revert = await site.app.plans.revert(str((await site.sync()).last_run))
+        revert = await site.app.revert(str((await site.sync()).last_run))
     assert f"pauses the sync '{NAME}'" in caplog.text
-    receipt = await site.app.runs.commit(revert.run, expected_checksum=None, actor="ada")
+    receipt = await site.app.acting_as("ada").commit(revert.run, expected_checksum=None)
     site.write(description="newer")
     assert (await site.plan()).last_run == revert.run_id
-    await site.app.runs.wait(receipt)
+    await site.app.wait(receipt)
     status = await site.sync()  # A pass that was claimed before the revert.
     assert (status.state, status.paused_by, site.read()["a"]) == ("paused", "ada", "old")
-    await site.app.schedules.unpause(NAME)
+    await unpause_sync(site.app, NAME)
     assert ((await site.sync()).state, site.read()["a"]) == ("in_sync", "newer")
 
 
 async def test_pass_that_commits_after_revert_is_stale(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
-    revert = await site.app.plans.revert(str((await site.sync()).last_run))
+    revert = await site.app.revert(str((await site.sync()).last_run))
 
     async def revert_first(*_: object) -> bool:
-        await site.app.runs.apply(revert.run, expected_checksum=None, policy=Policy(allow_deletes=True))
+        await site.app.apply(revert.run, expected_checksum=None, policy=Policy(allow_deletes=True))
         return False
 
     site.write("abcd")
     with monkeypatch.context() as patched:
-        patched.setattr(site.app.schedules, "_is_backing_off", revert_first)
+        patched.setattr("ledger.app.schedules._is_backing_off", revert_first)
         assert "refused" in str((await site.sync()).error)
     assert site.read() == {}
-    await site.app.schedules.unpause(NAME)
+    await unpause_sync(site.app, NAME)
     assert (await site.sync()).state == "in_sync"
 
 
 async def test_renamed_sync_stays_paused(site: Installation) -> None:
     await site.sync()
-    await site.app.schedules.pause(NAME, reason="bad data")
-    renamed = await site.app.schedules.declare(site.app.settings.sync[0].model_copy(update={"name": "renamed"}))
+    await pause_sync(site.app, NAME, reason="bad data")
+    renamed = await declare_sync(site.app, site.app.settings.sync[0].model_copy(update={"name": "renamed"}))
     assert renamed.pause_reason == "bad data"
-    await site.app.schedules.forget("renamed")
-    assert [status.last_check is not None for status in await site.app.schedules.list()] == [True]
+    await forget_sync(site.app, "renamed")
+    assert [status.last_check is not None for status in await list_syncs(site.app)] == [True]
 
 
 async def test_guard_names_the_command_that_passes_it(site: Installation) -> None:
@@ -264,31 +275,10 @@ async def test_status_counts_the_warnings_that_it_omits(site: Installation) -> N
 async def test_conflict_is_not_counted_as_skipped(site: Installation) -> None:
     other = site.cli.folder / "other.yml"
     other.write_text((site.cli.folder / "config.yml").read_text().replace("name: tags", "name: other"))
-    await site.app.syncs.run(other)
+    await site.app.sync(other)
     site.write(description="new")
     status = await site.sync()
     assert (status.state, status.conflicts, status.skipped) == ("conflicts", 3, 0)
-
-
-async def test_doctor_checks_mapping_source_and_file_of_scheduled_sync(site: Installation) -> None:
-    async def find_failures() -> dict[str, str]:
-        results = [item async for item in site.app.doctor.check() if item.subject.endswith((NAME, "tags"))]
-        return {item.check: item.diagnosis.found for item in results if item.diagnosis.verdict == "failure"}
-
-    assert await find_failures() == {}
-    config = site.cli.folder / "config.yml"
-    config.write_text(config.read_text().replace("name: description", "name: descr"))
-    (site.cli.folder / "data/tags.jsonl").unlink()
-    failures = await find_failures()
-    assert "did you mean description?" in failures["kinds"]
-    assert "no such file: tags.jsonl" in failures["endpoints"]
-    config.unlink()
-    assert list(await find_failures()) == ["files"]
-
-
-async def test_doctor_rejects_unknown_sync(site: Installation) -> None:
-    with pytest.raises(ApplyLedgerError, match="sync 'daily'"):
-        await anext(site.app.doctor.check(sync="daily"))
 
 
 async def test_sync_without_url_uses_the_only_destination(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -339,20 +329,20 @@ async def test_operator_sees_warnings_until_they_are_fixed(
 
 async def test_manual_sync_has_status(site: Installation) -> None:
     config = site.cli.folder / "config.yml"
-    await site.app.syncs.run(config)
+    await site.app.sync(config)
     (site.cli.folder / "data/tags.jsonl").unlink()
     with pytest.raises(ApplyLedgerError):
-        await site.app.syncs.run(config)
-    _, status = await site.app.schedules.list()
+        await site.app.sync(config)
+    _, status = await list_syncs(site.app)
     assert (status.name, status.state, status.schedule) == ("tags", "failing", None)
     assert status.last_success is not None
     with pytest.raises(ApplyLedgerError, match="not scheduled"):
-        await site.app.schedules.pause("tags")
-    await site.app.schedules.forget("tags")
-    assert [status.name for status in await site.app.schedules.list()] == [NAME]
+        await pause_sync(site.app, "tags")
+    await forget_sync(site.app, "tags")
+    assert [status.name for status in await list_syncs(site.app)] == [NAME]
     site.write(description="new")
-    await site.app.runs.apply((await site.app.plans.create(config)).run, expected_checksum=None)
-    assert (await site.app.schedules.list())[1].state == "in_sync"
+    await site.app.apply((await site.app.plan(config)).run, expected_checksum=None)
+    assert (await list_syncs(site.app))[1].state == "in_sync"
 
 
 async def test_retention_keeps_what_can_be_applied(site: Installation) -> None:
@@ -361,21 +351,21 @@ async def test_retention_keeps_what_can_be_applied(site: Installation) -> None:
     applied = await site.sync()
     site.write("ab", "new")
     waiting = await site.sync()
-    saved = await site.app.plans.create(site.cli.folder / "config.yml")
+    saved = await site.app.plan(site.cli.folder / "config.yml")
     (saved.run_dir.parent / "20200101T0000-00000000").mkdir()
     old = site.list_directories()
     for path in old:
         os.utime(path, (0, 0))
     await site.sync()
     assert {path.name for path in old if path.exists()} == {failed.last_run, waiting.last_run, saved.run_id}
-    assert (await site.app.plans.revert(str(applied.last_run))).deletes_count == 3
+    assert (await site.app.revert(str(applied.last_run))).deletes_count == 3
 
 
 async def test_webhook_token_can_only_trigger(site: Installation, postgres18_ledger_dsns: dict[str, str]) -> None:
     path = f"{BASE}/syncs/{NAME}"
     body = {"event": "updated", "model": "tag", "data": {"id": 1}, "snapshots": {"prechange": None}}
     async with (
-        served(postgres18_ledger_dsns, submitter=Submitter(site.app.context, remote=True)) as api,
+        served(postgres18_ledger_dsns, commands=site.app) as api,
         api.client(Role.TRIGGER) as webhook,
         api.client(Role.OPERATOR) as operator,
         api.client(Role.READER) as reader,
@@ -389,5 +379,5 @@ async def test_webhook_token_can_only_trigger(site: Installation, postgres18_led
         assert (await operator.post(f"{path}/pause", json={"reason": "freeze"})).json()["pause_reason"] == "freeze"
         assert (await webhook.post(f"{path}/trigger")).status_code == 409
         assert (await operator.post(f"{path}/unpause")).json()["triggered"]
-        await site.app.schedules.record_error(NAME, "internal detail")
+        await record_sync_error(site.app, NAME, "internal detail")
         assert (await reader.get(f"{BASE}/syncs")).json()[0]["error"] == "The last pass failed."

@@ -10,7 +10,6 @@ import pytest
 
 from consumers.writer.errors import WriterConfigurationError
 from consumers.writer.runs import RunOutcome
-from ledger.app.transfer import DestinationBusyError, build_transfer_event, transfer_ownership
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.events.precedence import Precedence
@@ -185,15 +184,3 @@ async def test_idle_service_records_its_precedence(sources: Sources, real: RealW
     async with asyncio.timeout(30):
         await real.writer(on_append=lambda _events: stop.set()).run_until(stop)
     assert (await sources.read()).precedence == precedence
-
-
-async def test_release_is_refused_during_or_after_another_run(sources: Sources, real: RealWriter) -> None:
-    await sources.write("first", manufacturer("M"))
-    await real.commit("queued", [manufacturer("N")])
-    row, body = await real.ledger.get_binding(real.binding), build_transfer_event("first", None, by="ada", reason="")
-    assert row is not None
-    with pytest.raises(DestinationBusyError, match="run queued"):
-        await transfer_ownership(real.ledger, row, body, None)
-    await real.writer().drain("queued", by="ada")
-    with pytest.raises(DestinationBusyError, match="in the meantime"):
-        await transfer_ownership(real.ledger, row, body, None)

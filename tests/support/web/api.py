@@ -11,8 +11,8 @@ from typing import Any
 import httpx
 from fastapi import FastAPI
 
+from ledger.app.context import Context
 from ledger.app.settings import Settings
-from ledger.app.submit import Submitter
 from ledger.app.tokens import Role, generate_token
 from ledger.core.http_server import get_listener_url, listen, serve_until
 from ledger.store.ledger import ApiLedger
@@ -55,7 +55,7 @@ async def make_tokens(dsns: Mapping[str, str]) -> dict[Role, str]:
 async def served(
     dsns: Mapping[str, str],
     *,
-    submitter: Submitter | None = None,
+    commands: Context | None = None,
     tokens: Mapping[Role, str] | None = None,
     local: bool = False,
     settings: Settings | None = None,
@@ -63,7 +63,7 @@ async def served(
     """Open the API and the dashboard on a test database."""
     created = tokens if tokens is not None else await make_tokens(dsns)
     connections = Connections(dsns["reader"], dsns["writer"], dsns["projector"], allow_unsafe_fsync=True)
-    async with open_app(connections, settings or Settings(), submitter=submitter, local=local) as app:
+    async with open_app(connections, settings or Settings(), commands=commands, local=local) as app:
         yield Served(app, app.state.service, created)
 
 

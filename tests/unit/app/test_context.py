@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from ledger.app.context import LedgerMissingError, require_ledger
+from ledger.app.context import require_ledger
 from ledger.app.settings import Settings
+from ledger.core.errors import ConfigurationError
 
 
 @pytest.mark.rules("G11")
@@ -25,7 +26,7 @@ def test_g11_foreign_folder_differs_from_missing_ledger(tmp_path: Path, prepare:
     folder = tmp_path / "ledger"
     assert callable(prepare)
     prepare(folder)
-    with pytest.raises(LedgerMissingError) as caught:
+    with pytest.raises(ConfigurationError) as caught:
         require_ledger(Settings(data_dir=folder))
     assert caught.value.found.startswith(found)
     assert ("create one" in caught.value.next_action) == (found == "none")

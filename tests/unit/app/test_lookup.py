@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from ledger.app.lookup import MAX_SUGGESTIONS, RunNotFoundError, find_run_directory, get_replan_command
+from ledger.app.lookup import MAX_SUGGESTIONS, find_run_directory, get_replan_command
+from ledger.core.errors import NotFoundError
 from ledger.core.exit_codes import ExitCode
 
 KNOWN = [f"20261130T15{minute:02}-{minute:08x}" for minute in range(8)]
@@ -23,7 +24,7 @@ def root(tmp_path: Path) -> Path:
 def test_run_id_alone_must_be_unique(root: Path) -> None:
     assert find_run_directory(root, KNOWN[0]) == find_run_directory(root, f"tags/{KNOWN[0]}")
     (root / "other" / KNOWN[0] / "plan").mkdir(parents=True)
-    with pytest.raises(RunNotFoundError) as caught:
+    with pytest.raises(NotFoundError) as caught:
         find_run_directory(root, KNOWN[0])
     assert caught.value.found == f"other/{KNOWN[0]}, tags/{KNOWN[0]}"
 
@@ -38,7 +39,7 @@ def test_run_id_alone_must_be_unique(root: Path) -> None:
     ],
 )
 def test_g11_unknown_run_suggests_close_match(root: Path, name: str, suggestion: str) -> None:
-    with pytest.raises(RunNotFoundError) as caught:
+    with pytest.raises(NotFoundError) as caught:
         find_run_directory(root, name)
     assert f"(did you mean {suggestion}?)" in caught.value.message
     assert caught.value.exit_code is ExitCode.ERROR
@@ -46,12 +47,12 @@ def test_g11_unknown_run_suggests_close_match(root: Path, name: str, suggestion:
 
 @pytest.mark.rules("G11")
 def test_g11_unknown_run_lists_recent_plans(root: Path) -> None:
-    with pytest.raises(RunNotFoundError) as caught:
+    with pytest.raises(NotFoundError) as caught:
         find_run_directory(root, "elsewhere/run-1")
     assert caught.value.found == "none"
     newest = ", ".join(f"tags/{run_id}" for run_id in reversed(KNOWN[-MAX_SUGGESTIONS:]))
     assert caught.value.next_action.endswith(f"recent plan: {newest}")
-    with pytest.raises(RunNotFoundError) as caught:
+    with pytest.raises(NotFoundError) as caught:
         find_run_directory(root / "empty", "run-1")
     assert "`apply-ledger plan` first" in caught.value.next_action
 

@@ -10,8 +10,7 @@ import pytest
 import typer
 from typer.main import get_group
 
-from ledger.cli.main import main
-from ledger.cli.registry import COMMANDS, SECTIONS
+from ledger.cli.main import COMMANDS, SECTIONS, main
 
 
 def test_every_registered_command_is_listed() -> None:

@@ -9,7 +9,7 @@ import sys
 import pytest
 import structlog
 
-from ledger.cli.invocation import configure_logging
+from ledger.core.logs import configure_logging
 
 SECRET = "canary-9a41-token"
 

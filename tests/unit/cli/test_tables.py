@@ -12,8 +12,8 @@ from typer.testing import CliRunner
 from ledger.cli import main as program
 from ledger.cli import output
 from ledger.cli import runs as run_display
+from ledger.cli.main import COMMANDS
 from ledger.cli.output import OutputFormat, write_rows
-from ledger.cli.registry import COMMANDS
 from tests.support.ledgers.run_documents import make_run
 
 EVENT: dict[str, Any] = {

@@ -25,7 +25,7 @@ def approver(cli: CommandLine, here: InProcessCli) -> dict[str, str]:
     path = cli.folder / "token"
     path.touch(0o600)
     path.write_text(here.run("token", "create", cli.branch, "--role", "approver").stdout, encoding="utf-8")
-    return {"APPLY_LEDGER_LEDGER_TOKEN_FILE": str(path)}
+    return {"APPLY_LEDGER_APPROVER_TOKEN_FILE": str(path)}
 
 
 def request_approval(here: InProcessCli, *options: str, **environment: str) -> str:
@@ -34,7 +34,7 @@ def request_approval(here: InProcessCli, *options: str, **environment: str) -> s
 
 def test_reject_reopen_and_approve(cli: CommandLine, here: InProcessCli, approver: dict[str, str]) -> None:
     run = request_approval(here)
-    assert "APPLY_LEDGER_LEDGER_TOKEN" in here.run("approve", run, "--reason", "ok").stderr
+    assert "APPLY_LEDGER_APPROVER_TOKEN" in here.run("approve", run, "--reason", "ok").stderr
     for action in ("reject", "reopen"):
         assert cli.summary(here.run(action, run, "--reason", "why", *JSON, **approver), 0)["state"] == f"{action}ed"
     approve = ("approve", request_approval(here), "--reason", "ok", *JSON)

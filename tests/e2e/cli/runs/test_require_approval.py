@@ -87,7 +87,7 @@ def test_delete_is_rejected_reopened_approved_and_audited(cli: CommandLine, here
     token = cli.summary(here.run("token", "create", approver, "--role", "approver", "--output", "json"), 0)["token"]
 
     def decide(*arguments: str) -> None:
-        result = here.run(*arguments, "--reason", "CHG-1", APPLY_LEDGER_LEDGER_TOKEN=token)
+        result = here.run(*arguments, "--reason", "CHG-1", APPLY_LEDGER_APPROVER_TOKEN=token)
         assert result.returncode == 0, result.stderr
 
     log = here.run("replay", "--branch", cli.branch, "--output", "ndjson").stdout

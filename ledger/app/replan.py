@@ -11,28 +11,25 @@ import json
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
-from functools import partial
+from dataclasses import dataclass, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory, gettempdir
 
 from consumers.freshness.errors import FreshnessUnavailableError
-from ledger.app.context import Context, build_infrahub_settings, get_schema_cache, open_infrahub_connector
-from ledger.app.documents import plan_document
-from ledger.app.ownership import OwnershipService
-from ledger.app.policy import read_rejection_notes
-from ledger.core.binding import DestinationBinding
+from ledger.app.context import Context
+from ledger.app.destinations import read_destination
+from ledger.app.inputs import ResolvedSource
+from ledger.app.settings import DestinationSettings
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import PlanCommit
 from ledger.infrahub.errors import DestinationUnavailableError
-from ledger.infrahub.reader import open_reader
 from ledger.plan.files import resolve_inside
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import PlanArtifact, parse_artifact, read_raw_artifact
 from ledger.store.errors import StoreError
 from producers.config.loader import LoadedConfiguration, load_configuration
 from producers.documents.reader import DocumentFile, compute_digest, read_files
-from producers.planner.request import LedgerState, PlanOptions, PlanRequest
+from producers.planner.request import PlanOptions, PlanRequest
 from producers.runs.run_directory import read_run_record
 
 _Input = LoadedConfiguration | tuple[Path, list[DocumentFile]]
@@ -48,7 +45,7 @@ class SourceReplanner:
     """
 
     context: Context
-    binding: DestinationBinding
+    destination: DestinationSettings
     own_run: str | None = None
     config_file: Path | None = None
 
@@ -97,7 +94,7 @@ class SourceReplanner:
         yield from ((path, {}) for path in settings.replan_configs)
 
     async def _plan(self, name: str, loaded: _Input, reviewed: PlanArtifact) -> Sequence[PlannedOperation]:
-        from producers.planner.sync import make_plan
+        from ledger.app.planning import read_ledger_state, run_planner
 
         # These guards protect a plan that will be applied. Here, whatever they let through shows as a difference.
         options = PlanOptions(
@@ -111,22 +108,15 @@ class SourceReplanner:
             rebind_rows=reviewed.manifest.rebind_rows,
             force_conflicts=await asyncio.to_thread(_has_forced_conflict, reviewed),
         )
-        state = LedgerState(
-            ownership=None if reviewed.claims is None else await OwnershipService(self.context).read(self.binding),
-            rejected=await read_rejection_notes(self.context, self.binding, name),
+        source = ResolvedSource(
+            name, self.destination, loaded if isinstance(loaded, LoadedConfiguration) else loaded[0]
         )
-        destination = self.context.get_destination(self.binding)
-        infrahub = build_infrahub_settings(self.context.settings, destination)
-        async with (
-            open_reader(infrahub, schema_cache=get_schema_cache()) as reader,
-            open_infrahub_connector(infrahub) as connector,
-        ):
-            if isinstance(loaded, LoadedConfiguration):
-                make = partial(make_plan, loaded, infrahub=connector)
-            else:
-                make = partial(plan_document, *loaded, name=name, tenant_relationship=destination.tenant_relationship)
+        state = replace(await read_ledger_state(self.context, source, PlanOptions()), baseline=None)
+        if reviewed.claims is None:
+            state = replace(state, ownership=None)
+        async with read_destination(self.context.settings, self.destination) as reader:
             with TemporaryDirectory(prefix="replan-", dir=gettempdir()) as root:
-                planned = await make(PlanRequest(reader, Path(root), options, state))
+                planned = await run_planner(self.context, source, PlanRequest(reader, Path(root), options, state))
                 return await asyncio.to_thread(_read_operations, planned.run_dir)
 
 

@@ -1,4 +1,7 @@
-"""Removal of run directories that are no longer needed."""
+"""The status of a sync's last pass, and the removal of run directories that are no longer needed.
+
+The status is kept outside the log, so that an idle pass appends no event.
+"""
 
 from __future__ import annotations
 
@@ -10,12 +13,58 @@ from contextlib import suppress
 from pathlib import Path
 
 from ledger.app.context import Context
+from ledger.app.inputs import ResolvedSource
+from ledger.app.plans import Plan
+from ledger.core.errors import ApplyLedgerError, format_sentence
 from ledger.plan.files import MANIFEST_FILE
+from ledger.store.errors import StoreError
+from ledger.store.syncs import SyncTarget
 from producers.errors import RunDirectoryError
-from producers.runs.run_directory import RUN_FILE, read_run_record
+from producers.runs.run_directory import RUN_FILE, read_run_record, write_run_record
 
 _DAY = 86_400
 _RUN_PATTERN = f"{'[0-9]' * 8}T{'[0-9]' * 4}-*"
+
+
+def get_sync_target(source: ResolvedSource) -> SyncTarget:
+    """Return the key under which the ledger keeps a source's status."""
+    binding = source.destination.binding
+    return SyncTarget(source.name, binding.url, binding.branch)
+
+
+async def record_pass(context: Context, target: SyncTarget, plan: Plan, *, succeeded: bool) -> None:
+    """Record a pass that made a plan. Unless it ``succeeded``, the source's last run determines its state."""
+    with suppress(StoreError):  # The pass does not depend on its status, and the login may be read-only.
+        ledger = await context.get_ledger()
+        await ledger.record_pass(
+            target,
+            succeeded=succeeded,
+            conflicts=plan.conflicts.get("open", 0),
+            skipped=plan.skipped_count,
+            warnings=plan.warnings,
+        )
+        await remove_old_runs(context, target.source)
+
+
+async def record_failure(context: Context, target: SyncTarget, message: str) -> None:
+    """Record that a pass failed."""
+    with suppress(StoreError):
+        ledger = await context.get_ledger()
+        await ledger.record_pass(target, error=message)
+        await remove_old_runs(context, target.source)
+
+
+def describe_error(error: ApplyLedgerError) -> str:
+    """Return an error with its first finding and the next step, on one line."""
+    first = error.findings[0]
+    sentences = dict.fromkeys([error.message, first.message, format_sentence(first.next_action)])
+    return " ".join(sentences)
+
+
+def mark_disposable(plan: Plan, *, approve_deletes: bool = False) -> None:
+    """Let a later pass remove a plan's directory, unless the plan has been committed."""
+    update = {"disposable": True, "approve_deletes": approve_deletes}
+    write_run_record(plan.run_dir, read_run_record(plan.run_dir).model_copy(update=update))
 
 
 async def remove_old_runs(context: Context, source: str) -> None:

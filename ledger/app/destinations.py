@@ -1,0 +1,191 @@
+"""Finding the destination of a sync, a document or a run, and connecting to it.
+
+An API token is sent only to an address that the operator has declared (G12). If the settings file has a
+``[[destination]]``, no other address is accepted. Otherwise the environment, a sync's file or ``--url`` declares one.
+An address that only a plan or the ledger names is never enough.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator, Mapping
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from platformdirs.unix import Unix
+from pydantic import SecretStr
+
+from ledger.app.context import Context
+from ledger.app.lookup import find_plan_origin, parse_url_option
+from ledger.app.settings import DestinationSettings, ImplicitDestination, Settings
+from ledger.core.binding import DestinationBinding, normalise_url
+from ledger.core.errors import ApplyLedgerError, ConfigurationError
+from ledger.infrahub.reader import InfrahubReader, open_reader
+from ledger.infrahub.schema import SchemaCache
+from ledger.infrahub.settings import InfrahubSettings
+from producers.config.binding import (
+    ADDRESS_VARIABLES,
+    BRANCH_VARIABLE,
+    DEFAULT_BRANCH,
+    resolve_binding,
+    resolve_file_token,
+)
+from producers.config.loader import load_configuration
+from producers.config.model import SyncConfiguration
+from producers.sources.context import InfrahubConnector, InfrahubSourceSettings
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """The destination of a command about a run. By default, that is the run's own.
+
+    Attributes:
+        url: The address of the destination.
+        branch: Its branch.
+        config_file: The sync's configuration file or document, if it has moved since planning.
+        binding_id: The ID of the destination in the ledger, instead of ``url`` and ``branch``.
+    """
+
+    url: str | None = None
+    branch: str | None = None
+    config_file: Path | None = None
+    binding_id: int | None = None
+
+
+def get_default_address(environ: Mapping[str, str]) -> str | None:
+    """Return the destination's address in the environment, if there is one."""
+    for name in ADDRESS_VARIABLES:
+        if environ.get(name):
+            return environ[name]
+    return None
+
+
+def resolve_sync_destination(settings: Settings, config: SyncConfiguration, branch: str | None) -> DestinationSettings:
+    """Return the destination of a sync's configuration.
+
+    Raises:
+        ConfigurationError: The sync has no valid address, or the settings declare only other destinations.
+    """
+    only = settings.destination[0].binding if len(settings.destination) == 1 else None
+    binding = resolve_binding(config, environ=os.environ, branch_flag=branch, default=only)
+    if settings.restricts_destinations:
+        return settings.get_destination(binding)
+    return ImplicitDestination(
+        url=binding.url,
+        branch=binding.branch,
+        fallback_token=resolve_file_token(config, environ=os.environ),
+        verify_tls=config.destination.settings.get("verify_ssl") is not False,
+    )
+
+
+def select_destination(settings: Settings, url: str | None, branch: str | None) -> DestinationSettings:
+    """Return the destination of a document or snapshot: from the arguments, the environment, then the settings.
+
+    Raises:
+        ConfigurationError: There is no such destination, or several.
+    """
+    url = url or get_default_address(os.environ)
+    branch = branch or os.environ.get(BRANCH_VARIABLE)
+    if url and not settings.restricts_destinations:
+        return ImplicitDestination(url=url, branch=branch or DEFAULT_BRANCH)
+    declared = settings.require_destinations()
+    matches = [
+        item for item in declared if item.matches(DestinationBinding(url=url or item.url, branch=branch or item.branch))
+    ]
+    if len(matches) == 1:
+        return matches[0]
+    known = ", ".join(str(item.binding) for item in declared)
+    requested = f"{normalise_url(url) if url else 'any url'} [{branch or 'any branch'}]"
+    raise ConfigurationError(
+        "Several destinations are declared." if matches else f"The destination {requested} is not declared.",
+        next_action=f"choose one of {known} with --url and --branch (url and branch in a [[sync]])",
+    )
+
+
+def resolve_run_destination(
+    context: Context, binding: DestinationBinding, run: str, target: Target = Target()
+) -> DestinationSettings:
+    """Return the declared destination for a run's binding, or raise ``ConfigurationError`` if there is none."""
+    settings = context.settings
+    if context.remote or settings.restricts_destinations:
+        return settings.get_destination(binding)
+    origin = find_plan_origin(settings.cache_dir, run)
+    config_file = target.config_file or origin.config_file
+    if config_file is not None:
+        with suppress(ApplyLedgerError):  # The environment may still declare the destination.
+            destination = resolve_sync_destination(settings, load_configuration(config_file).config, binding.branch)
+            if destination.matches(binding):
+                return destination
+    is_named = target.url is not None and parse_url_option(target.url) == binding.normalised().url
+    if is_named or origin.is_standalone:
+        return ImplicitDestination(url=binding.url, branch=binding.branch)
+    return settings.get_destination(binding)
+
+
+def build_infrahub_settings(
+    settings: Settings, destination: DestinationSettings, *, fallback: SecretStr | None = None
+) -> InfrahubSettings:
+    """Return the client settings of a declared destination, reading its token now.
+
+    ``fallback`` is the token from a sync's configuration file. Pass it only for reading.
+    """
+    try:
+        token = destination.read_token(os.environ)
+    except ConfigurationError:
+        if fallback is None:
+            raise
+        token = fallback
+    return InfrahubSettings(
+        url=destination.url,
+        branch=destination.branch,
+        token=token,
+        ca_file=destination.ca_file,
+        verify_tls=destination.verify_tls,
+        request_timeout=settings.writer.request_timeout,
+    )
+
+
+def read_destination(
+    settings: Settings, destination: DestinationSettings
+) -> AbstractAsyncContextManager[InfrahubReader]:
+    """Open a declared destination for reading."""
+    return open_reader(build_infrahub_settings(settings, destination), schema_cache=get_schema_cache())
+
+
+def get_schema_cache() -> SchemaCache:
+    """Return the cache of destination schemas: in the XDG cache folder, or in ``/var/cache`` for root."""
+    folders = Unix("apply-ledger")
+    system_wide = os.geteuid() == 0 and not os.environ.get("XDG_CACHE_HOME")
+    root = folders.site_cache_path if system_wide else folders.user_cache_path
+    return SchemaCache(root / "schemas")
+
+
+@asynccontextmanager
+async def open_infrahub_connector(destination: InfrahubSettings | None) -> AsyncIterator[InfrahubConnector]:
+    """Yield the means by which the ``infrahub`` source connects. Its connections are closed on exit."""
+    async with AsyncExitStack() as stack:
+
+        async def connect(source: InfrahubSourceSettings) -> InfrahubReader:
+            return await stack.enter_async_context(open_reader(_build_source_settings(source, destination)))
+
+        yield InfrahubConnector("" if destination is None else destination.url, connect)
+
+
+def _build_source_settings(source: InfrahubSourceSettings, destination: InfrahubSettings | None) -> InfrahubSettings:
+    """Return a source's client settings. The destination's token and TLS settings apply to its own server only."""
+    token, ca_file, verify_tls = source.token, source.ca_file, source.verify_ssl
+    if destination is not None and normalise_url(source.url) == destination.binding.url:
+        token, ca_file = token or destination.token, ca_file or destination.ca_file
+        if "verify_ssl" not in source.model_fields_set:
+            verify_tls = destination.verify_tls
+    return InfrahubSettings(
+        url=source.url,
+        branch=source.branch,
+        token=token,
+        ca_file=ca_file,
+        verify_tls=verify_tls,
+        read_timeout=source.timeout,
+        attempts=source.attempts,
+        page_size=source.page_size,
+    )

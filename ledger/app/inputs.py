@@ -1,0 +1,104 @@
+"""The input of a plan: a sync's configuration file, or a document."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from pydantic import TypeAdapter, ValidationError
+
+from ledger.app.destinations import build_infrahub_settings, resolve_sync_destination, select_destination
+from ledger.app.settings import DestinationSettings, Settings, SyncSettings
+from ledger.core.errors import UsageError
+from ledger.events.commit import SourceName
+from ledger.infrahub.settings import InfrahubSettings
+from producers.config.binding import resolve_file_token
+from producers.config.loader import LoadedConfiguration, load_configuration
+
+
+@dataclass(frozen=True, slots=True)
+class ConfigSource:
+    """A sync's configuration file, with overrides.
+
+    Attributes:
+        path: The file.
+        branch: The destination's branch, unless the file sets one.
+        settings: Values that replace the source's settings in the file.
+    """
+
+    path: Path | str
+    branch: str | None = None
+    settings: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class DocumentSource:
+    """A document to plan, in place of a sync's configuration file.
+
+    Attributes:
+        path: A file, a folder, or ``-`` for standard input.
+        name: The source that owns what the document sets.
+        url: The destination. Defaults to ``INFRAHUB_ADDRESS``, then to the only one in the settings.
+        branch: The destination's branch.
+    """
+
+    path: Path | str
+    name: str
+    url: str | None = None
+    branch: str | None = None
+
+
+Source = ConfigSource | DocumentSource | Path | str
+"""What can be planned. A plain path is a configuration file."""
+
+
+@dataclass(frozen=True, slots=True)
+class ResolvedSource:
+    """A source whose name and destination are known. ``content`` is its configuration, or the path of its document."""
+
+    name: str
+    destination: DestinationSettings
+    content: LoadedConfiguration | Path
+
+    def build_infrahub_settings(self, settings: Settings) -> InfrahubSettings:
+        """Return the settings for reading the destination. The token in the sync's file serves if there is no other."""
+        token = None
+        if isinstance(self.content, LoadedConfiguration):
+            token = resolve_file_token(self.content.config, environ=os.environ)
+        return build_infrahub_settings(settings, self.destination, fallback=token)
+
+
+def resolve_source(settings: Settings, source: Source) -> ResolvedSource:
+    """Load a source's configuration and find its destination.
+
+    Raises:
+        ConfigurationError: The file is invalid, or the destination is not declared.
+        UsageError: The name of a document's source is invalid.
+    """
+    if isinstance(source, DocumentSource):
+        _validate_source_name(source.name)
+        return ResolvedSource(source.name, select_destination(settings, source.url, source.branch), Path(source.path))
+    if not isinstance(source, ConfigSource):
+        source = ConfigSource(source)
+    loaded = load_configuration(Path(source.path), source_settings=source.settings)
+    destination = resolve_sync_destination(settings, loaded.config, source.branch)
+    return ResolvedSource(loaded.config.name, destination, loaded)
+
+
+def get_scheduled_source(entry: SyncSettings) -> Source:
+    """Return the source of a ``[[sync]]`` entry."""
+    if entry.config_file is not None:
+        return ConfigSource(entry.config_file, entry.branch)
+    return DocumentSource(str(entry.document), entry.name, entry.url, entry.branch)
+
+
+def _validate_source_name(name: str) -> None:
+    try:
+        TypeAdapter(SourceName).validate_python(name)
+    except ValidationError:
+        raise UsageError(
+            f"{name!r} is not a valid name for a source.",
+            next_action="use up to 128 letters, digits, '.', '_' and '-', starting with a letter or digit",
+        ) from None

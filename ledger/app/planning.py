@@ -1,0 +1,268 @@
+"""Creating plans. Planning reads the ledger, the source and the destination, and writes only a run directory."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Collection
+from contextlib import suppress
+from dataclasses import fields
+from functools import partial
+from pathlib import Path
+
+from ledger.app.context import Context
+from ledger.app.destinations import (
+    get_default_address,
+    get_schema_cache,
+    open_infrahub_connector,
+    read_destination,
+    select_destination,
+)
+from ledger.app.drift import check_convergence
+from ledger.app.inputs import ResolvedSource, Source, resolve_source
+from ledger.app.lookup import get_run_name, require_kind
+from ledger.app.ownership import read_ownership, warn_about_misspelt_source
+from ledger.app.plans import Plan
+from ledger.app.policy import predict_policy
+from ledger.approvals.rules import list_approval_reasons, validate_approval_kinds
+from ledger.core.binding import DestinationBinding, normalise_url
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
+from ledger.infrahub.errors import IncompleteExtractionError
+from ledger.infrahub.reader import InfrahubReader, open_reader
+from ledger.plan.files import write_durably
+from ledger.plan.manifest import decode_manifest, parse_manifest
+from ledger.plan.read import load_plan_artifact
+from ledger.store.errors import LedgerUnavailableError
+from producers.config.loader import LoadedConfiguration
+from producers.documents.parser import parse_document
+from producers.documents.reader import read_files
+from producers.documents.snapshot import Snapshot, take_snapshot
+from producers.planner.document import make_document_plan
+from producers.planner.request import LedgerState, PlanOptions, PlanRequest
+from producers.planner.run import PlannedRun, reduce_gc_frequency
+from producers.planner.sync import make_plan
+from producers.runs.guards import count_snapshot_rows
+from producers.runs.run_directory import STDIN_COPY, read_run_record, write_run_record
+from producers.sources import require_source
+
+_DOCUMENT_OPTIONS = ("on_conflict", "force_conflicts", "concurrent_load", "full_extract", "use_cache")
+"""The options that apply to a document. The others are about rows and mappings."""
+
+_RECENT_EVENTS = 1_000
+"""Number of events that are searched for a run that wrote during planning."""
+
+
+async def create_plan(context: Context, source: Source, options: PlanOptions = PlanOptions()) -> Plan:
+    """Compare a source with its destination and save the differences as a plan.
+
+    Raises:
+        ConfigurationError: The file is invalid, or its destination is not declared.
+        ApplyLedgerError: A side cannot be read completely, or rows are invalid.
+    """
+    return await plan_source(context, resolve_source(context.settings, source), options)
+
+
+async def plan_source(
+    context: Context, source: ResolvedSource, options: PlanOptions, *, apply_here: bool = False
+) -> Plan:
+    """Save a plan as :func:`create_plan` does. ``apply_here`` says that this process will apply it."""
+    if isinstance(source.content, LoadedConfiguration):
+        _check_configuration(context, source.content, source.destination.binding, options)
+    else:
+        _check_document_options(options)
+    binding = source.destination.binding
+    infrahub = source.build_infrahub_settings(context.settings)
+    async with open_reader(infrahub, schema_cache=get_schema_cache()) as reader:
+        if source.destination.require_approval != "never":
+            # A writer with this mistake would leave the run queued, and a scheduled sync would not report it.
+            validate_approval_kinds(source.destination.require_approval, await reader.schema())
+        state = await read_ledger_state(context, source, options, apply_here=apply_here)
+        with context.reporter.progress("objects") as report:
+            request = PlanRequest(
+                reader,
+                context.settings.cache_dir,
+                options,
+                state,
+                progress=lambda step: report(step.phase, step.done, step.total),
+                explain=partial(_explain_incomplete_read, context, binding, state.position),
+            )
+            planned = await run_planner(context, source, request)
+        already_reported = source.content.warnings if isinstance(source.content, LoadedConfiguration) else ()
+        for warning in planned.warnings:
+            if warning not in already_reported:
+                context.reporter.warning(warning)
+        if planned.counts.get("update") and state.position:
+            await _warn_about_rewrites(context, binding, planned.run_dir)
+        return await describe_plan(context, planned, reader)
+
+
+async def read_ledger_state(
+    context: Context, source: ResolvedSource, options: PlanOptions, *, apply_here: bool = False
+) -> LedgerState:
+    """Return what the ledger knows about a source. If it is unreachable, warn and return an empty state."""
+    binding = source.destination.binding
+    try:
+        ledger = await context.get_ledger()
+        row = await ledger.get_binding(binding)
+        ownership = await read_ownership(context, binding, apply_here=apply_here)
+        warn_about_misspelt_source(context, source.name, ownership)
+        if row is None:
+            return LedgerState(position=0, ownership=ownership)
+        baseline = None
+        if stored := await ledger.get_baseline_manifest(row.id, source.name):
+            baseline = count_snapshot_rows(parse_manifest(decode_manifest(stored)).source_snapshot)
+        rejections = await ledger.read_rejected_operations(row.id, source.name)
+        return LedgerState(
+            position=row.head_position,
+            baseline=baseline,
+            ownership=ownership,
+            history=await ledger.list_manifests(row.id, source.name) if options.prune_mode else (),
+            rejected={fingerprint: approval.describe_rejection() for fingerprint, approval in rejections.items()},
+        )
+    except LedgerUnavailableError as error:
+        context.reporter.warning(
+            f"{error.message} Planning without ownership: conflicts and renames are not detected, and the writer will "
+            "refuse the plan if it changes what another source owns."
+        )
+        return LedgerState()
+
+
+async def run_planner(context: Context, source: ResolvedSource, request: PlanRequest) -> PlannedRun:
+    """Read a source and save its plan below ``request.root``."""
+    if isinstance(source.content, LoadedConfiguration):
+        async with open_infrahub_connector(source.build_infrahub_settings(context.settings)) as connector:
+            return await make_plan(source.content, request, infrahub=connector)
+    files = read_files(source.content)
+    with reduce_gc_frequency():
+        document = await asyncio.to_thread(parse_document, files, await request.reader.schema())
+    planned = await make_document_plan(
+        document, request, name=source.name, tenant_relationship=source.destination.tenant_relationship
+    )
+    _record_document(planned.run_dir, source.content, files[0].content)
+    return planned
+
+
+async def describe_plan(context: Context, planned: PlannedRun, reader: InfrahubReader) -> Plan:
+    """Return the summary of a new plan, and report why the writer will hold or refuse it."""
+    manifest = planned.manifest
+    plan = Plan(
+        run=get_run_name(planned.run_dir),
+        run_id=planned.run_id,
+        run_dir=planned.run_dir,
+        plan_checksum=manifest.plan_checksum,
+        counts=dict(planned.counts),
+        operations_count=manifest.operations_count,
+        deletes_count=planned.deletes_count,
+        conflicts=dict(planned.conflicts),
+        claims_count=None if manifest.claims is None else manifest.claims.count,
+        filtered_rows=dict(planned.filtered_rows),
+        source_rows=dict(planned.source_rows),
+        destination_read=planned.destination_read,
+        findings=planned.findings,
+        warnings=tuple(planned.warnings),
+        skipped_count=planned.skipped_count,
+    )
+    if not plan.needs_apply:
+        return plan
+    policy = await predict_policy(context, reader.binding)
+    if plan.deletes_count > policy.max_deletes:
+        context.reporter.warning(
+            f"The plan deletes more objects ({plan.deletes_count:,}) than max_deletes allows "
+            f"({policy.max_deletes:,}). Delete fewer at a time, or raise that setting of the writer."
+        )
+    if policy.require_approval == "never":
+        return plan
+    artifact = await asyncio.to_thread(load_plan_artifact, plan.run_dir)
+    reasons = list_approval_reasons(artifact, await reader.schema(), policy.require_approval)
+    if reasons:
+        context.reporter.info(f"This plan will wait for approval, because {' and '.join(reasons)}.")
+    return plan.model_copy(update={"approval_reasons": tuple(reasons)})
+
+
+async def create_snapshot(
+    context: Context, kinds: Collection[str] = (), *, url: str | None = None, branch: str | None = None
+) -> Snapshot:
+    """Return a destination's objects as a document of upserts, optionally only those of some kinds or generics.
+
+    Raises:
+        UsageError: A kind is unknown.
+        ApplyLedgerError: The destination is not declared, or cannot be read completely.
+    """
+    destination = select_destination(context.settings, url, branch)
+    async with read_destination(context.settings, destination) as reader:
+        schema = await reader.schema()
+        for kind in kinds:
+            require_kind(kind, schema.kinds, scope="the destination")
+        return await take_snapshot(reader, kinds)
+
+
+def _check_configuration(
+    context: Context, loaded: LoadedConfiguration, binding: DestinationBinding, options: PlanOptions
+) -> None:
+    """Report the mistakes that can be found before anything is read."""
+    require_source(loaded.config.source.name)
+    for warning in loaded.warnings:
+        context.reporter.warning(warning)
+    for kind in options.allow_rowcount_drop_of:
+        require_kind(kind, loaded.config.kinds, option="--allow-rowcount-drop-of", scope="this configuration")
+    url = loaded.config.destination.settings.get("url")
+    if not isinstance(url, str) or "$" in url:
+        return
+    try:
+        url = normalise_url(url)
+    except ConfigurationError:
+        url = "an invalid URL"
+    if get_default_address(os.environ) and url != binding.url:
+        context.reporter.warning(f"Planning for {binding.url} from the environment, although the file has {url}.")
+
+
+def _check_document_options(options: PlanOptions) -> None:
+    for option in fields(options):
+        if getattr(options, option.name) and option.name not in _DOCUMENT_OPTIONS:
+            flag = f"--{option.name.replace('_', '-')}"
+            raise UsageError(f"{flag} does not apply to a document.", next_action=f"omit {flag}")
+
+
+def _record_document(run_dir: Path, path: Path, content: bytes) -> None:
+    """Record where a commit can find the document again. One that came from a stream is copied."""
+    is_stream = path == Path("-") or not (path.is_file() or path.is_dir())
+    if is_stream:
+        write_durably(run_dir / STDIN_COPY, content)
+    location = "-" if is_stream else str(path.resolve())
+    write_run_record(run_dir, read_run_record(run_dir).model_copy(update={"document": location}))
+
+
+async def _warn_about_rewrites(context: Context, binding: DestinationBinding, run_dir: Path) -> None:
+    with suppress(LedgerUnavailableError):  # The plan is complete without this advice.
+        ledger = await context.get_ledger()
+        if row := await ledger.get_binding(binding):
+            for warning in await check_convergence(ledger, row.id, run_dir):
+                context.reporter.warning(warning)
+
+
+async def _explain_incomplete_read(
+    context: Context, binding: DestinationBinding, position: int | None, error: IncompleteExtractionError
+) -> IncompleteExtractionError:
+    """Return an error that names the run that wrote during the read, or ``error`` if there is none."""
+    run_id = None
+    if position is not None:
+        with suppress(ApplyLedgerError):  # Do not hide the original error.
+            run_id = await _find_concurrent_run(context, binding, position)
+    if run_id is None:
+        return error
+    return IncompleteExtractionError(
+        f"Run {run_id} changed the destination while it was being read. {error.message}",
+        next_action=f"plan again when run {run_id} has ended (`apply-ledger runs show {run_id}`)",
+    )
+
+
+async def _find_concurrent_run(context: Context, binding: DestinationBinding, position: int) -> str | None:
+    """Return the run in flight, or else the last one that wrote after ``position``."""
+    ledger = await context.get_ledger()
+    row = await ledger.get_binding(binding)
+    if row is None:
+        return None
+    if row.in_flight is not None and row.has_live_lease:
+        return row.in_flight.run_id
+    outcomes = await ledger.list_recent_outcomes(row.id, scan_limit=min(row.head_position - position, _RECENT_EVENTS))
+    return outcomes[0].run_id if outcomes else None

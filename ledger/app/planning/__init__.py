@@ -1,1 +1,0 @@
-"""The services that make and review plans."""
