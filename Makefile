@@ -28,7 +28,7 @@ $(TOOLS): requirements-dev.lock $(PRODUCT)
 demo: $(PRODUCT) ## plan, approve and audit two real inventories
 	@$(RUN) -m examples.demo --state $(STATE)
 
-demo-kafka: $(PRODUCT) ## commit through Kafka, and kill one of two workers (needs Java and Maven)
+demo-kafka: $(PRODUCT) ## commit through Kafka, and kill a worker during a run (needs Java and Maven)
 	@rm -rf $(STATE)
 	@bash scripts/require.sh kafka
 	@$(RUN) -m examples.demo.kafka --state $(STATE)

@@ -96,6 +96,14 @@ class Sandbox:
         journal = httpx.get(f"{self.url}/sandbox/journal", headers=self._headers, timeout=60).json()
         return sum(entry["branch"] == branch for entry in journal)
 
+    @contextmanager
+    def withhold_response(self, branch: str, nth: int) -> Iterator[None]:
+        """Execute the ``nth`` write to a branch, but do not answer it before the block ends."""
+        rule = {"branch": branch, "nth": nth, "hold": "before-answer"}
+        httpx.post(f"{self.url}/sandbox/faults", headers=self._headers, json=rule, timeout=60).raise_for_status()
+        yield
+        httpx.delete(f"{self.url}/sandbox/faults", headers=self._headers, timeout=60).raise_for_status()
+
 
 @contextmanager
 def start_installation(state: Path, branches: Sequence[str] = ("main",)) -> Iterator[Sandbox]:
