@@ -32,7 +32,7 @@ def main() -> None:
     parser.add_argument("sources", nargs="+", choices=INVENTORIES)
     parser.add_argument("--schema-library", type=Path, required=True, help="a checkout of opsmill/schema-library")
     parser.add_argument("--home", type=Path, default=SOURCES_HOME, help="where the sources are installed")
-    parser.add_argument("--sites", type=int, choices=range(2, 25), default=24, metavar="2..24", help="sites to load")
+    parser.add_argument("--sites", type=int, choices=range(2, 25), default=3, metavar="2..24", help="sites to load")
     parser.add_argument("--keep", action="store_true", help="leave the sources running and keep the branches")
     options = parser.parse_args()
     for name in options.sources:
