@@ -11,7 +11,7 @@ from ledger.core.binding import normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, UsageError
 from ledger.core.text import escape_text, with_close_match
 from ledger.plan.files import PLAN_DIRECTORY, require_run_id, unreadable_error
-from ledger.review.origin import EndpointCount, PlanOrigin
+from ledger.review.context import EndpointCount, PlanOrigin
 from producers.errors import RunDirectoryError
 from producers.runs.run_directory import read_run_record
 

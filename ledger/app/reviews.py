@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter, OrderedDict
+from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
 from itertools import islice
-from operator import attrgetter
 from pathlib import Path
 from typing import Any, Literal
-from weakref import WeakValueDictionary
 
 from pydantic import BaseModel, ConfigDict, Field
 
@@ -20,17 +17,16 @@ from ledger.app.queries.models import View, get_outcome
 from ledger.app.queries.runs import RunDetail
 from ledger.app.settings import Settings
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ApplyLedgerError, NotFoundError
+from ledger.core.errors import ApplyLedgerError, ConflictError, NotFoundError
 from ledger.plan import read_saved_plan
-from ledger.plan.errors import REPLAN, PlanArtifactError
+from ledger.plan.coverage import CoverageLine
 from ledger.plan.files import MANIFEST_FILE
 from ledger.plan.manifest import PlanManifest, decode_manifest, parse_manifest
-from ledger.review.index import CATEGORIES, Category, Change, ChangeIndex, build_change, is_unchanged
+from ledger.plan.model import PlannedOperation
+from ledger.plan.read import raise_for_findings
+from ledger.review.listing import CATEGORIES, Category, Change, ChangeList
 from ledger.store.ledger import ApiLedger
 
-MAX_CACHED_CHANGES = 200_000
-"""The total size of the cached indexes. The latest one is kept even if it is larger."""
-MAX_CACHED_PLANS = 16
 MAX_SAVED_PLANS = 200
 
 _OUTCOMES = ("unknown", "failed", "not_attempted", "skipped", "applied")
@@ -66,19 +62,20 @@ class PlanReview(View):
 
 
 class Reviews:
-    """Reads plans for review, and caches their indexes. Safe for concurrent use."""
+    """A reader of plans for review. It keeps the latest plan in memory, so that paging through it is fast."""
 
     def __init__(self, ledger: ApiLedger, settings: Settings) -> None:
         self._ledger = ledger
         self._settings = settings
-        self._indexes: OrderedDict[str, ChangeIndex] = OrderedDict()
-        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._latest: tuple[str, ChangeList] | None = None
+        self._loading = asyncio.Lock()
 
     async def get_stored(self, run: RunDetail, filters: ReviewFilter) -> PlanReview:
         """Return the review of a committed run from the ledger alone. It is empty until a writer has verified it."""
-        checksum, index = run.plan_checksum or "", ChangeIndex([], [])
+        checksum = run.plan_checksum or ""
+        changes = ChangeList([], [])
         if run.plan_stored:
-            index = await self._get_index(checksum, partial(self._index_stored, checksum))
+            changes = await self._load(checksum, lambda: self._read_stored(checksum))
         row = await self._ledger.get_binding_by_id(run.binding_id)
         review = PlanReview(
             run_id=run.run_id,
@@ -87,7 +84,7 @@ class Reviews:
             plan_checksum=checksum,
             reverts=run.approval.request.reverts if run.approval else None,
             run=run,
-            **await asyncio.to_thread(_select_page, index, filters),
+            **await asyncio.to_thread(_select_page, changes, filters),
         )
         if run.started_at:
             await self._add_outcomes(run, checksum, [change for change in review.changes if change.ordinals])
@@ -102,40 +99,38 @@ class Reviews:
         run_dir = self._settings.cache_dir / source / run_id
         manifest = _read_manifest(run_dir)
         checksum, binding = manifest.plan_checksum, manifest.destination_binding
-        index = await self._get_index(f"saved {checksum}", partial(asyncio.to_thread, _index_saved, run_dir, checksum))
+        changes = await self._load(checksum, lambda: asyncio.to_thread(_read_saved, run_dir, checksum))
         row = await self._ledger.get_binding(self._settings.resolve_alias(binding)) if binding else None
         stale = await find_staleness(self._ledger, row.id, manifest, run_dir) if row else []
+        warnings = [f"This plan is stale. {finding.message}" for finding in stale]
         return PlanReview(
             run_id=run_id,
             source=source,
             destination=binding,
             plan_checksum=checksum,
             reverts=manifest.reverts,
-            warnings=[*(f"This plan is stale. {item.message}" for item in stale), *read_plan_origin(run_dir).warnings],
-            **await asyncio.to_thread(_select_page, index, filters),
+            warnings=[*warnings, *read_plan_origin(run_dir).warnings],
+            **await asyncio.to_thread(_select_page, changes, filters),
         )
 
     async def list_saved(self) -> list[str]:
         """Return ``<source>/<run-id>`` for the latest saved plans that are neither empty nor committed."""
         run_dirs = await asyncio.to_thread(list, self._settings.cache_dir.glob("*/[0-9]*"))
         committed = await self._ledger.find_final_runs([path.name for path in run_dirs])
-        saved = sorted((path for path in run_dirs if path.name not in committed), key=attrgetter("name"), reverse=True)
-        return await asyncio.to_thread(list, map(get_run_name, islice(filter(_has_content, saved), MAX_SAVED_PLANS)))
+        uncommitted = [run_dir for run_dir in run_dirs if run_dir.name not in committed]
+        return await asyncio.to_thread(_list_latest, uncommitted)
 
-    async def _get_index(self, key: str, build: Callable[[], Awaitable[ChangeIndex]]) -> ChangeIndex:
-        cache = self._indexes
-        async with self._locks.setdefault(key, asyncio.Lock()):
-            index = cache[key] = cache.pop(key) if key in cache else await build()
-        while len(cache) > MAX_CACHED_PLANS or (
-            len(cache) > 1 and sum(len(item.entries) for item in cache.values()) > MAX_CACHED_CHANGES
-        ):
-            cache.popitem(last=False)
-        return index
+    async def _load(self, checksum: str, read: Callable[[], Awaitable[ChangeList]]) -> ChangeList:
+        """Return the changes of a plan. The checksum covers all of them, wherever they were read from."""
+        async with self._loading:  # Parsing several large plans at once would take too much memory.
+            if self._latest is None or self._latest[0] != checksum:
+                self._latest = (checksum, await read())
+            return self._latest[1]
 
-    async def _index_stored(self, checksum: str) -> ChangeIndex:
+    async def _read_stored(self, checksum: str) -> ChangeList:
         operations = [line async for line in self._ledger.iter_plan_lines(checksum)]
-        coverage = [line async for line in self._ledger.iter_coverage_lines(checksum) if not is_unchanged(line)]
-        return await asyncio.to_thread(ChangeIndex, operations, coverage)
+        coverage = [line async for line in self._ledger.iter_coverage_lines(checksum)]
+        return await asyncio.to_thread(_parse_stored, operations, coverage)
 
     async def _add_outcomes(self, run: RunDetail, checksum: str, changes: list[Change]) -> None:
         ordinals = [ordinal for change in changes for ordinal in change.ordinals]
@@ -148,14 +143,17 @@ class Reviews:
             change.node_id = change.node_id or node_ids.get(change.ordinals[0])
 
 
-def _select_page(index: ChangeIndex, filters: ReviewFilter) -> dict[str, Any]:
-    matches = index.search(filters.text, filters.kind, filters.category)
-    totals: Counter[Category] = sum(index.counts.values(), Counter())
+def _select_page(changes: ChangeList, filters: ReviewFilter) -> dict[str, Any]:
+    """Return the fields of a :class:`PlanReview` that describe the changes."""
+    matches = changes.filter(filters.text, filters.kind, filters.category)
+    page = matches[filters.start : filters.start + filters.limit]
+    counts = changes.count_by_kind()
+    totals: Counter[Category] = sum(counts.values(), Counter())
     return {
-        "counts": index.counts,
+        "counts": counts,
         "totals": {name: totals[name] for name in CATEGORIES if name in totals},
         "matches": len(matches),
-        "changes": [build_change(entry) for entry in matches[filters.start : filters.start + filters.limit]],
+        "changes": [changes.build_change(resource) for resource in page],
     }
 
 
@@ -168,6 +166,12 @@ def _read_manifest(run_dir: Path) -> PlanManifest:
         ) from None
 
 
+def _list_latest(run_dirs: list[Path]) -> list[str]:
+    newest_first = sorted(run_dirs, key=lambda run_dir: run_dir.name, reverse=True)  # A run id starts with its time.
+    with_content = (run_dir for run_dir in newest_first if _has_content(run_dir))
+    return [get_run_name(run_dir) for run_dir in islice(with_content, MAX_SAVED_PLANS)]
+
+
 def _has_content(run_dir: Path) -> bool:
     try:
         manifest = _read_manifest(run_dir)
@@ -177,14 +181,16 @@ def _has_content(run_dir: Path) -> bool:
     return bool(manifest.operations_count or skipped or (manifest.claims and manifest.claims.count))
 
 
-def _index_saved(run_dir: Path, checksum: str) -> ChangeIndex:
+def _parse_stored(operations: list[bytes], coverage: list[bytes]) -> ChangeList:
+    return ChangeList(
+        [PlannedOperation.model_validate_json(line) for line in operations],
+        [CoverageLine.model_validate_json(line) for line in coverage],
+    )
+
+
+def _read_saved(run_dir: Path, checksum: str) -> ChangeList:
     plan = read_saved_plan(run_dir)
-    if plan.problems or plan.manifest.plan_checksum != checksum:
-        raise PlanArtifactError(
-            "The plan has changed since it was saved.",
-            checked="the files of the plan",
-            expected=f"checksum {checksum}",
-            found="other content",
-            next_action=REPLAN,
-        )
-    return ChangeIndex([item.line() for item in plan.operations], (item.line() for item in plan.coverage or ()))
+    if plan.manifest.plan_checksum != checksum:
+        raise ConflictError("The plan was replaced while it was being read.", next_action="load the review again")
+    raise_for_findings(plan.problems)
+    return ChangeList(plan.operations, plan.coverage or ())

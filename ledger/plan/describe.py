@@ -9,6 +9,7 @@ import json
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any, TypeGuard
 
 from ledger.core.schema import DestinationSchema, Kind
@@ -58,8 +59,14 @@ class SecretFields:
         attribute = definition.attributes.get(field) if definition is not None else None
         if attribute is not None:
             return attribute.is_secret
-        snake_case = _CAMEL_CASE_BOUNDARY.sub("_", field)
-        return _SECRET_NAME.search(snake_case) is not None
+        return is_secret_name(field)
+
+
+@lru_cache(maxsize=4096)
+def is_secret_name(field: str) -> bool:
+    """Return whether the name of a field suggests a secret."""
+    snake_case = _CAMEL_CASE_BOUNDARY.sub("_", field)
+    return _SECRET_NAME.search(snake_case) is not None
 
 
 def is_reference(value: Any) -> TypeGuard[Mapping[str, Any]]:

@@ -14,11 +14,11 @@ REPLAN = "make a fresh plan"
 class PlanArtifactError(RefusalError):
     """The plan cannot be used."""
 
+    remedy = Remedy.REPLAN
+
 
 class InvalidPlanError(PlanArtifactError):
     """The files of the plan are incomplete or malformed, or they contradict each other."""
-
-    remedy = Remedy.REPLAN
 
     def __init__(self, message: str, *, checked: str, expected: str, found: str, next_action: str = REPLAN) -> None:
         super().__init__(message, checked=checked, expected=expected, found=found, next_action=next_action)
@@ -45,15 +45,17 @@ def build_finding(message: str, *, checked: str, expected: str, found: str) -> F
 class PlanArtifactUnreadableError(PlanArtifactError):
     """A file of the run cannot be read."""
 
+    remedy = Remedy.RETRY
+
 
 class PlanFormatApplyUnsupportedError(PlanArtifactError):
     """The plan has an old format that can be reviewed but not applied."""
 
-    remedy = Remedy.REPLAN
-
 
 class DeletesNotAllowedError(PlanArtifactError):
     """The plan deletes objects, which needs --allow-deletes."""
+
+    remedy = Remedy.RETRY
 
     def __init__(self, run_id: str, count: int) -> None:
         super().__init__(

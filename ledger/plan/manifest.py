@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 from pydantic import AfterValidator, ConfigDict, Field, ValidationError, model_validator
 
 from ledger.core.binding import QUERY_FINGERPRINT, DestinationBinding
-from ledger.core.errors import ConfigurationError, Remedy
+from ledger.core.errors import ConfigurationError
 from ledger.plan.canonical import canonical_json_bytes, parse_json
 from ledger.plan.describe import short_repr
 from ledger.plan.errors import InvalidPlanError, PlanArtifactError
@@ -189,7 +189,6 @@ def decode_manifest(manifest_bytes: bytes) -> dict[str, Any]:
             expected=f"one of the formats {', '.join(map(str, READABLE_FORMATS))}",
             found=short_repr(version),
             next_action="apply it with the tool that wrote it, or make a fresh plan",
-            remedy=Remedy.REPLAN,
         )
     return document
 

@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 
 from pydantic import ValidationError
 
-from ledger.core.errors import Finding, Remedy
+from ledger.core.errors import Finding
 from ledger.plan.canonical import object_key, parse_json
 from ledger.plan.claims import ClaimChange, check_claims
 from ledger.plan.coverage import CoverageLine, check_coverage_order, check_unique_resources, read_observed_values
@@ -194,7 +194,6 @@ def require_plan_directory(run_dir: Path) -> None:
             expected=f"a directory {PLAN_DIRECTORY}/ with a saved plan",
             found="none: the run uses the older plan.parquet format, or its plan was never written or was removed",
             next_action=REPLAN,
-            remedy=Remedy.REPLAN,
         ) from None
     except OSError as exc:
         raise unreadable_error(path, exc.strerror or type(exc).__name__) from exc

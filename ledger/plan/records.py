@@ -62,7 +62,7 @@ def observed_values(coverage: Mapping[str, Any] | None) -> dict[str, Any]:
 
 
 def get_sort_key(record: Mapping[str, Any]) -> tuple[int, str] | None:
-    """Return the tier and id by which operations and coverage lines are sorted (H24), or None if malformed."""
+    """Return the tier and id by which operations and coverage lines are sorted, or None if malformed."""
     tier, record_id = record.get("tier"), record.get("operation_id")
     action, kind, identity = record.get("action"), record.get("kind"), record.get("identity")
     if record_id is None and isinstance(action, str) and isinstance(kind, str) and isinstance(identity, Mapping):

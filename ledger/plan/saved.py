@@ -7,21 +7,27 @@ with the failures in ``problems``.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path, PurePosixPath
 
 from ledger.core.errors import Finding
 from ledger.plan.claims import ClaimChange
-from ledger.plan.coverage import COVERAGE_ACTIONS, DELETE_BLOCKED, CoverageAction, CoverageLine, count_by_action
+from ledger.plan.coverage import (
+    COVERAGE_ACTIONS,
+    DELETE_BLOCKED,
+    CoverageAction,
+    CoverageLine,
+    Difference,
+    FieldConflict,
+)
 from ledger.plan.errors import InvalidPlanError
 from ledger.plan.manifest import PlanManifest
 from ledger.plan.model import PlannedOperation, RemovedObject, collect_removed, group_steps, list_deletes
 from ledger.plan.read import PlanArtifact, load_plan_artifact
 from ledger.plan.verify import check_contents, verify_plan
-
-_COVERAGE_ACTION: dict[str, CoverageAction] = {"create": "create", "update": "update", "delete": "remove"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,9 +70,8 @@ class PlanSummary:
 
 @dataclass(frozen=True, slots=True)
 class Resource:
-    """One resource of a plan: its main operation, its coverage line, or both, and any further steps."""
+    """One object of a plan: its main operation, its coverage line, or both, and any further steps."""
 
-    action: CoverageAction
     operation: PlannedOperation | None
     line: CoverageLine | None
     steps: Sequence[PlannedOperation] = ()
@@ -77,6 +82,11 @@ class Resource:
         if source is None:
             raise ValueError("a resource must have an operation or a coverage line")
         return source
+
+    @property
+    def action(self) -> CoverageAction:
+        """The action as the coverage report names it."""
+        return _get_coverage_action(self._source)
 
     @property
     def kind(self) -> str:
@@ -94,24 +104,76 @@ class Resource:
         return self._source.tier
 
     @property
+    def destination_id(self) -> str | None:
+        """The object's id at the destination, if the plan records it."""
+        if self.operation is not None and self.operation.destination_id is not None:
+            return self.operation.destination_id
+        return self.line.destination_id if self.line else None
+
+    @property
+    def writes(self) -> list[PlannedOperation]:
+        """The main operation and the steps, in the order in which they are applied."""
+        if self.operation is None:
+            return []
+        return sorted([self.operation, *self.steps], key=lambda operation: operation.order)
+
+    @property
     def cascade(self) -> Sequence[RemovedObject]:
         """The objects that an executed delete removes. It is empty for any other resource."""
-        return (self.operation.cascade if self.operation is not None else None) or ()
+        if self.operation is None:
+            return ()
+        return self.operation.cascade or ()
+
+    @property
+    def affected_kinds(self) -> set[str]:
+        """The object's kind and those in its cascade."""
+        return {self.kind, *(item.kind for item in self.cascade)}
+
+    @property
+    def differences(self) -> Mapping[str, Difference]:
+        """The changed fields that the coverage report lists."""
+        return self.line.differences if self.line else {}
+
+    @property
+    def conflicts(self) -> Sequence[FieldConflict]:
+        """The values that differ from those of their owners."""
+        return self.line.conflicts if self.line else ()
+
+    @property
+    def protected(self) -> Mapping[str, list[str]]:
+        """The owners of the protected values that the plan overwrites, by field."""
+        return self.line.protected if self.line else {}
+
+    @property
+    def reason(self) -> str | None:
+        """Why the object is skipped, or a note for the reviewer."""
+        return self.line.reason if self.line else None
 
     @property
     def blocker(self) -> str:
         """What blocks the delete of a skipped object. It is empty for any other resource."""
-        reason = (self.line.reason if self.action == "skip" and self.line is not None else None) or ""
-        return reason.removeprefix(DELETE_BLOCKED) if reason.startswith(DELETE_BLOCKED) else ""
-
-    @property
-    def destination_id(self) -> str | None:
-        """The object's id at the destination, if the plan records it."""
-        recorded = self.operation.destination_id if self.operation is not None else None
-        return recorded or (self.line.destination_id if self.line is not None else None)
+        if self.action == "skip" and self.reason and self.reason.startswith(DELETE_BLOCKED):
+            return self.reason.removeprefix(DELETE_BLOCKED)
+        return ""
 
 
-@dataclass(frozen=True, slots=True)
+def _get_coverage_action(record: PlannedOperation | CoverageLine) -> CoverageAction:
+    return "remove" if record.action == "delete" else record.action
+
+
+def list_resources(operations: Sequence[PlannedOperation], coverage: Sequence[CoverageLine]) -> list[Resource]:
+    """Join operations with their steps and coverage lines. Resources with an operation come first, in stored order."""
+    lines_by_id = {line.operation_id: line for line in coverage}
+    steps = group_steps(operations)
+    resources = [
+        Resource(operation, lines_by_id.get(operation.operation_id), steps.get(operation.target, ()))
+        for operation in operations
+        if operation.step is None
+    ]
+    return resources + [Resource(None, line) for line in coverage if line.operation_id is None]
+
+
+@dataclass(frozen=True)
 class SavedPlan:
     """A plan loaded for review.
 
@@ -139,16 +201,15 @@ class SavedPlan:
         """All operations, recorded deletes included, in stored order."""
         return self.artifact.operations
 
-    @property
+    @cached_property
     def summary(self) -> PlanSummary:
         """The plan's totals."""
-        recorded = self.coverage is not None
-        action_counts = (
-            count_by_action(self.coverage) if self.coverage is not None else _count_operations(self.operations)
-        )
+        # Without a coverage report, only the objects that have an operation can be counted.
+        records = self.coverage or [operation for operation in self.operations if operation.step is None]
+        counts = Counter(_get_coverage_action(record) for record in records)
         return PlanSummary(
-            counts=action_counts,
-            coverage_recorded=recorded,
+            counts={action: counts[action] for action in COVERAGE_ACTIONS},
+            coverage_recorded=self.coverage is not None,
             delete_operations_computed=self.manifest.delete_operations_computed,
             operations_count=len(self.operations),
             tiers=len({operation.tier for operation in self.operations}),
@@ -165,21 +226,9 @@ class SavedPlan:
         return sorted(extracted | covered | {operation.kind for operation in self.operations})
 
     def resources(self, kind: str | None = None) -> tuple[Resource, ...]:
-        """Return all resources, or those that affect ``kind``. Those with an operation come first, in stored order."""
-        lines_by_id = {line.operation_id: line for line in self.coverage or () if line.operation_id is not None}
-        steps = group_steps(self.operations)
-        items = [
-            Resource(
-                _COVERAGE_ACTION[operation.action],
-                operation,
-                lines_by_id.get(operation.operation_id),
-                steps.get(operation.target, ()),
-            )
-            for operation in self.operations
-            if operation.step is None
-        ]
-        items += [Resource(line.action, None, line) for line in self.coverage or () if line.operation_id is None]
-        return tuple(item for item in items if kind is None or kind in (item.kind, *(m.kind for m in item.cascade)))
+        """Return all resources, or those that affect ``kind``, in the order of :func:`list_resources`."""
+        resources = list_resources(self.operations, self.coverage or ())
+        return tuple(resource for resource in resources if kind is None or kind in resource.affected_kinds)
 
 
 def read_saved_plan(run_dir: Path) -> SavedPlan:
@@ -199,11 +248,6 @@ def read_saved_plan(run_dir: Path) -> SavedPlan:
     return SavedPlan(run_dir=run_dir, artifact=artifact, coverage=coverage, problems=tuple(problems), claims=claims)
 
 
-def format_counts(counts: dict[str, int]) -> str:
+def format_counts(counts: Mapping[str, int]) -> str:
     """Format counts as ``3 create · 1 update · 0 remove · 2 skip · 40 none``."""
     return " · ".join(f"{counts.get(action, 0):,} {action}" for action in COVERAGE_ACTIONS)
-
-
-def _count_operations(operations: Iterable[PlannedOperation]) -> dict[str, int]:
-    counts = Counter(_COVERAGE_ACTION[operation.action] for operation in operations if operation.step is None)
-    return {action: counts[action] for action in COVERAGE_ACTIONS}

@@ -1,20 +1,33 @@
-"""Formatting of field changes for a review."""
+"""The changed fields of a resource, and their description in a review.
+
+A review has no schema, so the name of a field decides whether its value is masked (G12).
+"""
 
 from __future__ import annotations
 
 import difflib
-from collections.abc import Mapping
+import re
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from ledger.core.text import format_count, shorten_text
 from ledger.plan.canonical import canonical_json_bytes
-from ledger.plan.describe import SENSITIVE, SecretFields, format_field, format_value, is_reference
+from ledger.plan.coverage import FieldConflict
+from ledger.plan.describe import (
+    SENSITIVE,
+    format_field,
+    format_name,
+    format_object,
+    format_value,
+    is_reference,
+    is_secret_name,
+)
 from ledger.plan.model import NODE_ID, PlannedOperation, get_step_values
 from ledger.plan.saved import Resource
 
 MAX_INLINE_LENGTH = 160
-"""Longer text, and any multi-line text, is displayed as a diff (H21)."""
+"""Longer text, and any multi-line text, is displayed as a diff."""
 
 MAX_EXCERPT_LINES = 40
 """The maximum number of diff lines per field. JSON output has the full values."""
@@ -58,14 +71,14 @@ def get_field_changes(resource: Resource) -> list[FieldChange]:
 
     For a create, or if the coverage report has no differences, return all fields that are sent except the identity.
     """
-    if resource.line is not None and resource.line.differences and resource.action != "create":
-        differences = resource.line.differences
-        return [
-            FieldChange(name, differences[name].observed, differences[name].desired) for name in sorted(differences)
-        ]
-    if resource.action not in ("create", "update") or resource.operation is None:
+    differences = resource.differences
+    if differences and resource.action != "create":
+        return [FieldChange(name, item.observed, item.desired) for name, item in sorted(differences.items())]
+    if resource.action not in ("create", "update"):
         return []
-    sent = {name: value for item in _list_operations(resource) for name, value in item.field_values.items()}
+    sent: dict[str, Any] = {}
+    for write in resource.writes:
+        sent.update(write.field_values)
     return [FieldChange(name, NOT_RECORDED, sent[name]) for name in sorted(sent) if name not in resource.identity]
 
 
@@ -74,23 +87,25 @@ def get_steps(resource: Resource) -> list[tuple[PlannedOperation, dict[str, Any]
     main = resource.operation
     if main is None or not resource.steps:
         return []
-    rekeyed = get_previous_key(resource)
-    return [
-        (item, get_step_values(item, main) | {name: item.identity[name] for name in rekeyed if name in item.identity})
-        for item in _list_operations(resource)
-    ]
+    previous_key = get_previous_key(resource)
+    steps = []
+    for write in resource.writes:
+        new_key = {name: value for name, value in write.identity.items() if name in previous_key}
+        steps.append((write, get_step_values(write, main) | new_key))
+    return steps
 
 
 def get_previous_key(resource: Resource) -> dict[str, Any]:
     """Return the observed values of the identity fields that an update changes."""
-    differences = resource.line.differences if resource.action == "update" and resource.line is not None else {}
-    return {name: difference.observed for name, difference in differences.items() if name in resource.identity}
+    if resource.action != "update":
+        return {}
+    return {name: item.observed for name, item in resource.differences.items() if name in resource.identity}
 
 
 def get_other_sent_fields(resource: Resource) -> dict[str, Any]:
     """Return the fields that an update sends in addition to its identity and its changed fields.
 
-    These normally repeat the observed values, but a plan from another tool may differ, so reviews show them (A2).
+    These normally repeat the observed values, but a plan from another tool may differ, so reviews show them.
     """
     if resource.action != "update" or resource.operation is None or resource.line is None:
         return {}
@@ -98,63 +113,75 @@ def get_other_sent_fields(resource: Resource) -> dict[str, Any]:
     return {name: value for name, value in sorted(resource.operation.field_values.items()) if name not in displayed}
 
 
-def _list_operations(resource: Resource) -> list[PlannedOperation]:
-    operations = [] if resource.operation is None else [resource.operation, *resource.steps]
-    return sorted(operations, key=lambda item: (item.tier, item.operation_id))
-
-
 def _is_cleared(resource: Resource, name: str) -> bool:
-    references = (reference for item in _list_operations(resource) for reference in item.relationships or ())
+    references = (reference for item in resource.writes for reference in item.relationships or ())
     return any(reference.field == name and reference.is_clear for reference in references)
 
 
-def format_change(resource: Resource, change: FieldChange, secrets: SecretFields) -> ChangeText:
+def format_change(resource: Resource, change: FieldChange) -> ChangeText:
     """Format the change of one field, masking secret values (G12)."""
     name, observed, desired = change.field, change.observed, change.desired
-    if secrets.is_secret(resource.kind, name):
+    if is_secret_name(name):
         return ChangeText(SENSITIVE)
     if resource.action == "create" and observed is NOT_RECORDED:
-        return _format_new_value(resource.kind, name, desired, secrets)
+        return _format_new_value(resource.kind, name, desired)
     if resource.action == "remove":
-        return ChangeText(f"was {format_field(resource.kind, name, observed, secrets=secrets)}")
+        return ChangeText(f"was {format_field(resource.kind, name, observed)}")
     if isinstance(observed, list) and _is_peer_list(desired):
         observed = [_convert_keyless_peer(item) for item in observed]
     if _is_peer_list(observed) and _is_peer_list(desired) and (observed or desired):
-        return _format_peer_diff(resource.kind, name, observed, desired, secrets)
+        return _format_peer_diff(resource.kind, name, observed, desired)
     if _is_long_text(observed) or _is_long_text(desired):
         return _format_text_diff(observed, desired)
-    before = (
-        "(observed value not recorded)"
-        if observed is NOT_RECORDED
-        else format_field(resource.kind, name, observed, secrets=secrets)
-    )
+    before = "(observed value not recorded)"
+    if observed is not NOT_RECORDED:
+        before = format_field(resource.kind, name, observed)
     if desired is None and _is_cleared(resource, name):
         return ChangeText(f"{before} → null (cleared)")
-    return ChangeText(f"{before} → {format_field(resource.kind, name, desired, secrets=secrets)}")
+    return ChangeText(f"{before} → {format_field(resource.kind, name, desired)}")
 
 
-def mask_value(kind: str, field: str, value: Any, secrets: SecretFields) -> Any:
-    """Return a value with secret fields masked at any depth."""
-    if secrets.is_secret(kind, field):
+def describe_protection(owners: Sequence[str]) -> str:
+    """Describe a protected value, with its owners if they are known."""
+    return f"protected by {', '.join(map(format_name, owners))}" if owners else "protected"
+
+
+def describe_conflict(resource: Resource, conflict: FieldConflict) -> str:
+    """Describe a conflict with both values and the owner."""
+    kind, identity = conflict.locate(resource.kind, resource.identity)
+    value, owner_value = conflict.format_values(kind)
+    label = f"{format_object(kind, identity)} {format_name(conflict.field)}"
+    if conflict.status == "changed":
+        holder = f", which {format_name(conflict.owner)} claims" if conflict.owner else ""
+        return f"{label}: was {value} before the run, and is now {owner_value}{holder}"
+    return f"{label}: this source has {value}, the owner {format_name(conflict.owner)} has {owner_value}"
+
+
+def mask_value(field: str, value: Any) -> Any:
+    """Return the value of a field, with secrets masked in the identities of peers too."""
+    if is_secret_name(field):
         return SENSITIVE
     if is_reference(value):
-        return {
-            "identity": mask_identity(value["peer_kind"], value["identity"], secrets),
-            "peer_kind": value["peer_kind"],
-        }
+        return {"identity": mask_fields(value["identity"]), "peer_kind": value["peer_kind"]}
     if isinstance(value, list):
-        return [mask_value(kind, field, item, secrets) for item in value]
+        return [mask_value(field, item) for item in value]
     return value
 
 
-def mask_identity(kind: str, identity: Mapping[str, Any], secrets: SecretFields) -> dict[str, Any]:
-    """Return an identity with secret fields masked."""
-    return {name: mask_value(kind, name, value, secrets) for name, value in identity.items()}
+def mask_fields(values: Mapping[str, Any]) -> dict[str, Any]:
+    """Return an identity or other values by field name, with secrets masked."""
+    return {name: mask_value(name, value) for name, value in values.items()}
 
 
-def _format_new_value(kind: str, field: str, value: Any, secrets: SecretFields) -> ChangeText:
+def split_numbers(name: str) -> list[str | int]:
+    """Return a natural sort key, so that ``port2`` sorts before ``port10``."""
+    parts = re.split(r"([0-9]{1,18})", name)
+    return [int(part) if index % 2 else part for index, part in enumerate(parts)]
+
+
+def _format_new_value(kind: str, field: str, value: Any) -> ChangeText:
     if not _is_long_text(value):
-        return ChangeText(format_field(kind, field, value, secrets=secrets))
+        return ChangeText(format_field(kind, field, value))
     lines = value.split("\n")
     visible = tuple(f"  {shorten_text(line, MAX_LINE)}" for line in lines[:MAX_EXCERPT_LINES])
     return ChangeText(f"text of {_describe_size(value)}", (*visible, *_format_omitted(len(lines) - len(visible))))
@@ -187,15 +214,13 @@ def _format_text_diff(observed: Any, desired: Any) -> ChangeText:
     return ChangeText(f"differs ({size})", (*excerpt, *_format_omitted(len(delta) - len(excerpt))))
 
 
-def _format_peer_diff(
-    kind: str, field: str, observed: list[Any], desired: list[Any], secrets: SecretFields
-) -> ChangeText:
+def _format_peer_diff(kind: str, field: str, observed: list[Any], desired: list[Any]) -> ChangeText:
     before = {canonical_json_bytes(peer): peer for peer in observed}
     after = {canonical_json_bytes(peer): peer for peer in desired}
 
     def list_missing(sign: str, peers: Mapping[bytes, Any], others: Mapping[bytes, Any]) -> list[str]:
         missing = [peer for key, peer in peers.items() if key not in others]
-        return sorted(f"{sign} {format_field(kind, field, peer, secrets=secrets)}" for peer in missing)
+        return sorted(f"{sign} {format_field(kind, field, peer)}" for peer in missing)
 
     excerpt = list_missing("-", before, after) + list_missing("+", after, before)
     visible = excerpt[:MAX_EXCERPT_LINES]

@@ -1,12 +1,16 @@
-"""Information from the ledger that a review displays alongside the plan."""
+"""What a review displays alongside a plan: its inputs, and what the ledger knows about it."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
 
 from ledger.approvals.model import Approval
 from ledger.core.errors import Finding
+from ledger.core.text import sanitize_message
+from ledger.plan.describe import SENSITIVE, format_name, is_secret_name
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,3 +29,85 @@ class ReviewContext:
 
 
 NO_LEDGER = ReviewContext()
+
+
+@dataclass(frozen=True, slots=True)
+class EndpointCount:
+    """The number of rows read from an endpoint, and the number excluded by filters."""
+
+    read: int
+    left_out: int
+
+
+@dataclass(frozen=True, slots=True)
+class PlanOrigin:
+    """The inputs of a plan as recorded in ``run.json``, which the plan checksum does not cover.
+
+    All fields are empty for a plan written by another tool.
+
+    Attributes:
+        configuration: The path of the configuration file.
+        document: The path of the document instead, or ``-`` for standard input.
+        source: The name of the source.
+        location: The directory or URL that the source read from.
+        overrides: Source settings given on the command line.
+        rows: Row counts by endpoint, in reading order.
+        warnings: Warnings raised during planning.
+        reverts: The id of the run that the plan undoes.
+        prune: ``created`` or ``adopted``, if the plan was asked to prune such objects.
+        destination_read: Whether the destination was read in full or incrementally, in words.
+    """
+
+    configuration: str | None = None
+    location: str | None = None
+    overrides: Mapping[str, str] = field(default_factory=dict)
+    rows: Mapping[str, EndpointCount] = field(default_factory=dict)
+    warnings: Sequence[str] = ()
+    document: str | None = None
+    source: str = ""
+    reverts: str | None = None
+    prune: str | None = None
+    destination_read: str | None = None
+
+    @property
+    def config_file(self) -> Path | None:
+        """The configuration file, if one is recorded."""
+        return Path(self.configuration) if self.configuration else None
+
+    @property
+    def is_standalone(self) -> bool:
+        """Whether the plan was made without a configuration file, for a destination that its user chose."""
+        return bool(self.document or self.reverts) and not self.configuration
+
+    def format_header(self) -> dict[str, str]:
+        """Return the rows of the review header, by label."""
+        read = {"extract": sanitize_message(self.destination_read)} if self.destination_read else {}
+        if self.document is not None:
+            return {"document": "standard input" if self.document == "-" else format_name(self.document)} | read
+        if self.configuration is None:
+            return {"file": "not recorded (no run.json)"}
+        header = {"file": format_name(self.configuration)}
+        if self.location is not None:
+            header["read from"] = sanitize_message(self.location)
+        if self.overrides:
+            header["overrides"] = ", ".join(f"{name}={value}" for name, value in self._mask_overrides().items())
+        return header | read
+
+    def record(self) -> dict[str, Any]:
+        """Return the origin as plain JSON values."""
+        return {
+            "configuration": self.configuration or self.document,
+            "location": None if self.location is None else sanitize_message(self.location),
+            "source_settings": self._mask_overrides(),
+            "source_rows": {
+                name: {"read": count.read, "left_out": count.left_out} for name, count in self.rows.items()
+            },
+            "warnings": [sanitize_message(warning) for warning in self.warnings],
+        }
+
+    def _mask_overrides(self) -> dict[str, str]:
+        """Return the overrides with secrets masked, because ``run.json`` is untrusted (G12)."""
+        return {
+            format_name(name): SENSITIVE if is_secret_name(name) else sanitize_message(value)
+            for name, value in self.overrides.items()
+        }

@@ -1,4 +1,4 @@
-"""The JSON form of a review (H22). Secret values are masked, and nothing is truncated."""
+"""The JSON form of a review. Secret values are masked, and nothing is truncated."""
 
 from __future__ import annotations
 
@@ -6,24 +6,19 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
-from ledger.core.schema import DestinationSchema
-from ledger.plan.coverage import COVERAGE_ACTIONS
-from ledger.plan.describe import SecretFields
+from ledger.plan.coverage import COVERAGE_ACTIONS, CoverageLine
 from ledger.plan.manifest import APPLICABLE_FORMATS
+from ledger.plan.model import RemovedObject
 from ledger.plan.saved import Resource, SavedPlan
 from ledger.review.changes import (
     NOT_RECORDED,
     get_field_changes,
     get_other_sent_fields,
     get_steps,
-    mask_identity,
+    mask_fields,
     mask_value,
 )
-from ledger.review.context import NO_LEDGER, ReviewContext
-from ledger.review.deletes import build_cascade_records
-from ledger.review.lineage import get_protected_fields
-from ledger.review.origin import PlanOrigin
-from ledger.review.ownership import build_conflict_records
+from ledger.review.context import NO_LEDGER, PlanOrigin, ReviewContext
 from ledger.review.summary import SIGNS
 
 DOCUMENT = "apply-ledger.plan-review"
@@ -36,14 +31,12 @@ def build_review_document(
     kind: str | None = None,
     ledger: ReviewContext = NO_LEDGER,
     origin: PlanOrigin | None = None,
-    schema: DestinationSchema | None = None,
 ) -> dict[str, Any]:
     """Return a review as plain JSON values. See :func:`ledger.review.render.render_review` for the arguments.
 
     ``kind`` filters ``groups``, ``resources`` and ``conflicts``, but not ``counts``. A change has no ``observed`` key
     if the plan does not record that value, and a ``protected`` key only if another owner has protected it.
     """
-    secrets = SecretFields(schema)
     resources = saved.resources(kind)
     summary = saved.summary
     return {
@@ -58,10 +51,10 @@ def build_review_document(
         **({"removed_objects": summary.removed} if summary.deletes else {}),
         "problems": [finding.model_dump() for finding in saved.problems],
         "stale": [finding.model_dump() for finding in ledger.stale],
-        "conflicts": [record for resource in resources for record in build_conflict_records(resource, secrets)],
+        "conflicts": [record for resource in resources for record in _build_conflicts(resource)],
         "kind": kind,
         "groups": _build_groups(resources),
-        "resources": [_build_resource(resource, secrets) for resource in resources],
+        "resources": [_build_resource(resource) for resource in resources],
     }
 
 
@@ -92,32 +85,24 @@ def _build_groups(resources: Sequence[Resource]) -> list[dict[str, Any]]:
     ]
 
 
-def _build_resource(resource: Resource, secrets: SecretFields) -> dict[str, Any]:
-    line, operation = resource.line, resource.operation
+def _build_resource(resource: Resource) -> dict[str, Any]:
+    operation = resource.operation
     record: dict[str, Any] = {
         "action": resource.action,
         "sign": SIGNS[resource.action],
         "kind": resource.kind,
         "tier": resource.tier,
-        "identity": mask_identity(resource.kind, resource.identity, secrets),
+        "identity": mask_fields(resource.identity),
         "operation_id": None if operation is None else operation.operation_id,
         "destination_id": resource.destination_id,
         "executed": resource.action in ("create", "update") or bool(resource.cascade),
-        "changes": _build_changes(resource, secrets),
-        "also_sent": {
-            name: mask_value(resource.kind, name, value, secrets)
-            for name, value in get_other_sent_fields(resource).items()
-        },
-        "conflicts": build_conflict_records(resource, secrets),
-        "shared_with": [] if line is None else line.shared_with,
-        "orphan_of": None if line is None else line.orphan_of,
-        "reason": None if line is None else line.reason,
-        "entry": None if line is None or line.entry is None else line.entry.model_dump(),
-        "filters": [] if line is None else line.filters,
-        "providers": None if line is None else line.providers.model_dump(),
+        "changes": _build_changes(resource),
+        "also_sent": mask_fields(get_other_sent_fields(resource)),
+        "conflicts": _build_conflicts(resource),
+        **_build_coverage(resource.line),
     }
     if resource.cascade:
-        record["cascade"] = build_cascade_records(resource.cascade, secrets)
+        record["cascade"] = [_build_removed_object(item) for item in resource.cascade]
     if resource.blocker:
         record["delete_blocked"] = resource.blocker
     if resource.steps:
@@ -126,21 +111,57 @@ def _build_resource(resource: Resource, secrets: SecretFields) -> dict[str, Any]
                 "operation_id": item.operation_id,
                 "step": item.step,
                 "tier": item.tier,
-                "values": mask_identity(resource.kind, values, secrets),
+                "values": mask_fields(values),
             }
             for item, values in get_steps(resource)
         ]
     return record
 
 
-def _build_changes(resource: Resource, secrets: SecretFields) -> list[dict[str, Any]]:
+def _build_changes(resource: Resource) -> list[dict[str, Any]]:
     changes = []
     for change in get_field_changes(resource):
         record: dict[str, Any] = {"field": change.field}
         for name, value in (("observed", change.observed), ("desired", change.desired)):
             if value is not NOT_RECORDED:
-                record[name] = mask_value(resource.kind, change.field, value, secrets)
-        if (owners := get_protected_fields(resource).get(change.field)) is not None:
-            record["protected"] = {"owners": owners}
+                record[name] = mask_value(change.field, value)
+        if change.field in resource.protected:
+            record["protected"] = {"owners": resource.protected[change.field]}
         changes.append(record)
     return changes
+
+
+def _build_coverage(line: CoverageLine | None) -> dict[str, Any]:
+    if line is None:
+        return {"shared_with": [], "orphan_of": None, "reason": None, "entry": None, "filters": [], "providers": None}
+    return line.model_dump(include={"shared_with", "orphan_of", "reason", "entry", "filters", "providers"})
+
+
+def _build_conflicts(resource: Resource) -> list[dict[str, Any]]:
+    """Return the conflicts of a resource. Each names the object that has the field, which may be a peer."""
+    records = []
+    for conflict in resource.conflicts:
+        kind, identity = conflict.locate(resource.kind, resource.identity)
+        records.append(
+            {
+                "kind": kind,
+                "identity": mask_fields(identity),
+                "field": conflict.field,
+                "value": mask_value(conflict.field, conflict.value),
+                "owner": conflict.owner,
+                "owner_value": mask_value(conflict.field, conflict.owner_value),
+                "status": conflict.status,
+            }
+        )
+    return records
+
+
+def _build_removed_object(item: RemovedObject) -> dict[str, Any]:
+    return {
+        "id": item.id,
+        "kind": item.kind,
+        "identity": mask_fields(item.identity),
+        "values": mask_fields(item.values),
+        "links": item.links,
+        "not_restorable": item.secrets,
+    }

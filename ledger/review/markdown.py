@@ -12,16 +12,29 @@ from io import StringIO
 
 from rich.console import Console
 
-from ledger.plan.describe import SecretFields
 from ledger.plan.saved import SavedPlan
-from ledger.review.context import NO_LEDGER, ReviewContext
-from ledger.review.deletes import print_blocked_deletes, print_executed_deletes
-from ledger.review.lineage import print_protected
-from ledger.review.origin import PlanOrigin, print_filtered_rows, print_warnings
-from ledger.review.ownership import print_conflicts, print_released, print_shared
+from ledger.review.context import NO_LEDGER, PlanOrigin, ReviewContext
 from ledger.review.page import Page
-from ledger.review.resources import SUMMARY_LIMIT, ResourceLists
-from ledger.review.summary import print_approval, print_header, print_notes, print_problems, print_stale, print_table
+from ledger.review.resources import (
+    print_blocked_deletes,
+    print_changes,
+    print_conflicts,
+    print_executed_deletes,
+    print_protected,
+    print_recorded_deletes,
+)
+from ledger.review.summary import (
+    print_approval,
+    print_filtered_rows,
+    print_header,
+    print_notes,
+    print_problems,
+    print_released,
+    print_shared,
+    print_stale,
+    print_table,
+    print_warnings,
+)
 
 MAX_BYTES = 60_000
 """GitHub accepts 65,536 characters. The rest is for the caller's own text."""
@@ -43,13 +56,13 @@ def render_markdown(
     origin: PlanOrigin | None = None,
 ) -> str:
     """Return a review of at most :data:`MAX_BYTES` in UTF-8. ``detail`` adds the values of deleted objects."""
-    resources, secrets = saved.resources(kind), SecretFields(None)
+    resources = saved.resources(kind)
     sections: dict[str, str] = {}
     with _capture(sections, "Warnings") as page:
         print_problems(page, saved)
         print_stale(page, ledger.stale)
         print_warnings(page, origin)
-        print_protected(page, resources, secrets, limit=SUMMARY_LIMIT)
+        print_protected(page, resources)
     with _capture(sections, "Approval") as page:
         print_approval(page, ledger.approval)
     with _capture(sections, "Summary") as page:
@@ -59,19 +72,20 @@ def render_markdown(
         print_shared(page, resources)
         print_notes(page, saved, resources, kind)
     with _capture(sections, "Deletes") as page:
-        print_executed_deletes(page, resources, secrets, detail=detail, committed=ledger.committed)
-        print_blocked_deletes(page, resources, secrets)
-        ResourceLists(page, secrets, saved, detail=detail).print_deletes(resources)
+        print_executed_deletes(page, resources, detail=detail, committed=ledger.committed)
+        print_blocked_deletes(page, resources)
+        print_recorded_deletes(page, saved, resources, detail=detail)
         print_released(page, saved, kind)
     with _capture(sections, "Conflicts") as page:
-        print_conflicts(page, resources, secrets, limit=_MAX_RESOURCES if detail else SUMMARY_LIMIT)
+        print_conflicts(page, resources, detail=detail)
     for title, action in {"Updates": "update", "Creates": "create", "Skipped": "skip"}.items():
         with _capture(sections, title) as page:
             listed = [item for item in resources if item.action == action and not item.blocker]
-            ResourceLists(page, secrets, saved, detail=True).print_groups(listed[:_MAX_RESOURCES])
+            print_changes(page, listed[:_MAX_RESOURCES], detail=True)
     text = f"## {saved.summary.line}\n"
     for index, (title, body) in enumerate(sections.items(), start=1):
-        text += _format_section(title, body, MAX_BYTES - len(text.encode()) - _RESERVED_BYTES * (len(sections) - index))
+        reserved = _RESERVED_BYTES * (len(sections) - index)
+        text += _format_section(title, body, max_bytes=MAX_BYTES - len(text.encode()) - reserved)
     return text
 
 
@@ -87,9 +101,12 @@ def _capture(sections: dict[str, str], title: str) -> Iterator[Page]:
 
 
 def _format_section(title: str, body: str, max_bytes: int) -> str:
+    # The fence must be longer than any run of backticks in the body, or the body could close it.
     fence = max(["``", *re.findall("`+", body)]) + "`"
     head, tail = f"\n### {title}\n\n{fence}diff\n", f"\n{fence}\n"
     room = max_bytes - len(head + tail + _TRUNCATED)
-    if len(data := body.encode()) <= room:
+    data = body.encode()
+    if len(data) <= room:
         return head + body + tail
-    return head + data[:room].rpartition(b"\n")[0].decode() + tail + _TRUNCATED
+    whole_lines, _, _ = data[:room].rpartition(b"\n")
+    return head + whole_lines.decode() + tail + _TRUNCATED

@@ -1,4 +1,4 @@
-"""The terminal form of a review (C38, C39, H11 to H22).
+"""The terminal form of a review (documents 002 and 003).
 
 Each action has a sign as well as a colour. Text from the plan is always escaped and never treated as markup.
 """
@@ -8,23 +8,28 @@ from __future__ import annotations
 from rich.console import Console
 from rich.text import Text
 
-from ledger.core.schema import DestinationSchema
-from ledger.plan.describe import SecretFields
 from ledger.plan.saved import SavedPlan
-from ledger.review.context import NO_LEDGER, ReviewContext
-from ledger.review.deletes import print_blocked_deletes, print_executed_deletes
-from ledger.review.lineage import print_protected
-from ledger.review.origin import PlanOrigin, print_filtered_rows, print_warnings
-from ledger.review.ownership import print_conflicts, print_released, print_shared
+from ledger.review.context import NO_LEDGER, PlanOrigin, ReviewContext
 from ledger.review.page import Page
-from ledger.review.resources import SUMMARY_LIMIT, ResourceLists
+from ledger.review.resources import (
+    print_blocked_deletes,
+    print_changes,
+    print_conflicts,
+    print_executed_deletes,
+    print_protected,
+    print_recorded_deletes,
+)
 from ledger.review.summary import (
     print_approval,
+    print_filtered_rows,
     print_header,
     print_notes,
     print_problems,
+    print_released,
+    print_shared,
     print_stale,
     print_table,
+    print_warnings,
 )
 
 
@@ -37,7 +42,6 @@ def render_review(
     kind: str | None = None,
     ledger: ReviewContext = NO_LEDGER,
     origin: PlanOrigin | None = None,
-    schema: DestinationSchema | None = None,
 ) -> None:
     """Print a plan. The last line always has the five action counts of the whole plan.
 
@@ -49,7 +53,6 @@ def render_review(
         kind: Show only resources of this kind.
         ledger: Information about the plan from the ledger.
         origin: The inputs of the plan, if they should be shown.
-        schema: The destination's schema, to identify secret fields.
     """
     page = Page(console)
     resources = saved.resources(kind)
@@ -61,15 +64,13 @@ def render_review(
     print_table(page, resources)
     print_filtered_rows(page, origin, resources, kind)
     print_shared(page, resources)
-    secrets = SecretFields(schema)
-    print_conflicts(page, resources, secrets, limit=None if detail else SUMMARY_LIMIT)
-    print_protected(page, resources, secrets, limit=SUMMARY_LIMIT)
-    lists = ResourceLists(page, secrets, saved, detail=detail)
+    print_conflicts(page, resources, detail=detail)
+    print_protected(page, resources)
     if listed:
-        lists.print_groups(resources)
-    lists.print_deletes(resources)
-    print_blocked_deletes(page, resources, secrets)
-    print_executed_deletes(page, resources, secrets, detail=detail, committed=ledger.committed)
+        print_changes(page, resources, detail=detail)
+    print_recorded_deletes(page, saved, resources, detail=detail)
+    print_blocked_deletes(page, resources)
+    print_executed_deletes(page, resources, detail=detail, committed=ledger.committed)
     print_released(page, saved, kind)
     print_notes(page, saved, resources, kind)
     page.finish(Text(saved.summary.line, style="bold"))

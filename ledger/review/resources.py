@@ -1,160 +1,134 @@
-"""The resource lists of a terminal review."""
+"""The lists of a terminal review: changes, deletes, conflicts and protected values.
+
+With ``detail``, a list is complete and shows fields. Without it, a list ends after :data:`SUMMARY_LIMIT` entries.
+"""
 
 from __future__ import annotations
 
-import re
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import groupby
 from typing import Any
 
 from rich.text import Text
 
-from ledger.core.text import shorten_text
-from ledger.plan.coverage import COVERAGE_ACTIONS, CoverageAction
-from ledger.plan.describe import (
-    MAX_PARTS,
-    SecretFields,
-    format_field,
-    format_identity,
-    format_name,
-    format_object,
-    format_value,
-)
+from ledger.core.text import escape_text, shorten_text
+from ledger.plan.coverage import COVERAGE_ACTIONS, ConflictStatus
+from ledger.plan.describe import MAX_PARTS, format_field, format_identity, format_name, format_object, format_value
+from ledger.plan.model import NODE_ID, RemovedObject
+from ledger.plan.records import get_removed_fields
 from ledger.plan.saved import Resource, SavedPlan
-from ledger.review.changes import format_change, get_field_changes, get_other_sent_fields, get_previous_key, get_steps
-from ledger.review.lineage import describe_protection, get_protected_fields
-from ledger.review.ownership import describe_delete
+from ledger.review.changes import (
+    describe_conflict,
+    describe_protection,
+    format_change,
+    get_field_changes,
+    get_other_sent_fields,
+    get_previous_key,
+    get_steps,
+    split_numbers,
+)
 from ledger.review.page import Page
 from ledger.review.summary import SIGNS, STYLES
 
+SUMMARY_LIMIT = 20
+
 _EXCERPT_STYLES = {"+": "green", "-": "red", "@": "cyan"}
 _MAX_REASON_LENGTH = 400
-SUMMARY_LIMIT = 20
-"""The number of resources listed per tier, kind and action without ``--detail``."""
+_CONFLICT_HEADINGS: Mapping[ConflictStatus, tuple[str, str]] = {
+    "open": ("Conflicts ({:,}): left out of the plan, because another source owns the field", "bold yellow"),
+    "changed": ("Conflicts ({:,}): not reverted, because they have changed since the run", "bold yellow"),
+    "forced": ("Conflicts taken over with --force-conflicts ({:,})", "bold red"),
+    "prevails": ("Conflicts taken over by precedence ({:,})", "bold"),
+    "overruled": ("Conflicts overruled by precedence ({:,}): left out of the plan", "bold"),
+}
 
 
-class ResourceLists:
-    """A printer for the resources of a plan."""
+def print_changes(page: Page, resources: Iterable[Resource], *, detail: bool) -> None:
+    """Print all resources except deletes, by tier and kind. Unchanged ones appear only with ``detail``."""
+    hidden = ("remove",) if detail else ("remove", "none")
+    listed = [resource for resource in resources if resource.action not in hidden and not resource.blocker]
+    listed.sort(key=lambda item: (item.tier, item.kind, COVERAGE_ACTIONS.index(item.action), _get_name_order(item)))
+    for (tier, kind), members in groupby(listed, key=lambda item: (item.tier, item.kind)):
+        group = list(members)
+        heading = Text(f"tier {tier} · {format_name(kind)}", style="bold")
+        if detail:
+            _print_detailed_group(page, heading, group)
+        else:
+            _print_short_group(page, heading, group)
+        page.add_blank()
 
-    def __init__(self, page: Page, secrets: SecretFields, saved: SavedPlan, *, detail: bool) -> None:
-        self._page = page
-        self._secrets = secrets
-        self._saved = saved
-        self._detail = detail
 
-    def print_groups(self, resources: Iterable[Resource]) -> None:
-        """Print all resources except deletes, by tier and kind. Unchanged ones appear only with ``detail``."""
-        hidden = ("remove",) if self._detail else ("remove", "none")
-        listed = [resource for resource in resources if resource.action not in hidden and not resource.blocker]
-        ordered = sorted(listed, key=lambda r: (r.tier, r.kind, COVERAGE_ACTIONS.index(r.action), self._sort_key(r)))
-        for (tier, kind), members in groupby(ordered, key=lambda r: (r.tier, r.kind)):
-            group = list(members)
-            origin = _find_common_origin(group) if self._detail else None
-            heading = Text(f"tier {tier} · {format_name(kind)}", style="bold")
-            if origin:
-                heading.append(f"  {origin}", style="not bold dim")
-            self._page.add_line(heading)
-            for action, items in groupby(group, key=lambda r: r.action):
-                self._print_resources(list(items), action, origins=origin is None)
-            self._page.add_blank()
+def _print_detailed_group(page: Page, heading: Text, group: Sequence[Resource]) -> None:
+    """Print every resource with its fields. An origin that all share is shown once, in the heading."""
+    origins = [_describe_origin(resource) for resource in group]
+    is_shared = len(set(origins)) == 1
+    if is_shared and origins[0]:
+        heading.append(f"  {origins[0]}", style="not bold dim")
+    page.add_line(heading)
+    for resource, origin in zip(group, origins, strict=True):
+        page.add_line(_format_resource(resource, detail=True), 2)
+        _print_fields(page, resource, origin="" if is_shared else origin)
 
-    def print_deletes(self, resources: Iterable[Resource]) -> None:
-        """Print the recorded deletes, grouped by the source that last mapped each object."""
-        deletes = [resource for resource in resources if resource.action == "remove" and not resource.cascade]
-        if not deletes:
-            return
-        title = f"Deletes ({len(deletes):,}): recorded, not executed. These objects stay at the destination."
-        self._page.add_line(Text(title, style="bold red"))
-        ordered = sorted(deletes, key=lambda r: (describe_delete(r, self._saved), r.kind, self._sort_key(r)))
-        for heading, group in groupby(ordered, key=lambda r: describe_delete(r, self._saved)):
-            self._list_deletes(heading, list(group))
-        self._page.add_blank()
 
-    def _list_deletes(self, heading: str, deletes: Sequence[Resource]) -> None:
-        self._page.add_line(Text(heading, style="bold"), 2)
-        visible = deletes if self._detail else deletes[:SUMMARY_LIMIT]
-        for resource in visible:
-            name = format_object(resource.kind, resource.identity, secrets=self._secrets)
-            text = Text(f"- {name}", style=STYLES["remove"])
-            if resource.destination_id is not None:
-                text.append(f"  id {format_name(resource.destination_id)}", style="dim")
-            self._page.add_line(text, 4)
-            if self._detail:
-                self._print_fields(resource, origin=True)
-        if len(deletes) > len(visible):
-            rest = Text(f"- … {len(deletes) - len(visible):,} more; --detail lists all", style=STYLES["remove"])
-            self._page.add_line(rest, 4)
-
-    def _print_resources(self, resources: Sequence[Resource], action: CoverageAction, *, origins: bool) -> None:
-        visible = resources if self._detail else resources[:SUMMARY_LIMIT]
-        for resource in visible:
-            self._print_resource(resource)
-            if self._detail:
-                self._print_fields(resource, origin=origins)
-        hidden = len(resources) - len(visible)
-        if hidden:
+def _print_short_group(page: Page, heading: Text, group: Sequence[Resource]) -> None:
+    page.add_line(heading)
+    for action, members in groupby(group, key=lambda item: item.action):
+        resources = list(members)
+        for resource in resources[:SUMMARY_LIMIT]:
+            page.add_line(_format_resource(resource, detail=False), 2)
+        hidden = len(resources) - SUMMARY_LIMIT
+        if hidden > 0:
             text = f"{SIGNS[action]} … {hidden:,} more to {action}; --detail lists all"
-            self._page.add_line(Text(text, style=STYLES[action]), 2)
-
-    def _print_resource(self, resource: Resource) -> None:
-        line = Text()
-        line.append(f"{SIGNS[resource.action]} ", style=STYLES[resource.action])
-        line.append(self._format_identity(resource), style=STYLES[resource.action])
-        if resource.destination_id is not None:
-            line.append(f"  id {format_name(resource.destination_id)}", style="dim")
-        elif resource.action == "update":
-            line.append("  id not recorded", style="dim")
-        if not self._detail and resource.line is not None and resource.line.differences:
-            line.append(f"  {shorten_text(', '.join(sorted(resource.line.differences)))}")
-        if previous := get_previous_key(resource):
-            line.append(f"  was {format_identity(resource.kind, previous, secrets=self._secrets)}", style="italic")
-        if resource.steps:
-            line.append(f"  in {len(resource.steps) + 1} writes", style="italic")
-        reason = resource.line.reason if resource.line is not None else None
-        if reason:
-            line.append(f"  {shorten_text(reason, _MAX_REASON_LENGTH)}", style="italic")
-        if resource.line is not None and resource.line.shared_with:
-            line.append(f"  shared with {shorten_text(', '.join(resource.line.shared_with))}", style="dim")
-        self._page.add_line(line, 2)
-
-    def _print_fields(self, resource: Resource, *, origin: bool) -> None:
-        for change in get_field_changes(resource):
-            formatted = format_change(resource, change, self._secrets)
-            text = Text.assemble((format_name(change.field), "bold"), f": {formatted.line}")
-            if (owners := get_protected_fields(resource).get(change.field)) is not None:
-                text.append(f"  {describe_protection(owners)}", style="yellow")
-            self._page.add_line(text, 6)
-            for excerpt in formatted.excerpt:
-                self._page.add_line(Text(excerpt, style=_EXCERPT_STYLES.get(excerpt[:1], "")), 8)
-        for index, (operation, values) in enumerate(get_steps(resource)):
-            fields = format_identity(resource.kind, values, secrets=self._secrets)
-            step = f"{'then' if index else 'first'}, in tier {operation.tier}: {operation.action} {fields}"
-            self._page.add_line(Text(step.rstrip(), style="dim"), 6)
-        unchanged = get_other_sent_fields(resource)
-        if unchanged:
-            kind, secrets = resource.kind, self._secrets
-            parts = (f"{format_name(n)}={format_field(kind, n, v, secrets=secrets)}" for n, v in unchanged.items())
-            self._page.add_line(Text(f"also sent: {shorten_text(', '.join(parts))}", style="dim"), 6)
-        if origin and resource.line is not None:
-            self._page.add_line(Text(_describe_origin(resource), style="dim"), 6)
-
-    def _sort_key(self, resource: Resource) -> tuple[tuple[int, int, str], ...]:
-        """Return a natural sort key, so that ``port2`` sorts before ``port10``."""
-        parts = re.split(r"([0-9]{1,18})", self._format_identity(resource))
-        return tuple((1, int(part), "") if part.isascii() and part.isdigit() else (0, 0, part) for part in parts)
-
-    def _format_identity(self, resource: Resource) -> str:
-        return format_identity(resource.kind, resource.identity, secrets=self._secrets)
+            page.add_line(Text(text, style=STYLES[action]), 2)
 
 
-def _find_common_origin(resources: Sequence[Resource]) -> str | None:
-    """Return the origin that all resources share, or None if they differ."""
-    origins = {_describe_origin(resource) for resource in resources}
-    return origins.pop() if len(origins) == 1 else None
+def _format_resource(resource: Resource, *, detail: bool) -> Text:
+    text = Text()
+    name = format_identity(resource.kind, resource.identity)
+    text.append(f"{SIGNS[resource.action]} {name}", style=STYLES[resource.action])
+    if resource.destination_id is not None:
+        text.append(f"  id {format_name(resource.destination_id)}", style="dim")
+    elif resource.action == "update":
+        text.append("  id not recorded", style="dim")
+    if resource.differences and not detail:
+        text.append(f"  {shorten_text(', '.join(sorted(resource.differences)))}")
+    if previous_key := get_previous_key(resource):
+        text.append(f"  was {format_identity(resource.kind, previous_key)}", style="italic")
+    if resource.steps:
+        text.append(f"  in {len(resource.writes)} writes", style="italic")
+    if resource.reason:
+        text.append(f"  {shorten_text(resource.reason, _MAX_REASON_LENGTH)}", style="italic")
+    if resource.line is not None and resource.line.shared_with:
+        text.append(f"  shared with {shorten_text(', '.join(resource.line.shared_with))}", style="dim")
+    return text
+
+
+def _print_fields(page: Page, resource: Resource, *, origin: str) -> None:
+    for change in get_field_changes(resource):
+        formatted = format_change(resource, change)
+        text = Text.assemble((format_name(change.field), "bold"), f": {formatted.line}")
+        if change.field in resource.protected:
+            text.append(f"  {describe_protection(resource.protected[change.field])}", style="yellow")
+        page.add_line(text, 6)
+        for excerpt in formatted.excerpt:
+            page.add_line(Text(excerpt, style=_EXCERPT_STYLES.get(excerpt[:1], "")), 8)
+    for index, (operation, values) in enumerate(get_steps(resource)):
+        word = "then" if index else "first"
+        step = f"{word}, in tier {operation.tier}: {operation.action} {format_identity(resource.kind, values)}"
+        page.add_line(Text(step.rstrip(), style="dim"), 6)
+    if also_sent := get_other_sent_fields(resource):
+        page.add_line(Text(f"also sent: {shorten_text(format_identity(resource.kind, also_sent))}", style="dim"), 6)
+    if origin:
+        page.add_line(Text(origin, style="dim"), 6)
+
+
+def _get_name_order(resource: Resource) -> list[str | int]:
+    return split_numbers(format_identity(resource.kind, resource.identity))
 
 
 def _describe_origin(resource: Resource) -> str:
-    """Describe the mapping entry, filters and adapters that produced a resource (H17, H18)."""
+    """Describe the mapping entry, filters and adapters that produced a resource."""
     line = resource.line
     if line is None:
         return ""
@@ -169,3 +143,121 @@ def _describe_origin(resource: Resource) -> str:
 def _format_filter(item: Mapping[str, Any]) -> str:
     condition = f"{format_name(str(item.get('field')))} {format_name(str(item.get('operation')))}"
     return f"{condition} {format_value(item['value'])}" if "value" in item else condition
+
+
+def print_recorded_deletes(page: Page, saved: SavedPlan, resources: Iterable[Resource], *, detail: bool) -> None:
+    """Print the deletes that are not executed, grouped by the source that last mapped each object."""
+    deletes = [resource for resource in resources if resource.action == "remove" and not resource.cascade]
+    if not deletes:
+        return
+    title = f"Deletes ({len(deletes):,}): recorded, not executed. These objects stay at the destination."
+    page.add_line(Text(title, style="bold red"))
+    deletes.sort(key=lambda item: (_describe_last_owner(item, saved), item.kind, _get_name_order(item)))
+    for heading, members in groupby(deletes, key=lambda item: _describe_last_owner(item, saved)):
+        page.add_line(Text(heading, style="bold"), 2)
+        _print_delete_group(page, list(members), detail=detail)
+    page.add_blank()
+
+
+def _describe_last_owner(resource: Resource, saved: SavedPlan) -> str:
+    if resource.line is not None and resource.line.orphan_of is not None:
+        return f"orphans of {format_name(resource.line.orphan_of)}, which no longer maps them"
+    return "ownership unknown" if saved.manifest.claims is None else "claimed by no source"
+
+
+def _print_delete_group(page: Page, deletes: Sequence[Resource], *, detail: bool) -> None:
+    visible = deletes if detail else deletes[:SUMMARY_LIMIT]
+    for resource in visible:
+        text = Text(f"- {format_object(resource.kind, resource.identity)}", style="red")
+        if resource.destination_id is not None:
+            text.append(f"  id {format_name(resource.destination_id)}", style="dim")
+        page.add_line(text, 4)
+        if detail:
+            _print_fields(page, resource, origin=_describe_origin(resource))
+    if len(deletes) > len(visible):
+        page.add_line(Text(f"- … {len(deletes) - len(visible):,} more; --detail lists all", style="red"), 4)
+
+
+def print_blocked_deletes(page: Page, resources: Sequence[Resource]) -> None:
+    """Print each delete that is left out of the plan, with what blocks it."""
+    blocked = sorted((format_object(item.kind, item.identity), item.blocker) for item in resources if item.blocker)
+    if not blocked:
+        return
+    title = f"Blocked deletes ({len(blocked):,}): left out of the plan. These objects stay at the destination."
+    page.add_line(Text(title, style="bold yellow"))
+    for name, blocker in blocked:
+        page.add_line(Text(f"! {name}: {escape_text(blocker)}"), 2)
+    page.add_blank()
+
+
+def print_executed_deletes(page: Page, resources: Sequence[Resource], *, detail: bool, committed: bool) -> None:
+    """Print every object that disappears, in plan order. Unlike other lists, this one is never shortened."""
+    deletes = [resource for resource in resources if resource.cascade]
+    if not deletes:
+        return
+    counts = Counter(item.kind for resource in deletes for item in resource.cascade)
+    title = f"Objects to delete ({counts.total():,}): removed from the destination."
+    page.add_line(Text(title if committed else f"{title} Applying needs --allow-deletes.", style="bold red"))
+    by_kind = ", ".join(f"{count:,} {format_name(kind)}" for kind, count in sorted(counts.items()))
+    page.add_line(Text(by_kind, style="bold"), 2)
+    for resource in deletes:
+        target, *dependants = resource.cascade
+        origin = resource.line.origin if resource.line else None
+        _print_removed_object(page, target, cause=resource.reason or origin, indent=4, detail=detail)
+        for dependant in dependants:
+            _print_removed_object(page, dependant, cause="by cascade", indent=6, detail=detail)
+    page.add_blank()
+
+
+def _print_removed_object(page: Page, item: RemovedObject, *, cause: str | None, indent: int, detail: bool) -> None:
+    text = Text(f"- {format_object(item.kind, item.identity)}", style="red")
+    text.append(f"  id {format_name(item.id)}", style="dim")
+    if cause:
+        text.append(f"  {format_name(cause)}", style="italic")
+    page.add_line(text, indent)
+    is_keyless = NODE_ID in item.identity  # Only its fields tell a reviewer which object this is.
+    if detail or is_keyless:
+        for name, value in get_removed_fields(item).items():
+            shown = format_field(item.kind, name, value)
+            page.add_line(Text.assemble((format_name(name), "bold"), f": was {shown}"), indent + 4)
+    for name in item.secrets:
+        warning = f"{format_name(name)}: not restorable (passwords are never stored)"
+        page.add_line(Text(warning, style="yellow"), indent + 4)
+
+
+def print_conflicts(page: Page, resources: Sequence[Resource], *, detail: bool) -> None:
+    """Print the conflicts by status, with both values and the owner."""
+    descriptions: dict[ConflictStatus, list[str]] = {}
+    for resource in resources:
+        for conflict in resource.conflicts:
+            descriptions.setdefault(conflict.status, []).append(describe_conflict(resource, conflict))
+    for status, (heading, style) in _CONFLICT_HEADINGS.items():
+        lines = sorted(descriptions.get(status, ()))
+        if not lines:
+            continue
+        page.add_line(Text(heading.format(len(lines)), style=style))
+        _print_bullets(page, lines, limit=len(lines) if detail else SUMMARY_LIMIT, hint="--detail lists all")
+        if status == "open":
+            hint = "Make the sources agree, give one precedence in the settings, or plan with --force-conflicts."
+            page.add_line(Text(hint, style="dim"), 2)
+        page.add_blank()
+
+
+def print_protected(page: Page, resources: Sequence[Resource]) -> None:
+    """Print the protected values that the plan overwrites."""
+    lines = []
+    for resource in resources:
+        for field, owners in resource.protected.items():
+            name = format_object(resource.kind, resource.identity)
+            lines.append(f"{name}: {format_name(field)} is {describe_protection(owners)}")
+    if lines:
+        page.add_line(Text(f"Protected values that this plan overwrites ({len(lines):,})", style="bold yellow"))
+        _print_bullets(page, lines, limit=SUMMARY_LIMIT, hint="--detail marks all")
+        page.add_blank()
+
+
+def _print_bullets(page: Page, lines: Sequence[str], *, limit: int, hint: str) -> None:
+    for line in lines[:limit]:
+        page.add_line(Text(f"* {line}"), 2)
+    if len(lines) > limit:
+        page.add_line(Text(f"* … {len(lines) - limit:,} more; {hint}"), 2)

@@ -1,4 +1,4 @@
-"""The summary sections of a terminal review: header, problems, counts and notes."""
+"""The summary sections of a terminal review: header, problems, warnings, counts and notes."""
 
 from __future__ import annotations
 
@@ -10,14 +10,13 @@ from rich.text import Text
 
 from ledger.approvals.model import Approval
 from ledger.core.errors import Finding
-from ledger.core.text import format_count, shorten_text
+from ledger.core.text import format_count, sanitize_message, shorten_text
 from ledger.plan.coverage import COVERAGE_ACTIONS, CoverageAction
 from ledger.plan.describe import format_name
-from ledger.plan.manifest import APPLICABLE_FORMATS
+from ledger.plan.manifest import APPLICABLE_FORMATS, Lineage
+from ledger.plan.model import collect_removed
 from ledger.plan.saved import PlanSummary, Resource, SavedPlan, format_counts
-from ledger.review.lineage import describe_lineage
-from ledger.review.origin import PlanOrigin
-from ledger.review.ownership import describe_claims
+from ledger.review.context import PlanOrigin
 from ledger.review.page import Page
 
 SIGNS: Mapping[CoverageAction, str] = {"create": "+", "update": "~", "remove": "-", "none": "=", "skip": "!"}
@@ -31,31 +30,52 @@ STYLES: Mapping[CoverageAction, str] = {
 
 
 def print_header(page: Page, saved: SavedPlan, origin: PlanOrigin | None) -> None:
-    """Print the plan's source, destination, run and checksum (H20)."""
+    """Print the plan's source, destination, run and checksum."""
+    grid = Table.grid(padding=(0, 2))
+    grid.add_column(style="bold", no_wrap=True)
+    grid.add_column(overflow="fold")
+    for name, value in _describe_plan(saved, origin).items():
+        grid.add_row(Text(name), Text(value))
+    page.add_line(Text("Plan", style="bold"))
+    page.add_block(grid, 2)
+
+
+def _describe_plan(saved: SavedPlan, origin: PlanOrigin | None) -> dict[str, str]:
+    """Return the rows of the header, by label."""
     manifest, summary = saved.manifest, saved.summary
     binding = manifest.destination_binding
-    rows = {
-        "source": format_name(manifest.source) if manifest.source else "not recorded",
-        **({"reverts": format_name(manifest.reverts)} if manifest.reverts else {}),
-        **(origin.format_header() if origin is not None and not manifest.reverts else {}),
-        "destination": format_name(str(binding)) if binding else "not recorded (an older plan)",
-        **({"lineage": describe_lineage(manifest.lineage)} if manifest.lineage else {}),
+    rows = {"source": format_name(manifest.source or "not recorded")}
+    if manifest.reverts:
+        rows["reverts"] = format_name(manifest.reverts)
+    elif origin is not None:
+        rows |= origin.format_header()
+    rows["destination"] = format_name(str(binding)) if binding else "not recorded (an older plan)"
+    if manifest.lineage:
+        rows["lineage"] = _describe_lineage(manifest.lineage)
+    rows |= {
         "run": format_name(manifest.run_id),
         "created": format_name(manifest.created_at),
         "config": format_name(manifest.config_version),
         "checksum": manifest.plan_checksum,
-        "format": f"{manifest.format_version}{_format_note(manifest.format_version)}",
+        "format": _describe_format(manifest.format_version),
         "operations": _describe_operations(summary),
-        **({"deletes": _describe_deletes(summary)} if summary.deletes else {}),
-        "claims": describe_claims(saved),
     }
-    grid = Table.grid(padding=(0, 2))
-    grid.add_column(style="bold", no_wrap=True)
-    grid.add_column(overflow="fold")
-    for name, value in rows.items():
-        grid.add_row(Text(name), Text(value))
-    page.add_line(Text("Plan", style="bold"))
-    page.add_block(grid, 2)
+    if summary.deletes:
+        rows["deletes"] = f"{summary.deletes:,} to execute, removing {format_count(summary.removed, 'object')}"
+    rows["claims"] = _describe_claims(saved)
+    return rows
+
+
+def _describe_lineage(lineage: Lineage) -> str:
+    roles = ", ".join(f"{role} {format_name(account.name)}" for role, account in lineage if account is not None)
+    return f"{roles}; new objects are protected"
+
+
+def _describe_claims(saved: SavedPlan) -> str:
+    if saved.manifest.claims is None:
+        return "unknown (planned without ownership)"
+    count = saved.manifest.claims.count
+    return f"changed on {format_count(count, 'object')}" if count else "unchanged"
 
 
 def _describe_operations(summary: PlanSummary) -> str:
@@ -67,14 +87,10 @@ def _describe_operations(summary: PlanSummary) -> str:
     return f"{text}: {written:,} to write, {format_count(deletes, 'recorded delete')} (not executed)"
 
 
-def _describe_deletes(summary: PlanSummary) -> str:
-    return f"{summary.deletes:,} to execute, removing {format_count(summary.removed, 'object')}"
-
-
-def _format_note(version: int) -> str:
+def _describe_format(version: int) -> str:
     if version in APPLICABLE_FORMATS:
-        return ""
-    return " (for review only: its updates record no destination id; make a fresh plan to apply)"
+        return str(version)
+    return f"{version} (for review only: its updates record no destination id; make a fresh plan to apply)"
 
 
 def print_problems(page: Page, saved: SavedPlan) -> None:
@@ -113,6 +129,17 @@ def print_approval(page: Page, approval: Approval | None) -> None:
     page.add_blank()
 
 
+def print_warnings(page: Page, origin: PlanOrigin | None) -> None:
+    """Print the warnings raised during planning."""
+    warnings = origin.warnings if origin is not None else ()
+    if not warnings:
+        return
+    page.add_line(Text(f"Warnings from planning ({len(warnings):,})", style="bold yellow"))
+    for warning in warnings:
+        page.add_line(Text(f"* {sanitize_message(warning)}"), 2)
+    page.add_blank()
+
+
 def print_table(page: Page, resources: Sequence[Resource]) -> None:
     """Print the tiers and action counts of each kind."""
     if not resources:
@@ -122,20 +149,24 @@ def print_table(page: Page, resources: Sequence[Resource]) -> None:
     table.add_column("tiers", justify="right", no_wrap=True)
     for action in COVERAGE_ACTIONS:
         table.add_column(f"{SIGNS[action]} {action}", justify="right", header_style=f"bold {STYLES[action]}")
+    cascaded = Counter(item.kind for resource in resources for item in resource.cascade[1:])
+    if cascaded:
+        table.add_column("- cascade", justify="right", header_style="bold red")
     totals = Counter((resource.kind, resource.action) for resource in resources)
     tiers: dict[str, set[int]] = {}
     for resource in resources:
-        for kind in (resource.kind, *(item.kind for item in resource.cascade)):
+        for kind in resource.affected_kinds:
             tiers.setdefault(kind, set()).add(resource.tier)
-    if cascaded := Counter(item.kind for resource in resources for item in resource.cascade[1:]):
-        table.add_column("- cascade", justify="right", header_style="bold red")
     for kind in sorted(tiers):
-        row = [totals[kind, action] for action in COVERAGE_ACTIONS]
-        cells = [Text(f"{n:,}", style=STYLES[a] if n else "dim") for a, n in zip(COVERAGE_ACTIONS, row, strict=True)]
+        cells = [_format_cell(totals[kind, action], STYLES[action]) for action in COVERAGE_ACTIONS]
         if cascaded:
-            cells.append(Text(f"{cascaded[kind]:,}", style="red" if cascaded[kind] else "dim"))
+            cells.append(_format_cell(cascaded[kind], "red"))
         table.add_row(Text(format_name(kind)), Text(_format_tiers(tiers[kind])), *cells)
     page.add_block(table, 2)
+
+
+def _format_cell(count: int, style: str) -> Text:
+    return Text(f"{count:,}", style=style if count else "dim")
 
 
 def _format_tiers(tiers: set[int]) -> str:
@@ -143,8 +174,51 @@ def _format_tiers(tiers: set[int]) -> str:
     return str(first) if first == last else f"{first}-{last}"
 
 
+def print_filtered_rows(page: Page, origin: PlanOrigin | None, resources: Sequence[Resource], kind: str | None) -> None:
+    """Print the number of filtered source rows per endpoint, optionally only for the endpoints of ``kind``."""
+    if origin is None:
+        return
+    counts = {name: count for name, count in origin.rows.items() if count.left_out}
+    if kind is not None:
+        endpoints = {item.line.entry.name for item in resources if item.line and item.line.entry}
+        counts = {name: count for name, count in counts.items() if name in endpoints}
+    if not counts:
+        return
+    total = sum(count.left_out for count in counts.values())
+    page.add_line(Text(f"Source rows excluded by filters ({total:,})", style="bold"))
+    for name, count in counts.items():
+        page.add_line(Text(f"{count.left_out:,} of {count.read:,} rows of {format_name(name)}"), 2)
+    page.add_blank()
+
+
+def print_shared(page: Page, resources: Sequence[Resource]) -> None:
+    """Print how many updates affect objects that other sources also map."""
+    shared = [resource.line.shared_with for resource in resources if resource.line and resource.line.shared_with]
+    if shared:
+        counts = Counter(source for sources in shared for source in sources)
+        by_source = ", ".join(f"{format_name(source)} ({count:,})" for source, count in sorted(counts.items()))
+        subject = "update affects an object" if len(shared) == 1 else "updates affect objects"
+        page.add_line(Text(f"{len(shared):,} {subject} shared with another source: {by_source}"))
+        page.add_blank()
+
+
+def print_released(page: Page, saved: SavedPlan, kind: str | None) -> None:
+    """Print how many objects of each kind the source has dropped, if no recorded deletes can show them."""
+    if saved.manifest.delete_operations_computed and saved.manifest.source_snapshot:  # Documents record none.
+        return
+    removed = collect_removed(saved.operations)
+    released = (item for item in saved.claims or () if item.claim is None and item.node not in removed)
+    counts = Counter(item.kind for item in released if kind in (None, item.kind))
+    if counts:
+        title = f"No longer mapped by this source ({counts.total():,}). These objects stay at the destination."
+        page.add_line(Text(title, style="bold"))
+        for name, count in sorted(counts.items()):
+            page.add_line(Text(f"{count:,} {format_name(name)}"), 2)
+        page.add_blank()
+
+
 def print_notes(page: Page, saved: SavedPlan, resources: Sequence[Resource], kind: str | None) -> None:
-    """Print notes about deletes (C39), missing coverage, an empty plan and the kind filter."""
+    """Print notes about deletes, missing coverage, an empty plan and the kind filter."""
     summary = saved.summary
     notes = []
     if not summary.delete_operations_computed and not summary.deletes:
@@ -157,7 +231,8 @@ def print_notes(page: Page, saved: SavedPlan, resources: Sequence[Resource], kin
         notes.append(f"Deletes were computed: {found}.")
     if not summary.coverage_recorded:
         notes.append("Coverage not recorded: the numbers of unchanged and skipped resources are unknown.")
-    if count := sum(1 for resource in resources if resource.steps):
+    count = sum(1 for resource in resources if resource.steps)
+    if count:
         subject = "object needs" if count == 1 else "objects need"
         notes.append(f"{count:,} {subject} more than one operation, for example to break a cycle.")
     if summary.in_sync:

@@ -1,7 +1,7 @@
-"""Detection of objects that are distinct in the source but have the same key at the destination (P61).
+"""Detection of objects that are distinct in the source but have the same key at the destination.
 
 Each create is compared with the final state of every other object, by human-friendly id and by the uniqueness
-constraints of its kind and its generics. A collision needs at least one create, because updates are keyed by id (P62).
+constraints of its kind and its generics. A collision needs at least one create, because updates are keyed by id.
 
 Key parts are compared as Infrahub compares them:
 
@@ -14,10 +14,10 @@ Key parts are compared as Infrahub compares them:
 from __future__ import annotations
 
 import unicodedata
-from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, Literal
+from typing import Any, Literal
 
 from ledger.core.schema import TEMPLATE_FIELD, Attribute, DestinationSchema, KeyPath, Kind
 from ledger.plan.canonical import canonical_json_bytes, canonical_json_text, identity_bytes
@@ -31,8 +31,6 @@ Origin = Literal["create", "update", "unchanged", "destination"]
 MAX_LISTED_OBJECTS = 20
 """The maximum number of objects listed in one error."""
 
-_HASH_MASK = 2**64 - 1
-_PEER_CACHE_SIZE = 50_000
 _NULL_NOTE = " (null counts as a value)"
 _ORIGIN_TEXT: Mapping[Origin, str] = {
     "create": "created by this plan",
@@ -62,6 +60,15 @@ class _Rule:
     def fields(self) -> frozenset[str]:
         """The fields of the rule. Rules with the same scope and fields are equivalent."""
         return frozenset(path.field for path in self.parts)
+
+
+@dataclass(frozen=True, slots=True)
+class _Collision:
+    """Objects that have the same key under each of ``rules``."""
+
+    entries: list[_Entry]
+    has_null: bool
+    rules: list[_Rule] = field(default_factory=list)
 
 
 class CollisionIndex:
@@ -126,29 +133,16 @@ class CollisionIndex:
         if operation.step is None and not operation.is_executed_delete:
             self.add(operation.kind, operation.identity, *_get_final_state(operation))
 
-    def hash_keys(self, operation: PlannedOperation) -> list[int]:
-        """Return a 64-bit hash of each key of the operation's object, without adding the object.
-
-        The hashes are comparable only within one process.
-        """
-        definition = self._schema.node(operation.kind)
-        if definition is None or operation.step is not None or operation.is_executed_delete:
-            return []
-        keys = self._iter_keys(definition, *_get_final_state(operation))
-        return [hash((rule.scope, rule.name, key)) & _HASH_MASK for rule, key in keys]
-
     def find_collisions(self) -> list[DestinationIdentityCollisionError]:
         """Return one error per group of colliding objects that includes a create, in a deterministic order."""
-        groups: dict[tuple[int, ...], tuple[list[_Entry], list[_Rule], bool]] = {}
+        # The same objects can collide under several rules, and are then reported once.
+        collisions: dict[frozenset[_Entry], _Collision] = {}
         for rule in self._rules.values():
             for key, entries in rule.objects.items():
                 if len(entries) > 1 and any(entry.origin == "create" for entry in entries):
-                    has_null = b"null" in key.split(b"\x00")
-                    group = groups.setdefault(tuple(sorted(map(id, entries))), (entries, [], has_null))
-                    group[1].append(rule)
-        errors = [
-            self._collision_error(entries, rules, has_null=has_null) for entries, rules, has_null in groups.values()
-        ]
+                    collision = _Collision(entries, has_null=b"null" in key.split(b"\x00"))
+                    collisions.setdefault(frozenset(entries), collision).rules.append(rule)
+        errors = [self._collision_error(collision) for collision in collisions.values()]
         return sorted(errors, key=lambda error: (error.checked, error.found))
 
     def find_near_misses(self) -> list[str]:
@@ -226,8 +220,6 @@ class CollisionIndex:
         cache_key = canonical_json_bytes([peer["peer_kind"], peer["identity"]])
         part = self._peers.get(cache_key)
         if part is None:
-            if len(self._peers) >= _PEER_CACHE_SIZE:
-                self._peers.clear()
             identity = normalise_peer_identity(self._schema, peer["peer_kind"], peer["identity"])
             part = self._peers[cache_key] = canonical_json_bytes([peer["peer_kind"], identity])
         return part
@@ -240,8 +232,10 @@ class CollisionIndex:
             return ""
         parts = []
         for path in kind.human_friendly_id:
-            peer = peers.get(path.relationship) if path.relationship else None
-            values = attributes if path.relationship is None else (peer or {}).get("identity", {})
+            values = attributes
+            if path.relationship is not None:
+                peer = peers.get(path.relationship)
+                values = peer["identity"] if peer else {}
             if path.attribute is None or path.attribute not in values:
                 return ""
             parts.append(self._fold_value(values[path.attribute]))
@@ -255,9 +249,8 @@ class CollisionIndex:
             return _fold_text(value)
         return f"({self._fold_identity(value['identity'])})" if is_reference(value) else canonical_json_text(value)
 
-    def _collision_error(
-        self, entries: Sequence[_Entry], rules: Sequence[_Rule], *, has_null: bool
-    ) -> DestinationIdentityCollisionError:
+    def _collision_error(self, collision: _Collision) -> DestinationIdentityCollisionError:
+        entries, rules = collision.entries, collision.rules
         ordered = sorted(entries, key=lambda entry: identity_bytes(entry.kind, entry.identity))
         key_fields = {path.field for rule in rules for path in rule.parts}
         ignored = sorted({name for entry in entries for name in entry.identity} - key_fields)
@@ -268,7 +261,7 @@ class CollisionIndex:
             f"The destination cannot tell {len(entries)} {rules[0].scope} objects apart: {labels}.",
             checked=f"the keys of {len(entries)} objects of {rules[0].scope}",
             expected=f"objects that differ by the {reasons}",
-            found=f"the same key{_NULL_NOTE if has_null else ''} for {labels}{note}",
+            found=f"the same key{_NULL_NOTE if collision.has_null else ''} for {labels}{note}",
             next_action="make their keys unique in the mapping, filter out all but one, "
             "or extend the key in the destination's schema",
         )
@@ -327,48 +320,3 @@ def _fold_text(value: str) -> str:
         return value.lower()
     visible = "".join(char for char in unicodedata.normalize("NFKC", value) if unicodedata.category(char) != "Cf")
     return unicodedata.normalize("NFKC", visible.casefold())
-
-
-MAX_COLLIDING: Final = 10_000
-"""The maximum number of colliding operations that are reported. Further ones are only counted."""
-
-
-class CollisionSearch:
-    """A two-pass collision check for large plans: hash all keys, then index the operations whose hashes repeat."""
-
-    def __init__(self, schema: DestinationSchema) -> None:
-        self._schema = schema
-        self._index = CollisionIndex(schema)
-        self._create_hashes: list[int] = []
-        self._other_hashes: list[int] = []
-
-    def add(self, operation: PlannedOperation) -> None:
-        """Record the key hashes of an operation."""
-        hashes = self._create_hashes if operation.action == "create" else self._other_hashes
-        hashes.extend(self._index.hash_keys(operation))
-
-    def find_collisions(
-        self, operations: Iterable[PlannedOperation]
-    ) -> tuple[list[DestinationIdentityCollisionError], int]:
-        """Return the collisions and the number of operations omitted from them.
-
-        ``operations`` must be the operations that were passed to :meth:`add`.
-        """
-        shared = self._find_shared_hashes()
-        if not shared:
-            return [], 0
-        index, indexed, omitted = CollisionIndex(self._schema), 0, 0
-        for operation in operations:
-            if shared.isdisjoint(index.hash_keys(operation)):
-                continue
-            if indexed < MAX_COLLIDING:
-                index.add_operation(operation)
-                indexed += 1
-            else:
-                omitted += 1
-        return index.find_collisions(), omitted
-
-    def _find_shared_hashes(self) -> set[int]:
-        """Return the hashes that a create shares with any other operation."""
-        counts = Counter(self._create_hashes + self._other_hashes)
-        return {key for key in self._create_hashes if counts[key] > 1}

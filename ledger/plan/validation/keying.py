@@ -1,7 +1,7 @@
-"""Checks that a create has a complete key, so that repeating it cannot create a duplicate (P21, P22, P30).
+"""Checks that a create has a complete key, so that repeating it cannot create a duplicate.
 
-The key is the kind's human-friendly id or, without one, any uniqueness constraint (P45). Updates are keyed by id and
-are not checked (P31). Planning, admission and the destination adapter all use these functions (P63).
+The key is the kind's human-friendly id or, without one, any uniqueness constraint. Updates are keyed by id and
+are not checked. Planning, admission and the destination adapter all use these functions.
 
 ADR 0025 lists the key parts that an identity may lack. The optional ``schema`` argument is used to find the keys of
 peers, and to mask their secret fields in error messages (G12).
@@ -21,7 +21,7 @@ Key = tuple[KeyPath, ...]
 
 
 def check_key_coverage(operation: PlannedOperation, kind: Kind, *, schema: DestinationSchema | None = None) -> None:
-    """Check that the identity of a create includes every field of a key (P44, P45, P57, P60).
+    """Check that the identity of a create includes every field of a key.
 
     Read-only and pool-allocated fields do not count, because a create cannot set them.
 
@@ -54,9 +54,9 @@ def check_key_coverage(operation: PlannedOperation, kind: Kind, *, schema: Desti
 
 
 def check_key_values(operation: PlannedOperation, kind: Kind, *, schema: DestinationSchema | None = None) -> None:
-    """Check that every key field of a create has a usable value (P46 to P50, P58).
+    """Check that every key field of a create has a usable value.
 
-    A direct field is read from the payload. A field across a relationship is read from the peer's identity (P49).
+    A direct field is read from the payload. A field across a relationship is read from the peer's identity.
 
     Raises:
         UnaccountedIdentityComponentError: No key has usable values in all its fields.
@@ -79,7 +79,7 @@ def check_key_values(operation: PlannedOperation, kind: Kind, *, schema: Destina
 
 
 def check_create_key(operation: PlannedOperation, kind: Kind, *, schema: DestinationSchema | None = None) -> None:
-    """Run both key checks for planning, which reports either failure with the same error (P56).
+    """Run both key checks for planning, which reports either failure with the same error.
 
     Raises:
         UnkeyedCreateRefusedError: The key is not covered, or one of its fields has no usable value.
@@ -132,7 +132,7 @@ def get_covered_keys(operation: PlannedOperation, kind: Kind) -> tuple[Key, ...]
 
 
 def is_usable(value: Any) -> bool:
-    """Return whether a value can be part of a key. Null, blank and empty values cannot, but 0 and False can (P47)."""
+    """Return whether a value can be part of a key. Null, blank and empty values cannot, but 0 and False can."""
     if isinstance(value, str):
         return bool(value.strip())
     if isinstance(value, (list, dict)):
@@ -185,7 +185,8 @@ def _describe_uncovered(operation: PlannedOperation, kind: Kind, key: Key) -> st
 
 
 def _check_key(operation: PlannedOperation, key: Key, schema: DestinationSchema | None) -> list[str]:
-    return [f"{path.raw} {reason}" for path in key if (reason := _check_key_field(operation, path, schema))]
+    reasons = [(path, _check_key_field(operation, path, schema)) for path in key]
+    return [f"{path.raw} {reason}" for path, reason in reasons if reason]
 
 
 def _check_key_field(operation: PlannedOperation, path: KeyPath, schema: DestinationSchema | None) -> str | None:
@@ -197,13 +198,19 @@ def _check_key_field(operation: PlannedOperation, path: KeyPath, schema: Destina
         return f"has no peer: relationship {path.relationship} is not in the operation"
     if reference.cardinality != "one":
         return f"has no single peer: relationship {path.relationship} is given as many"
+    if reference.is_clear:
+        return f"has no peer: relationship {path.relationship} is cleared"
+    return _check_peer(reference, path, schema)
+
+
+def _check_peer(reference: RelationshipReference, path: KeyPath, schema: DestinationSchema | None) -> str | None:
+    """Return why the identity of a peer does not supply a part of the key, or None if it does."""
     peer = reference.peers[0]
     if NODE_ID in peer:
         return None
     peer_kind = None if schema is None else schema.node(reference.peer_kind)
-    if path.attribute is None or (
-        path.attribute not in peer and peer_kind is not None and is_unique_by(peer_kind, peer)
-    ):
+    has_other_key = path.attribute not in peer and peer_kind is not None and is_unique_by(peer_kind, peer)
+    if path.attribute is None or has_other_key:
         return None if any(is_usable(value) for value in peer.values()) else "has a peer without any usable value"
     if path.attribute not in peer:
         return f"is not supplied: the identity of the peer {reference.peer_kind} has no {path.attribute}"

@@ -38,7 +38,7 @@ def normal_form(attribute: Attribute, value: Any, *, kind: str) -> Any:
     """Return a value as the destination would store it. ``kind`` is used in error messages.
 
     Raises:
-        UnserializablePayloadValueError: The value has no canonical form (A20).
+        UnserializablePayloadValueError: The value has no canonical form.
     """
     if value is None:
         value = attribute.default

@@ -5,7 +5,7 @@ Errors are returned rather than raised, so that one attempt reports all of them 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from typing import Any
 
@@ -40,15 +40,16 @@ def _is_upsert_an_update(kind: Kind) -> bool:
     return "Update" in kind.kind and "Create" not in kind.kind and not kind.keyed_by_constraint_alone
 
 
-_CORRECT_MAPPING = "correct the mapping entry or the source and make a new plan"
-
-
 def check_operation_values(
-    operation: PlannedOperation, kind: Kind, *, schema: DestinationSchema | None = None
+    operation: PlannedOperation,
+    kind: Kind,
+    *,
+    schema: DestinationSchema | None = None,
+    ignored_fields: Collection[str] = (),
 ) -> list[ApplyLedgerError]:
     """Return all errors in an operation's fields and values. A recorded delete is checked only for secrets.
 
-    Peers are checked only if ``schema`` is given.
+    Peers are checked only if ``schema`` is given. ``ignored_fields`` are checked only for secrets, and may be absent.
     """
     subject = _Subject(operation, kind, schema)
     secrets = list(_check_secrets(subject))
@@ -56,11 +57,13 @@ def check_operation_values(
         return secrets
     errors: list[ApplyLedgerError] = list(secrets)
     for name, value in sorted((operation.payload or {}).items()):
-        errors += _check_payload_field(subject, name, value)
+        if name not in ignored_fields:
+            errors += _check_payload_field(subject, name, value)
     for reference in operation.relationships or ():
-        errors += _check_reference(subject, reference)
+        if reference.field not in ignored_fields:
+            errors += _check_reference(subject, reference)
     if operation.action == "create":
-        errors += _check_mandatory_fields(subject)
+        errors += _check_mandatory_fields(subject, ignored_fields)
     return errors + _check_reserved_names(subject)
 
 
@@ -106,7 +109,7 @@ class _Subject:
             checked=self.describe_field(field),
             expected=expected,
             found=found,
-            next_action=_CORRECT_MAPPING,
+            next_action="correct the mapping entry or the source and make a new plan",
         )
 
 
@@ -152,7 +155,7 @@ def _check_non_attribute(subject: _Subject, name: str, value: Any) -> list[Apply
     if value is not None or relationship.cardinality == "many":
         return [subject.mismatch_error(name, "a relationship reference", "a plain value")]
     if relationship.optional:
-        return []  # The adapter omits the field and warns about it (P88 to P90).
+        return []  # The adapter omits the field and warns about it.
     return [
         NullRelationshipValueError(
             f"The mandatory relationship {name} of {subject.label} is null.",
@@ -210,10 +213,9 @@ def _check_peer_kind(
     return [subject.mismatch_error(relationship.name, f"peers of kind {relationship.peer}", quote_name(peer_kind))]
 
 
-def _check_mandatory_fields(subject: _Subject) -> Iterator[ApplyLedgerError]:
+def _check_mandatory_fields(subject: _Subject, ignored_fields: Collection[str]) -> Iterator[ApplyLedgerError]:
     operation, kind = subject.operation, subject.kind
-    payload = operation.payload or {}
-    present = {reference.field for reference in operation.relationships or ()} | set(payload)
+    present = {*operation.field_values, *ignored_fields}
     if subject.schema is not None:
         links = {reference.field for reference in operation.relationships or () if reference.peers}
         present |= subject.schema.find_suppliable_fields(kind.kind, links)
@@ -265,9 +267,9 @@ def _find_secret_peer_fields(value: Any, schema: DestinationSchema) -> set[str]:
     if not is_reference(value):
         return set()
     peer_kind = schema.kinds.get(value["peer_kind"])
-    direct = (
-        {f"{peer_kind.kind}.{name}" for name in value["identity"] if _is_secret(peer_kind, name)}
-        if peer_kind
-        else set()
-    )
-    return direct | {path for item in value["identity"].values() for path in _find_secret_peer_fields(item, schema)}
+    paths: set[str] = set()
+    for name, item in value["identity"].items():
+        if peer_kind is not None and _is_secret(peer_kind, name):
+            paths.add(f"{peer_kind.kind}.{name}")
+        paths |= _find_secret_peer_fields(item, schema)
+    return paths

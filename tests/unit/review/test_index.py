@@ -8,7 +8,7 @@ import pytest
 
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.model import PlannedOperation, RemovedObject
-from ledger.review.index import Category, Change, ChangeIndex, build_change
+from ledger.review.listing import Category, Change, ChangeIndex, build_change
 from tests.support.ledgers.audit_scenario import TAG, changed_tag, tag
 from tests.support.plans.operations import delete, executed_delete, step
 

@@ -9,9 +9,8 @@ import pytest
 
 from ledger.core.errors import Finding
 from ledger.plan.saved import read_saved_plan
-from ledger.review.context import ReviewContext
+from ledger.review.context import EndpointCount, PlanOrigin, ReviewContext
 from ledger.review.document import build_review_document
-from ledger.review.origin import EndpointCount, PlanOrigin
 from tests.support.plans.reviewed import render_text
 
 DEPTHS = [False, True]

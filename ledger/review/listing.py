@@ -1,0 +1,175 @@
+"""The changes of a plan as a list that can be filtered, for the HTTP API and the dashboard."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from typing import Any, Literal, get_args
+
+from pydantic import BaseModel, Field
+
+from ledger.plan.canonical import canonical_json_text
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.describe import format_identity, format_object, format_value
+from ledger.plan.model import PlannedOperation
+from ledger.plan.records import get_removed_fields
+from ledger.plan.saved import Resource, list_resources
+from ledger.review.changes import (
+    NOT_RECORDED,
+    describe_conflict,
+    describe_protection,
+    format_change,
+    get_field_changes,
+    get_other_sent_fields,
+    mask_fields,
+    mask_value,
+    split_numbers,
+)
+
+Category = Literal["delete", "conflict", "protected", "update", "create", "skip", "kept"]
+CATEGORIES: tuple[Category, ...] = get_args(Category)
+"""The categories in review order. ``kept`` is a delete that is recorded but not executed."""
+
+
+class FieldDiff(BaseModel):
+    """The old and new value of a field as text, with secrets masked. A value that does not apply is null."""
+
+    field: str
+    old: str | None = None
+    new: str | None = None
+    diff: Sequence[str] = Field(default=(), description="The lines or peers that differ, shortened.")
+    warning: str | None = None
+
+
+class Change(BaseModel):
+    """What a plan does to one object."""
+
+    action: Category
+    kind: str
+    identity: dict[str, Any]
+    node_id: str | None
+    ordinals: Sequence[int] = Field(description="The operations on this object, the main one first.")
+    outcome: str | None = Field(default=None, description="Null until the run has started.")
+    reason: str | None
+    fields: list[FieldDiff]
+    also_sent: list[FieldDiff] = Field(description="The fields that an update sends without reporting a change.")
+    conflicts: list[str]
+    cascade: list[str] = Field(description="The other objects that a delete removes.")
+
+
+class ChangeList:
+    """The resources of a verified plan that have anything to review, in review order."""
+
+    def __init__(self, operations: Sequence[PlannedOperation], coverage: Sequence[CoverageLine]) -> None:
+        resources = list_resources(operations, coverage)
+        changed = [resource for resource in resources if resource.action != "none" or resource.conflicts]
+        self._resources = sorted(changed, key=_get_review_order)
+        self._ordinals = {operation.operation_id: ordinal for ordinal, operation in enumerate(operations)}
+
+    def count_by_kind(self) -> dict[str, Counter[Category]]:
+        """Return the number of objects by kind and category, cascades included."""
+        counts: dict[str, Counter[Category]] = defaultdict(Counter)
+        for resource in self._resources:
+            counts[resource.kind].update(_get_categories(resource))
+            for dependant in resource.cascade[1:]:
+                counts[dependant.kind]["delete"] += 1
+        return counts
+
+    def filter(self, text: str, kind: str | None, category: Category | Literal["write"] | None) -> list[Resource]:
+        """Return the resources that have the kind and the category, and contain every word of ``text``."""
+        resources = self._resources
+        if kind:
+            resources = [resource for resource in resources if kind in resource.affected_kinds]
+        if category:
+            wanted = {"create", "update", "delete"} if category == "write" else {category}
+            resources = [resource for resource in resources if wanted & _get_categories(resource)]
+        if words := text.casefold().split():
+            resources = [resource for resource in resources if _contains_words(resource, words)]
+        return resources
+
+    def build_change(self, resource: Resource) -> Change:
+        """Return a resource in the form in which it is displayed."""
+        operations = [resource.operation, *resource.steps] if resource.operation else []
+        also_sent = get_other_sent_fields(resource)
+        return Change(
+            action=_get_action(resource),
+            kind=resource.kind,
+            identity=mask_fields(resource.identity),
+            node_id=resource.destination_id,
+            ordinals=[self._ordinals[operation.operation_id] for operation in operations],
+            reason=resource.reason,
+            fields=_list_removed_fields(resource) if resource.action == "remove" else _list_changed_fields(resource),
+            also_sent=[FieldDiff(field=name, new=_format(name, value)) for name, value in also_sent.items()],
+            conflicts=_list_conflicts(resource),
+            cascade=[format_object(item.kind, item.identity) for item in resource.cascade[1:]],
+        )
+
+
+def _get_action(resource: Resource) -> Category:
+    action = resource.action
+    if action == "remove":
+        return "delete" if resource.cascade else "kept"
+    return "conflict" if action == "none" else action
+
+
+def _get_categories(resource: Resource) -> set[Category]:
+    categories = {_get_action(resource)}
+    if resource.conflicts:
+        categories.add("conflict")
+    if resource.protected:
+        categories.add("protected")
+    return categories
+
+
+def _get_review_order(resource: Resource) -> tuple[int, str, list[str | int]]:
+    first_category = min(CATEGORIES.index(category) for category in _get_categories(resource))
+    return first_category, resource.kind, split_numbers(format_identity(resource.kind, resource.identity).casefold())
+
+
+def _contains_words(resource: Resource, words: Sequence[str]) -> bool:
+    """Search the names, fields and values. Secrets are masked first, so that a search cannot guess them (G12)."""
+    parts: list[Any] = [resource.kind, mask_fields(resource.identity), resource.reason or ""]
+    for change in get_field_changes(resource):
+        values = [value for value in (change.observed, change.desired) if value is not NOT_RECORDED]
+        parts += [change.field, mask_value(change.field, values)]
+    parts += [describe_conflict(resource, conflict) for conflict in resource.conflicts]
+    parts += [[item.kind, mask_fields(item.values | item.identity)] for item in resource.cascade]
+    text = canonical_json_text(parts).casefold()
+    return all(word in text for word in words)
+
+
+def _list_changed_fields(resource: Resource) -> list[FieldDiff]:
+    fields = []
+    for change in get_field_changes(resource):
+        name = change.field
+        diff = FieldDiff(field=name, old=_format(name, change.observed), new=_format(name, change.desired))
+        if resource.action == "update":
+            diff.diff = format_change(resource, change).excerpt
+        if name in resource.protected:
+            diff.warning = describe_protection(resource.protected[name])
+        fields.append(diff)
+    return fields
+
+
+def _list_removed_fields(resource: Resource) -> list[FieldDiff]:
+    """Return the last values of a deleted object, and the passwords that a revert could not restore."""
+    if not resource.cascade:
+        return []
+    values = get_removed_fields(resource.cascade[0])
+    fields = [
+        FieldDiff(field=name, old=_format(name, values[name])) for name in values if name not in resource.identity
+    ]
+    passwords = sorted({name for item in resource.cascade for name in item.secrets})
+    return fields + [FieldDiff(field=name, warning="not restorable") for name in passwords]
+
+
+def _list_conflicts(resource: Resource) -> list[str]:
+    lines = []
+    for conflict in resource.conflicts:
+        effect = "left out" if conflict.is_lost else "taken over"
+        lines.append(f"Conflict ({conflict.status}, {effect}): {describe_conflict(resource, conflict)}")
+    return lines
+
+
+def _format(field: str, value: Any) -> str | None:
+    return None if value is NOT_RECORDED else format_value(mask_value(field, value), limit=None)
