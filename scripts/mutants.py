@@ -56,8 +56,8 @@ MUTANTS = (
     Mutant(
         "an altered plan is not offered for review",
         "ledger/app/reviews.py",
-        "plan.problems or ",
-        "",
+        "raise_for_findings(plan.problems)",
+        "pass",
         "tests/web/test_reviews.py::test_saved_plan_is_shown_unless_altered",
     ),
     Mutant(
@@ -191,7 +191,7 @@ MUTANTS = (
         "ledger/plan/verify.py",
         "if computed != recorded:",
         "if False:",
-        "tests/unit/plan/artifact/test_verify.py::test_g01_operation_edited_by_hand_is_refused",
+        "tests/plans/test_verify.py::test_file_edited_by_hand_is_refused",
     ),
     Mutant(
         "A derived value is cleared with its input",
@@ -215,11 +215,32 @@ MUTANTS = (
         "tests/infrahub/test_mutations.py::test_update_attributes_only_new_values_and_links",
     ),
     Mutant(
+        "G11 one attempt reports all problems of a plan",
+        "ledger/plan/verify.py",
+        "return None, findings + [finding for finding in exc.findings if finding.message not in reported]",
+        "return None, findings[:1]",
+        "tests/plans/test_verify.py::test_one_attempt_reports_every_problem_with_all_four_parts",
+    ),
+    Mutant(
+        "G1 the coverage report shows the value that is written",
+        "ledger/plan/coverage.py",
+        "if not _writes_value(final, name, difference.desired):",
+        "if False:",
+        "tests/plans/test_verify.py::test_forged_report_or_claims_are_refused_despite_a_valid_checksum",
+    ),
+    Mutant(
+        "G1 a line of a plan must be canonical",
+        "ledger/plan/read.py",
+        "if record.line() != line:",
+        "if False:",
+        "tests/plans/test_read.py::test_file_must_have_one_canonical_record_per_line_in_order",
+    ),
+    Mutant(
         "G1 plan is read once",
         "ledger/plan/read.py",
         'return self.files.get(OPERATIONS_FILE, b"")',
         "return (self.run_dir / OPERATIONS_FILE).read_bytes()",
-        "tests/unit/plan/artifact/test_g01_read_once.py::test_g01_each_plan_file_is_opened_once",
+        "tests/plans/test_read.py::test_files_that_change_after_reading_have_no_effect",
     ),
     Mutant(
         "G4 in-flight marker is stored",
@@ -240,7 +261,7 @@ MUTANTS = (
         "ledger/plan/read.py",
         "if operation.operation_id in seen:",
         "if False:",
-        "tests/unit/plan/artifact/test_read_lines.py::test_duplicate_across_tiers_is_reported",
+        "tests/plans/test_read.py::test_duplicate_across_tiers_is_reported",
     ),
     Mutant(
         "G6 success requires ok: true",

@@ -1,45 +1,36 @@
 """Saved plans: the summary of a new one, and everything that a reviewer needs."""
 
 from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Literal
+
+from pydantic import BaseModel, ConfigDict
+
 from consumers.writer.admission.staleness import check_staleness
 from consumers.writer.history import read_history
-from dataclasses import dataclass
-from dataclasses import replace
-from ledger.app.context import Context
-from ledger.app.context import Reporter
-from ledger.app.context import get_embedded_server
-from ledger.app.context import is_occupied
-from ledger.app.context import ledger_exists
-from ledger.app.lookup import find_run_binding
-from ledger.app.lookup import find_run_directory
-from ledger.app.lookup import format_plan_command
-from ledger.app.lookup import get_run_name
-from ledger.app.lookup import parse_run_id
-from ledger.app.lookup import read_plan_origin
+from ledger.app.context import Context, Reporter, get_embedded_server, is_occupied, ledger_exists
+from ledger.app.lookup import (
+    find_run_binding,
+    find_run_directory,
+    format_plan_command,
+    get_run_name,
+    parse_run_id,
+    read_plan_origin,
+)
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ApplyLedgerError
-from ledger.core.errors import Finding
-from ledger.core.errors import NotFoundError
-from ledger.core.errors import SafeText
+from ledger.core.errors import ApplyLedgerError, Finding, NotFoundError, SafeText
 from ledger.core.text import format_count
 from ledger.events.commit import Policy
-from ledger.plan import SavedPlan
-from ledger.plan import read_saved_plan
-from ledger.plan.manifest import APPLICABLE_FORMATS
-from ledger.plan.manifest import PlanManifest
-from ledger.review.context import PlanOrigin
-from ledger.review.context import ReviewContext
+from ledger.plan import SavedPlan, read_saved_plan
+from ledger.plan.manifest import APPLICABLE_FORMATS, PlanManifest
+from ledger.review.context import PlanOrigin, ReviewContext
 from ledger.store.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
-from pathlib import Path
 from producers.errors import RunDirectoryError
-from producers.runs.run_directory import EndpointRows
-from producers.runs.run_directory import RUN_FILE
-from producers.runs.run_directory import read_run_record
-from pydantic import BaseModel
-from pydantic import ConfigDict
-from typing import Literal
-import asyncio
+from producers.runs.run_directory import RUN_FILE, EndpointRows, read_run_record
 
 
 class Plan(BaseModel):

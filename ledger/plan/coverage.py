@@ -268,14 +268,15 @@ def check_coverage_order(lines: Sequence[CoverageLine]) -> list[Finding]:
 def check_unique_resources(lines: Iterable[CoverageLine]) -> list[Finding]:
     """Return a finding for each resource that has two lines."""
     findings = []
-    seen: dict[bytes, CoverageLine] = {}
+    actions: dict[bytes, CoverageAction] = {}
     for line in lines:
-        first = seen.setdefault(line.resource, line)
-        if first is not line:
+        resource = line.resource
+        if resource in actions:
             name = format_object(line.kind, line.identity)
             message = f"The coverage report lists {name} twice."
-            found = f"{first.action} and {line.action}"
+            found = f"{actions[resource]} and {line.action}"
             findings.append(build_finding(message, checked=name, expected="exactly one action", found=found))
+        actions[resource] = line.action
     return findings
 
 

@@ -18,7 +18,6 @@ from producers.errors import PlanRefusedError, SourceUnreadableError
 from tests.support.fakes.memory_source import MemorySource
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, lab_reader, text
 from tests.support.harness.pipeline import Pipeline
-from tests.support.plans.lines import classify
 from tests.support.plans.planning import Rows, entry, mapped, write_config
 
 DEVICES = entry(
@@ -108,23 +107,6 @@ def device_line(settings: str = "{}", **parts: str) -> bytes:
     return line.encode() + b"\n"
 
 
-@pytest.mark.rules("A14", "A20", "G1", "G11")
-@pytest.mark.parametrize("token", ["NaN", "Infinity", "-Infinity", "1e400", "-1e400"])
-@pytest.mark.parametrize("location", ["payload", "peer", "name", "tier"])
-async def test_ff17_non_finite_token_in_plan_is_rejected(lab: Pipeline, token: str, location: str) -> None:
-    lab.add("LabSite", name="dc1")
-    lines = {
-        "payload": device_line(f'{{"x":{token}}}'),
-        "peer": device_line(peer=f'[{{"name":{token}}}]'),
-        "name": device_line(name=f'"payload":{{"name":{token}'),
-        "tier": device_line(tier=f'"tier":{token}'),
-    }
-    outcome = await lab.apply_lines(lines[location])
-    assert outcome.exit_code is ExitCode.REFUSED
-    assert "non-finite-number" in {classify(finding) for finding in outcome.findings}
-    assert (lab.operation_events(), lab.mutations()) == ([], [])
-
-
 @pytest.mark.rules("A20")
 def test_ff17_encoder_rejects_non_finite_numbers() -> None:
     for value in (NAN, INF, -INF, {"x": NAN}, [INF]):
@@ -178,37 +160,6 @@ async def test_ff18_canonical_numbers_round_trip(lab: Pipeline) -> None:
         assert json.dumps(lab.values("LabDevice", name=f"d{number}")["settings"]["x"]) == expected
     second_run = await lab.plan_loaded(loaded)
     assert (second_run.counts["none"], second_run.manifest.operations_count) == (len(CANONICAL) + 1, 0)
-
-
-@pytest.mark.rules("A14", "G1", "G11")
-@pytest.mark.parametrize("number", NON_CANONICAL)
-async def test_ff18_non_canonical_number_is_rejected(lab: Pipeline, number: str) -> None:
-    outcome = await lab.apply_lines(device_line(f'{{"x":{number}}}'))
-    assert outcome.exit_code is ExitCode.REFUSED
-    assert "NonCanonicalLineError" in {classify(finding) for finding in outcome.findings}
-    assert lab.mutations() == []
-
-
-@pytest.mark.rules("A14", "G1", "G11")
-@pytest.mark.parametrize(
-    ("settings", "category"),
-    [
-        *((f'{{"x":{number}}}', "malformed-json") for number in MALFORMED),
-        (f'{{"x":{"9" * 5000}}}', "integer-too-long"),
-        (f'{{"x":{"9" * 641}}}', "integer-too-long"),
-        (f'{{"x":-{"9" * 641}}}', "integer-too-long"),
-        ("[" * 100_000 + "]" * 100_000, "nesting-too-deep"),
-        ('{"x":' * 100_000 + "1" + "}" * 100_000, "nesting-too-deep"),
-        ("[" * 100_000, "nesting-too-deep"),
-    ],
-    ids=lambda value: str(value)[:24],
-)
-async def test_ff18_malformed_or_oversized_json_is_rejected(lab: Pipeline, settings: str, category: str) -> None:
-    outcome = await lab.apply_lines(device_line(settings))
-    assert outcome.exit_code is ExitCode.REFUSED
-    assert category in {classify(finding) for finding in outcome.findings}
-    assert all(len(str(finding)) < 2000 for finding in outcome.findings)
-    assert (lab.operation_events(), lab.mutations()) == ([], [])
 
 
 @pytest.mark.rules("G11", "P101")

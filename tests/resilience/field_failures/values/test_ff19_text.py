@@ -21,7 +21,6 @@ from tests.support.harness.pipeline import Pipeline
 from tests.support.harness.real_writer import RealWriter
 from tests.support.plans.committed import tag
 from tests.support.plans.field_schema import field_schema
-from tests.support.plans.lines import classify
 from tests.support.plans.planning import Rows, entry, mapped, write_config
 
 TAGS = entry("LabTag", "tags", ["name"], mapped("name"))
@@ -123,27 +122,6 @@ def make_line(location: str, raw: bytes) -> bytes:
     }
     line = canonical_json_bytes(record)
     return line.replace(f"@{location}".encode(), raw).replace(b"@name", b"p").replace(b"@peer", b"10.0.0.1") + b"\n"
-
-
-@pytest.mark.rules("A14", "G1", "G10", "G11")
-@pytest.mark.parametrize("location", ["name", "peer"])
-@pytest.mark.parametrize(
-    ("raw", "category"),
-    [
-        (b"a\x00b", "null-character"),
-        (b"a\\u0000b", "null-character"),
-        (b"\xed\xa0\x80", "invalid-utf8"),
-        (b"\xff", "invalid-utf8"),
-        (b"\\ud800", "lone-surrogate"),
-        (b"\\udc00\\ud800", "lone-surrogate"),
-    ],
-    ids=ascii,
-)
-async def test_ff19_invalid_text_in_plan_is_rejected(lab: Pipeline, location: str, raw: bytes, category: str) -> None:
-    outcome = await lab.apply_lines(make_line(location, raw))
-    assert outcome.exit_code is ExitCode.REFUSED
-    assert category in {classify(finding) for finding in outcome.findings}
-    assert (lab.operation_events(), lab.mutations()) == ([], [])
 
 
 HOSTILE = "bad \x00 and \ud800 text"

@@ -1,0 +1,117 @@
+"""Snapshots keep every column and value, and their digest depends only on the logical rows."""
+
+from __future__ import annotations
+
+import hashlib
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from ledger.plan import snapshots
+from ledger.plan.errors import InvalidPlanError, PlanArtifactError, SchemaMismatchError
+from ledger.plan.manifest import SourceSnapshotRecord
+from ledger.plan.saved import read_saved_plan
+from ledger.plan.snapshots import ColumnType, SnapshotWriter, snapshot_digest
+from tests.support.plans.artifacts import write_plan
+
+COLUMNS = {column_type.value: column_type for column_type in ColumnType}
+
+
+@pytest.fixture
+def path(tmp_path: Path) -> Path:
+    return tmp_path / "Device.parquet"
+
+
+def write_rows(
+    path: Path, rows: list[dict[str, Any]], columns: dict[str, ColumnType] = COLUMNS
+) -> SourceSnapshotRecord:
+    with SnapshotWriter(path, kind="Device", columns=columns) as writer:
+        for number, row in enumerate(rows):
+            writer.write(str(number), row)
+        return writer.close()
+
+
+@pytest.mark.rules("A74")
+def test_digest_covers_rows_in_order_with_id_and_tombstone_but_not_the_time(path: Path) -> None:
+    record = write_rows(path, [{"text": "b"}, {}], {"text": ColumnType.TEXT})
+
+    rows = b'{"_source_id":"0","_tombstone":false,"text":"b"}\n{"_source_id":"1","_tombstone":false,"text":null}'
+    assert (record.digest, record.row_count) == snapshot_digest(path) == (hashlib.sha256(rows).hexdigest(), 2)
+
+
+@pytest.mark.parametrize(
+    ("column", "values", "stored"),
+    [
+        ("json", [{"x": 1}, {"y": 2}, {}, [1], [1.0], [True]], ['{"x":1}', '{"y":2}', "{}", "[1]", "[1.0]", "[true]"]),
+        ("integer", [2**53 + 1, None, 2**63 - 1, 0], [2**53 + 1, None, 2**63 - 1, 0]),
+        ("text", ["", None, "NaN", date(2026, 1, 1), Decimal("1.10")], ["", None, "NaN", "2026-01-01", "1.10"]),
+        ("boolean", [None, False, True], [None, False, True]),
+        ("number", [], []),
+    ],
+)
+def test_mixed_values_and_empty_kinds_keep_every_value_and_column(
+    path: Path, monkeypatch: pytest.MonkeyPatch, column: str, values: list[Any], stored: list[Any]
+) -> None:
+    monkeypatch.setattr(snapshots, "BATCH_ROWS", 2)
+    record = write_rows(path, [{column: value} for value in values])
+
+    table = pq.read_table(path)
+    assert table.column_names == [*COLUMNS, "_source_id", "_tombstone", "_extract_ts"]
+    assert table[column].to_pylist() == stored
+    assert snapshot_digest(path) == (record.digest, len(values))
+
+
+@pytest.mark.rules("A20")
+@pytest.mark.parametrize(
+    ("column", "value"),
+    [("integer", 2.5), ("integer", True), ("integer", 2**63), ("text", 1), ("json", {"a": b"x"}), ("unknown", 1)],
+)
+def test_value_that_a_column_would_alter_is_refused_and_leaves_no_file(path: Path, column: str, value: Any) -> None:
+    with pytest.raises(PlanArtifactError, match=f"Device.'?{column}"):
+        write_rows(path, [{}, {column: value}])
+    assert list(path.parent.iterdir()) == []
+
+
+def test_field_cannot_have_a_reserved_name(path: Path) -> None:
+    with pytest.raises(SchemaMismatchError, match="_tombstone"):
+        write_rows(path, [], {"_tombstone": ColumnType.TEXT})
+
+
+@pytest.mark.rules("A76")
+def test_plan_whose_snapshot_lost_a_row_while_it_was_written_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write_batch = pq.ParquetWriter.write_batch
+    monkeypatch.setattr(pq.ParquetWriter, "write_batch", lambda self, batch: write_batch(self, batch.slice(1)))
+
+    run_dir, _ = write_plan(tmp_path, [], snapshot_rows={"0": "lost", "1": "kept"})
+
+    assert [problem.code for problem in read_saved_plan(run_dir).problems] == ["source_snapshot"]
+
+
+@pytest.mark.rules("A18", "A74")
+def test_native_types_of_other_tools_are_digested_in_canonical_form(path: Path) -> None:
+    pq.write_table(pa.table({"at": [datetime(2026, 1, 1, tzinfo=UTC)], "list": [[Decimal("1.10")]]}), path)
+
+    row = b'{"at":"2026-01-01T00:00:00+00:00","list":["1.10"]}'
+    assert snapshot_digest(path) == (hashlib.sha256(row).hexdigest(), 1)
+
+
+@pytest.mark.parametrize(
+    "table",
+    [
+        pa.table({"a": [b"bytes"]}),
+        pa.table({"a": [float("nan")]}),
+        pa.table([[1], [2]], names=["a", "a"]),
+        pa.table({"a": pa.nulls(snapshots.MAX_ROWS + 1)}),
+    ],
+)
+def test_hostile_table_is_refused(path: Path, table: pa.Table) -> None:
+    pq.write_table(table, path)
+    with pytest.raises(InvalidPlanError, match="Cannot use the snapshot"):
+        snapshot_digest(path)

@@ -1,0 +1,89 @@
+"""Without a schema, secret fields are recognised by name."""
+
+from __future__ import annotations
+
+import pytest
+
+from ledger.plan.describe import SENSITIVE, SecretFields, format_field, format_identity
+from ledger.review.changes import mask_value
+from tests.support.plans.lab_schema import lab_schema
+
+HIDDEN = [
+    "password",
+    "admin_password",
+    "adminPassword",
+    "passwd",
+    "enablepassword",
+    "password2",
+    "user_pwd",
+    "login-pass",
+    "passphrase",
+    "bios_passcode",
+    "shared_secret",
+    "clientSecret",
+    "secret",
+    "credentials",
+    "snmp_community",
+    "token",
+    "api_tokens",
+    "apiToken",
+    "bearer",
+    "session_cookie",
+    "sim_pin",
+    "otp",
+    "psk",
+    "wifi_psk",
+    "wpa_key",
+    "api_key",
+    "apikey",
+    "private_key",
+    "pre_shared_key",
+    "preshared_key",
+    "bgp_md5_key",
+    "ospf_auth_key",
+    "sharedKey",
+    "radius_key",
+    "tacacs_keys",
+    "encryption_key",
+    "snmp_privacy_key",
+    "license_key",
+]
+
+SHOWN = [
+    "name",
+    "description",
+    "key",
+    "keyboard",
+    "primary_key_label",
+    "pinned",
+    "spin",
+    "passive",
+    "bypass_mode",
+    "compass",
+    "tokenizer",
+    "serial",
+    "vlan_id",
+    "communication",
+    "ssh_public_key",
+    "asset_tag",
+    "spinning",
+]
+
+
+@pytest.mark.rules("G12")
+@pytest.mark.parametrize("name", HIDDEN)
+def test_secret_field_name_is_masked(name: str) -> None:
+    assert mask_value(name, "hunter2") == SENSITIVE
+    assert "hunter2" not in format_identity("AnyKind", {name: "hunter2"})
+
+
+@pytest.mark.parametrize("name", SHOWN)
+def test_ordinary_name_is_shown(name: str) -> None:
+    assert mask_value(name, "value") == "value"
+
+
+@pytest.mark.rules("G12")
+def test_schema_decides_when_available() -> None:
+    secrets = SecretFields(lab_schema())
+    assert format_field("LabDevice", "secret", "hunter2", secrets=secrets) == SENSITIVE
+    assert format_field("LabDevice", "name", "password", secrets=secrets) == '"password"'

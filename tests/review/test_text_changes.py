@@ -1,0 +1,108 @@
+"""Unsafe, secret and long text in a review."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from ledger.plan.coverage import Difference, MappingEntry
+from ledger.plan.saved import read_saved_plan
+from ledger.review.document import build_review_document
+from tests.support.plans.reviewed import render_text
+from tests.support.plans.validation import coverage_line as line
+from tests.support.plans.validation import (
+    create,
+    operation,
+    pair,
+    ref,
+    save_plan,
+    update,
+)
+
+
+@pytest.mark.rules("H21", "A92")
+def test_very_long_text_is_not_diffed(tmp_path: Path) -> None:
+    old, new = ("\n".join(f"{number} {word}" for number in range(2_001)) for word in ("old", "new"))
+    planned = update("B", {"name": "b"}, {"text": new})
+    differences = {"text": Difference(observed=old, desired=new)}
+    plan = save_plan(tmp_path / "a", [planned], [line("update", "B", {"name": "b"}, differences=differences)])
+    text = " ".join(render_text(plan, detail=True).split())
+    assert "text: differs (2,001 lines; too many to compare here, --output json shows all)" in text
+
+
+class TestHostileText:
+    def test_control_characters_are_escaped(self, tmp_path: Path) -> None:
+        hostile = "\x1b[2J\u202e\u200b\u2028\x85[bold]x[/bold]\r"
+        lines = [line("skip", "A", {"name": hostile}, reason=hostile, entry=MappingEntry(index=0, name=hostile))]
+        planned = update("B", {"name": "b"}, {"text": hostile})
+        lines.append(
+            line("update", "B", {"name": "b"}, differences={hostile: Difference(observed=hostile, desired="")})
+        )
+        plan = save_plan(tmp_path / "a", [planned], lines, source=hostile, config_version="x")
+        text = render_text(plan, detail=True)
+        for char in hostile:
+            assert char.isprintable() or char not in text
+        assert "[bold]x[/bold]" in text
+        assert "\\u001b[2J\\u202e\\u200b\\u2028\\u0085" in text
+
+
+class TestSecrets:
+    @pytest.mark.rules("G12")
+    def test_secret_is_masked_in_every_form_of_a_review(self, tmp_path: Path) -> None:
+        field = "admin_password"
+        owner = {"name": "bot", field: "hunter2"}
+        operations = [
+            create("Account", {"name": "a"}, {field: "hunter2"}),
+            update("Account", {"name": "b"}, {field: "hunter2\nof two lines"}),
+            create("Account", {"name": "c", "peer": pair("Account", **owner)}, {}, ref("peer", "Account", owner)),
+            operation("delete", "Account", {field: "hunter2"}),
+        ]
+        lines = [
+            line("create", "Account", operations[0].identity),
+            line(
+                "update",
+                "Account",
+                {"name": "b"},
+                differences={field: Difference(observed="hunter2", desired="hunter2\nof two lines")},
+            ),
+            line("create", "Account", operations[2].identity),
+            line("remove", "Account", {field: "hunter2"}),
+        ]
+        plan = save_plan(tmp_path / "a", operations, lines)
+        text = render_text(plan, detail=True)
+        document = json.dumps(build_review_document(read_saved_plan(plan)))
+        assert "hunter2" not in text + document
+        assert "two lines" not in text + document
+        assert f"{field}: (sensitive)" in text
+        assert "(sensitive)" in document
+
+
+class TestBigTexts:
+    @pytest.mark.rules("H21")
+    @pytest.mark.parametrize(
+        ("observed", "desired", "wanted"),
+        [
+            ("a\nb", "a\nc\nd", "differs (2 → 3 lines)"),
+            ("a\r\nb", "a\nb", "differs (2 lines)"),
+            ("x" * 200, "y" * 300, "differs (1 line, 200 → 300 characters)"),
+            (None, "a\nb", "null → text of 2 lines (3 characters)"),
+            ("a\nb", None, "text of 2 lines (3 characters) → null"),
+        ],
+    )
+    def test_long_text_change_is_summarised(self, tmp_path: Path, observed: Any, desired: Any, wanted: str) -> None:
+        changed = [
+            line("update", "A", {"name": "a"}, differences={"text": Difference(observed=observed, desired=desired)})
+        ]
+        plan = save_plan(tmp_path / "a", [update("A", {"name": "a"}, {"text": desired})], changed)
+        assert f"text: {wanted}" in render_text(plan, detail=True)
+        (change,) = build_review_document(read_saved_plan(plan))["resources"][0]["changes"]
+        assert change == {"field": "text", "observed": observed, "desired": desired}
+
+    def test_long_diff_is_truncated(self, tmp_path: Path) -> None:
+        old, new = "\n".join(f"a{n}" for n in range(500)), "\n".join(f"b{n}" for n in range(500))
+        changed = [line("update", "A", {"name": "a"}, differences={"text": Difference(observed=old, desired=new)})]
+        text = render_text(save_plan(tmp_path / "a", [update("A", {"name": "a"}, {"text": new})], changed), detail=True)
+        assert "961 more lines; --output json shows all" in text
