@@ -301,9 +301,9 @@ MUTANTS = (
     Mutant(
         "G8 event hash is compared",
         "ledger/events/chain.py",
-        "if computed == event.hash:",
-        "if True:",
-        "tests/unit/events/test_chain.py::test_g08_edit_is_reported_at_its_position",
+        "if not _matches_hash(event):",
+        "if False:",
+        "tests/audit/test_chain.py::test_edit_is_reported_only_at_its_event",
     ),
     Mutant(
         "an undelivered notification is kept",

@@ -35,7 +35,7 @@ from ledger.events.catalog import (
     PolicyChanged,
     StoredEvent,
 )
-from ledger.events.chain import BreakKind, ChainVerifier
+from ledger.events.chain import ChainVerifier
 from ledger.events.commit import PlanCommit
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import select_changed_lines
@@ -48,14 +48,6 @@ from ledger.store.records import BindingRow
 
 MAX_LISTED_PROBLEMS = 200
 _PROGRESS_INTERVAL = 1000
-
-_CHAIN_BREAKS = {
-    BreakKind.GAP: "One or more events before it are missing.",
-    BreakKind.ORDER: "It is duplicated or out of order.",
-    BreakKind.LINK: "It does not link to the hash of the previous event.",
-    BreakKind.HASH: "Its content does not match its hash.",
-    BreakKind.BINDING: "It belongs to another binding.",
-}
 
 _START_KINDS = frozenset({"run.started", "run.resumed"})
 _REQUIRED_RUN_STATES = {
@@ -266,7 +258,7 @@ class _LogVerifier:
 
     async def check_event(self, event: StoredEvent) -> None:
         for chain_break in self.chain.feed(event):
-            self._report.add_problem(Check.CHAIN, event.position, _CHAIN_BREAKS[chain_break.kind])
+            self._report.add_problem(Check.CHAIN, event.position, chain_break.value)
         self._hashes[event.position] = event.hash
         self._check_epoch(event)
 

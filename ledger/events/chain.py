@@ -1,6 +1,6 @@
-"""Verification of a binding's hash chain (G8).
+"""The hash chain of a binding's events (G8). ``docs/reference/chain.md`` specifies it.
 
-This is deliberately independent of the SQL function that builds the chain. Test vectors keep the two consistent.
+The database computes the hashes in SQL. This module is a second implementation, so that each checks the other.
 
 The chain reveals changed, removed, inserted and reordered events. Detecting a truncated log, or one whose later hashes
 were all recomputed, also requires a head that is stored elsewhere.
@@ -9,100 +9,111 @@ were all recomputed, also requires a head that is stored elsewhere.
 from __future__ import annotations
 
 import hashlib
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
 from enum import StrEnum
 
 from ledger.events.catalog import StoredEvent
-from ledger.events.encoding import encode_event
 
 GENESIS = bytes(32)
 """The ``prev_hash`` of the first event."""
 
-
-class BreakKind(StrEnum):
-    """The ways in which a chain can be broken."""
-
-    GAP = "gap"
-    ORDER = "order"
-    LINK = "link"
-    HASH = "hash"
-    BINDING = "binding"
-
-
-@dataclass(frozen=True, slots=True)
-class ChainBreak:
-    """A failed check of the event at ``position``."""
-
-    position: int
-    kind: BreakKind
-    expected: str
-    found: str
+_FORMAT = b"\x01"
+_NULL = b"\xff" * 8
+_UNIX_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def event_hash(event: StoredEvent) -> bytes:
     """Compute the 32-byte hash of an event from its fields, including ``prev_hash``.
 
+    Each field is prefixed with its length, so different events never have the same encoding.
+
     Raises:
         ValueError: ``recorded_at`` has no time zone, or a number is out of range.
     """
-    return hashlib.sha256(encode_event(event)).digest()
+    if event.recorded_at.tzinfo is None:
+        raise ValueError("a timestamp without a time zone cannot be hashed")
+    microseconds = (event.recorded_at - _UNIX_EPOCH) // timedelta(microseconds=1)
+    fields = (
+        _encode_text(event.url),
+        _encode_text(event.branch),
+        _encode_integer(event.position, 8),
+        _encode_bytes(event.event_id.bytes),
+        _encode_text(event.kind),
+        _encode_integer(event.schema_version, 4),
+        _encode_integer(event.writer_epoch, 8),
+        _encode_text(event.run_id),
+        _encode_text(event.operation_id),
+        _encode_integer(event.ordinal, 8),
+        _encode_integer(event.attempt, 4),
+        _encode_integer(microseconds, 8),
+        _encode_bytes(event.body),
+    )
+    return hashlib.sha256(_FORMAT + event.prev_hash + b"".join(fields)).digest()
+
+
+def _encode_bytes(value: bytes) -> bytes:
+    return len(value).to_bytes(8, "big") + value
+
+
+def _encode_text(value: str | None) -> bytes:
+    return _NULL if value is None else _encode_bytes(value.encode())
+
+
+def _encode_integer(value: int | None, size: int) -> bytes:
+    if value is None:
+        return _NULL
+    try:
+        return _encode_bytes(value.to_bytes(size, "big", signed=True))
+    except OverflowError:
+        raise ValueError(f"{value} does not fit in {size} bytes") from None
+
+
+class ChainBreak(StrEnum):
+    """How an event breaks the chain. Each value is a sentence about that event."""
+
+    GAP = "One or more events before it are missing."
+    ORDER = "It is duplicated or out of order."
+    LINK = "It does not link to the hash of the previous event."
+    HASH = "Its content does not match its hash."
+    BINDING = "It belongs to another binding."
 
 
 @dataclass(slots=True)
 class ChainVerifier:
-    """A streaming verifier for the events of one binding.
+    """Checks the events of one binding, one at a time.
 
     Attributes:
         position: The position of the last event checked, initially 0.
         head: The hash of that event.
-        events: The number of events checked.
     """
 
     url: str
     branch: str
     position: int = 0
     head: bytes = GENESIS
-    events: int = field(default=0, init=False)
 
     def feed(self, event: StoredEvent) -> list[ChainBreak]:
         """Check the next event and return its breaks.
 
-        Verification continues from the stored hash, so a changed event is reported only once.
+        Verification continues from the event's stored hash, so a changed event is reported only once.
         """
-        breaks = [*self._check_position(event), *self._check_link(event), *self._check_hash(event)]
-        self.position = event.position
-        self.head = event.hash
-        self.events += 1
-        return breaks
-
-    def _check_position(self, event: StoredEvent) -> list[ChainBreak]:
         breaks = []
         if (event.url, event.branch) != (self.url, self.branch):
-            breaks.append(
-                ChainBreak(
-                    event.position,
-                    BreakKind.BINDING,
-                    f"{self.url} [{self.branch}]",
-                    f"{event.url} [{event.branch}]",
-                )
-            )
+            breaks.append(ChainBreak.BINDING)
         if event.position != self.position + 1:
-            kind = BreakKind.GAP if event.position > self.position else BreakKind.ORDER
-            breaks.append(
-                ChainBreak(event.position, kind, f"position {self.position + 1}", f"position {event.position}")
-            )
+            breaks.append(ChainBreak.GAP if event.position > self.position else ChainBreak.ORDER)
+        if event.prev_hash != self.head:
+            breaks.append(ChainBreak.LINK)
+        if not _matches_hash(event):
+            breaks.append(ChainBreak.HASH)
+        self.position = event.position
+        self.head = event.hash
         return breaks
 
-    def _check_link(self, event: StoredEvent) -> list[ChainBreak]:
-        if event.prev_hash == self.head:
-            return []
-        return [ChainBreak(event.position, BreakKind.LINK, self.head.hex(), event.prev_hash.hex())]
 
-    def _check_hash(self, event: StoredEvent) -> list[ChainBreak]:
-        try:
-            computed = event_hash(event)
-        except ValueError as exc:
-            return [ChainBreak(event.position, BreakKind.HASH, "fields that can be hashed", str(exc))]
-        if computed == event.hash:
-            return []
-        return [ChainBreak(event.position, BreakKind.HASH, computed.hex(), event.hash.hex())]
+def _matches_hash(event: StoredEvent) -> bool:
+    try:
+        return event_hash(event) == event.hash
+    except ValueError:
+        return False

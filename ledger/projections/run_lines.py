@@ -85,17 +85,17 @@ class RunLine(State):
 
     @property
     def failed_operation(self) -> str | None:
-        """The operation that stopped the run and was not applied since (P129)."""
+        """The operation that stopped the run and was not applied since."""
         return self.unsettled[-1].operation_id if self.unsettled else None
 
     @property
     def failed_operation_wrote(self) -> Literal[False] | None:
-        """False if the failed operation is known to have written nothing, otherwise None (P130, P131)."""
+        """False if the failed operation is known to have written nothing, otherwise None."""
         return False if self.unsettled and self.unsettled[-1].outcome == "failed" else None
 
     @property
     def may_have_partially_written(self) -> bool:
-        """Whether an unsuccessful operation may have written (P134)."""
+        """Whether an unsuccessful operation may have written."""
         return self.failed_operation is not None and self.failed_operation_wrote is not False
 
     @property

@@ -1,6 +1,6 @@
 """The ``runs`` projection: one document per run and one per attempted operation.
 
-Counts and flags are not stored in these documents (P138).
+Counts and flags are not stored in these documents.
 """
 
 from __future__ import annotations

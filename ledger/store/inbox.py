@@ -16,7 +16,7 @@ from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, 
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.store.errors import CommandRefusedError, StoreError, UnreadableValueError
 from ledger.store.log import BindingQueries
-from ledger.store.records import BindingRow, CommandKind, CommitRow, MessageLocation, Receipt, RunCommand, build_record
+from ledger.store.records import BindingRow, CommandKind, MessageLocation, Receipt, RunCommand, build_record
 
 _AUDIT_PAGE_SIZE = 20_000
 """Commands per audit page. It is large because each page scans all inbox IDs of the binding."""
@@ -165,20 +165,6 @@ class InboxQueries(BindingQueries):
         """Return the commit of a run, or None. Raise ``UnreadableValueError`` if it is malformed."""
         body = await self._session.fetch_value("run_commit", binding_id, run_id)
         return None if body is None else parse_commit(body, run_id)
-
-    async def get_commit_row(self, binding_id: int, run_id: str) -> CommitRow | None:
-        """Return the raw inbox row of a run's commit, or None."""
-        row = await self._session.fetch_one("commit_row", binding_id, run_id)
-        if row is None:
-            return None
-        return CommitRow(
-            body=row["body"].encode(),
-            commit_id=str(row["commit_id"]),
-            plan_checksum=row["plan_checksum"].hex(),
-            artifact_digest=row["artifact_digest"].hex(),
-            source=row["source"],
-            position=row["position"],
-        )
 
     async def _submit(
         self, binding_id: int, command_id: uuid.UUID | None, kind: CommandKind, run_id: str, body: dict[str, Any]

@@ -152,18 +152,6 @@ class PlanRows:
 
 
 @dataclass(frozen=True, slots=True)
-class CommitRow:
-    """The raw body of a commit in the inbox and its lookup columns."""
-
-    body: bytes
-    commit_id: str
-    plan_checksum: str
-    artifact_digest: str
-    source: str
-    position: int
-
-
-@dataclass(frozen=True, slots=True)
 class StoredArtifact:
     """The verified manifest of a run."""
 

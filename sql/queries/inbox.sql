@@ -35,11 +35,6 @@ select ledger.refuse_message($1, $2, $3, $4, $5, $6, $7, $8);
 select reason from ledger.intake_refusal
 where topic = $1 and partition = $2 and "offset" = $3 and digest = coalesce($4, digest) limit 1;
 
--- name: commit_row
--- A run's commit with its lookup columns.
-select body, commit_id, plan_checksum, artifact_digest, source, position
-from ledger.inbox where binding_id = $1 and run_id = $2 and kind = 'commit';
-
 -- name: submit_checked
 -- Put a committer's commit, resume or stop into the inbox.
 select command_id, inbox_id, first, "position" from ledger.submit_checked($1, $2, $3, $4, $5);

@@ -29,8 +29,8 @@ def _make_event(kind: str, body: Any) -> LifecycleEvent:
         ("run.stopped", {"actor": "ana", "last_ordinal": None}, "stopped", "ana", "", ""),
         ("run.failed", {"failed_operation": "op_1", "last_ordinal": 4}, "failed", "", "", "at operation 4 (op_1)"),
         ("run.applied", {"failed_operation": None, "last_ordinal": 4}, "applied", "", "", ""),
-        ("plan.refused", {"findings": [{"name": "A"}, {"name": "B"}, {"name": "A"}]}, "refused", "", "", "A, B"),
-        ("plan.refused", {"findings": [{"name": 1}, "x"], "actor": 3}, "refused", "", "", ""),
+        ("plan.refused", {"findings": [{"code": "A"}, {"code": "B"}, {"code": "A"}]}, "refused", "", "", "A, B"),
+        ("plan.refused", {"findings": [{"code": 1}, "x"], "actor": 3}, "refused", "", "", ""),
         ("run.paused", ["of", "a", "newer", "program"], "run.paused", "", "", ""),
     ],
 )

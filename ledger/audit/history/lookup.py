@@ -41,9 +41,6 @@ def parse_object(arguments: Sequence[str]) -> tuple[str | None, list[dict[str, A
     if "=" not in arguments[0] and not NODE_ID_PATTERN.fullmatch(arguments[0].lower()):
         raise UsageError(
             f"{arguments[0]!r} is not a node id, and no identity follows it.",
-            checked="the arguments",
-            expected="a node id, or a kind and an identity",
-            found=arguments[0],
             next_action="name one object, for example `apply-ledger blame BuiltinTag name=prod`",
         )
     return None, parse_identity(arguments)
@@ -87,9 +84,6 @@ def _parse_value(value: str) -> Any:
 def _build_identity_error(found: str) -> UsageError:
     return UsageError(
         f"{found!r} is not a valid identity.",
-        checked="IDENTITY",
-        expected="FIELD=VALUE, each field once, or one JSON object, or a node id",
-        found=found,
         next_action="pass each field once as FIELD=VALUE, for example `apply-ledger blame BuiltinTag name=prod`",
     )
 
@@ -134,9 +128,6 @@ async def find_objects(
     if kind is None:
         raise UsageError(
             "The object's kind is missing.",
-            checked="the kind",
-            expected="a kind, unless the object is named by its node id",
-            found="none",
             next_action="give the kind too, such as BuiltinTag",
         )
 
@@ -255,19 +246,21 @@ def _extract_identity(line: bytes, kind: str) -> dict[str, Any] | None:
     return identity if record.get("kind") == kind and isinstance(identity, dict) else None
 
 
-async def describe_near_matches(
+async def describe_missing_object(
     ledger: Ledger, rows: Sequence[BindingRow], kind: str, identity: Mapping[str, Any]
 ) -> str:
     """Describe a failed lookup, suggesting a similar kind, a similar object or the right identity fields."""
     kinds = await list_known_kinds(ledger, rows)
     if kind not in kinds:
-        return f"no object of the kind {with_close_match(kind, kinds)}" if kinds else "none: no plan was committed"
+        return f"The ledger has no object of the kind {with_close_match(kind, kinds)}."
     lines = [
         line for row in rows for line in await ledger.search_plan_lines(row.id, kind, limit=_MAX_LINES_FOR_OBJECTS)
     ]
     identities = [candidate for line in lines if (candidate := _extract_identity(line, kind)) is not None]
     similar = [candidate for candidate in identities if set(candidate) == set(identity)]
     if not similar and identities:
-        return f"none; objects of this kind are named like {format_object(kind, identities[0])}"
+        return (
+            f"The ledger has no such object. Objects of this kind are named like {format_object(kind, identities[0])}."
+        )
     known = sorted({format_identity(kind, candidate) for candidate in similar})
-    return f"no {kind} with {with_close_match(format_identity(kind, identity), known)}"
+    return f"The ledger has no {kind} with {with_close_match(format_identity(kind, identity), known)}."

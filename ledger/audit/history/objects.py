@@ -15,7 +15,7 @@ from typing import Any, Literal, TypeVar
 
 from ledger.approvals.model import Approval, Decision
 from ledger.audit.history.before_images import find_coverage
-from ledger.audit.history.lookup import describe_near_matches, find_objects
+from ledger.audit.history.lookup import describe_missing_object, find_objects
 from ledger.audit.history.nodes import Node, NodeFinder
 from ledger.audit.history.outcomes import find_relationships, get_written_fields
 from ledger.audit.records import get_text, try_parse_json, try_parse_object
@@ -257,7 +257,6 @@ async def load_history(ledger: Ledger, row: BindingRow, kind: str, identity: Map
 
     Raises:
         UnserializablePayloadValueError: ``identity`` has a value that plans cannot contain.
-        StoreError: The database cannot be read.
     """
     nodes = await NodeFinder(ledger, row.id).find(object_key(kind, identity))
     return await load_node_history(ledger, row, nodes[0]) if nodes else None
@@ -265,10 +264,36 @@ async def load_history(ledger: Ledger, row: BindingRow, kind: str, identity: Map
 
 async def load_node_history(ledger: Ledger, row: BindingRow, node: Node) -> ObjectHistory:
     """Return the complete history of a node."""
-    return ObjectHistory(row.url, row.branch, node, await load_details(ledger, row.id, build_assertions(node)))
+    return ObjectHistory(row.url, row.branch, node, await _load_details(ledger, row.id, _build_assertions(node)))
 
 
-def build_assertions(node: Node) -> list[Assertion]:
+async def load_history_page(
+    ledger: Ledger, row: BindingRow, node: Node, *, before: int | None, limit: int
+) -> ObjectHistory:
+    """Return a node's last ``limit`` assertions before position ``before``, oldest first."""
+    earlier = [entry for entry in _build_assertions(node) if before is None or entry.outcome.position < before]
+    return ObjectHistory(row.url, row.branch, node, await _load_details(ledger, row.id, earlier[-limit:]))
+
+
+async def load_blame_summary(ledger: Ledger, row: BindingRow, node: Node, *, limit: int) -> dict[str, Any]:
+    """Return a node's blame.
+
+    Unlike in :meth:`ObjectHistory.blame`, each list has at most ``limit`` entries, newest first, and a ``*_total``.
+    """
+    blame = (await load_node_history(ledger, row, node)).blame()
+    _truncate(blame, "deletes_recorded", limit)
+    for attribute in blame["attributes"]:
+        _truncate(attribute, "earlier", limit)
+        _truncate(attribute, "in_doubt", limit)
+    return blame
+
+
+def _truncate(document: dict[str, Any], name: str, limit: int) -> None:
+    document[f"{name}_total"] = len(document[name])
+    document[name] = document[name][: -limit - 1 : -1]
+
+
+def _build_assertions(node: Node) -> list[Assertion]:
     """Convert the outcomes of one object to assertions, without their coverage and resumptions."""
     outcomes = node.outcomes
     operations = {line: try_parse_object(line) or {} for line in {outcome.line for outcome in outcomes}}
@@ -290,7 +315,7 @@ def build_assertions(node: Node) -> list[Assertion]:
     return assertions
 
 
-async def load_details(ledger: Ledger, binding_id: int, assertions: Sequence[Assertion]) -> list[Assertion]:
+async def _load_details(ledger: Ledger, binding_id: int, assertions: Sequence[Assertion]) -> list[Assertion]:
     """Return copies of ``assertions`` with their coverage, approvals and resumptions, and without unsent fields."""
     coverage_queries, resumption_queries, plan_queries = {}, {}, {}
     for assertion in assertions:
@@ -370,12 +395,11 @@ async def require_histories(
             f"The ledger has no record of a {kind or 'node'} with the id {format_value(identities[0].get('id'))}.",
             next_action="check the id, or name the object by its kind and identity",
         )
-    name = format_object(kind, identities[0])
     if len(matches) > 1:
+        name = format_object(kind, identities[0])
         message = f"{name} matches {len(matches):,} objects: {_format_matches(kind, matches)}."
     else:
-        near_matches = await describe_near_matches(ledger, rows, kind, identities[0])
-        message = f"The ledger has no record of {name} (found: {near_matches})."
+        message = await describe_missing_object(ledger, rows, kind, identities[0])
     raise NotFoundError(
         message,
         next_action="check the kind and identity with `apply-ledger show RUN`, and write a reference as site=lab or"
@@ -385,7 +409,7 @@ async def require_histories(
 
 def _format_matches(kind: str, matches: Sequence[Mapping[str, Any]]) -> str:
     shown = "; ".join(format_object(kind, identity) for identity in matches[:_MAX_LISTED_MATCHES])
-    return f"{len(matches):,} matching objects: {shown}{'; …' if len(matches) > _MAX_LISTED_MATCHES else ''}"
+    return f"{shown}; …" if len(matches) > _MAX_LISTED_MATCHES else shown
 
 
 def _describe_approval(grant: Decision) -> dict[str, Any]:

@@ -7,7 +7,7 @@ from itertools import groupby
 from typing import Any, NamedTuple
 
 from ledger.audit import Progress
-from ledger.audit.records import get_text, try_parse_json
+from ledger.audit.records import get_text, try_parse_object
 from ledger.core.errors import TamperingError
 from ledger.events.commit import format_utc
 from ledger.plan.records import asserted_fields
@@ -27,7 +27,6 @@ class OperationOutcome(NamedTuple):
     recorded_at: str
     object_key: str
     node_id: str
-    note: str | None
     omitted_fields: list[str]
 
 
@@ -55,10 +54,9 @@ async def iter_outcomes(
 
 
 def find_relationships(operation: Mapping[str, Any], omitted: Collection[str] = ()) -> set[str]:
-    """Return the fields that an operation, or the note of its outcome, shows to be relationships.
+    """Return the fields that an operation, or the ``omitted_fields`` of its outcome, shows to be relationships.
 
-    Collect these over all outcomes of an object: only applied outcomes have a note, and version 0.1.0 did not list
-    omitted fields in it.
+    Collect these over all outcomes of an object, because only an applied outcome lists its omitted fields.
     """
     names = set(omitted)
     if isinstance(references := operation.get("relationships"), list):
@@ -67,7 +65,7 @@ def find_relationships(operation: Mapping[str, Any], omitted: Collection[str] = 
 
 
 def get_written_fields(operation: Mapping[str, Any], relationships: Collection[str]) -> dict[str, Any]:
-    """Return the values that an operation asserts. A clear is None, and a null in the payload is omitted (P88)."""
+    """Return the values that an operation asserts. A cleared relationship is None, but a null one is never sent."""
     references = find_relationships(operation)
     return {
         name: value
@@ -77,7 +75,7 @@ def get_written_fields(operation: Mapping[str, Any], relationships: Collection[s
 
 
 def _decode_outcome(event: OutcomeRow, object_key: bytes) -> OperationOutcome:
-    body = try_parse_json(event.body.encode())
+    body = try_parse_object(event.body.encode()) or {}
     return OperationOutcome(
         position=event.position,
         kind=event.kind,
@@ -85,7 +83,6 @@ def _decode_outcome(event: OutcomeRow, object_key: bytes) -> OperationOutcome:
         recorded_at=format_utc(event.recorded_at),
         object_key=object_key.hex(),
         node_id=get_text(body, "node_id") or "",
-        note=get_text(body, "note"),
         omitted_fields=body.get("omitted_fields") or [],
     )
 

@@ -60,7 +60,7 @@ def build_timeline(events: Sequence[LifecycleEvent]) -> list[TimelineEntry]:
                 event.position,
                 _LABELS.get(event.kind, event.kind),
                 event.recorded_at,
-                _to_text(values.get("by")) or _to_text(values.get("actor")),
+                _to_text(values.get("actor")),
                 _to_text(values.get("reason")),
                 format_policy(values.get("policy")),
                 _format_detail(body),
@@ -85,7 +85,7 @@ def _format_detail(body: Mapping[str, Any]) -> str:
         return f"by run {successor}" + (", which has the same changes" if body.get("duplicate") else "")
     findings = body.get("findings")
     if isinstance(findings, list):
-        names = (_to_text(finding.get("name")) for finding in findings if isinstance(finding, dict))
+        names = (_to_text(finding.get("code")) for finding in findings if isinstance(finding, dict))
         return ", ".join(dict.fromkeys(name for name in names if name))
     first, last, failed = body.get("from_ordinal"), body.get("last_ordinal"), _to_text(body.get("failed_operation"))
     if type(first) is int:

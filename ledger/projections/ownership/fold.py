@@ -329,7 +329,7 @@ class _RunFold:
             elif known:
                 links[name] = known[0]
         claim = Claim(identity=operation.identity, rows=previous.rows, values=values, links=links, peers=many)
-        # Version 0.1.0 let a run overwrite another source. The destination has this value now, so its source owns it.
+        # If the run overwrote another source's value, the destination has the new one, so the run's source owns it.
         overwritten = [
             name
             for name, owner in owned.owners.items()

@@ -185,6 +185,21 @@ class RunProgress:
 
 async def read_progress(log: Log, binding_id: int, end: StoredEvent) -> RunProgress | None:
     """Return the progress of a run at its terminal event ``end``, or None if it was not running or has no plan."""
+    run = await _read_outcomes(log, binding_id, end)
+    if run is None or (plan := await log.get_plan(run.checksum)) is None:
+        return None
+    with suppress(ValidationError):
+        run.manifest = Manifest.model_validate_json(plan.body)
+    async for operations in iter_records(log.iter_plan_lines(run.checksum), Operation):
+        for operation in operations:
+            if operation.cascade:
+                run.add_delete(operation)
+            elif operation.action != "delete":
+                run.add_operation(operation)
+    return run
+
+
+async def _read_outcomes(log: Log, binding_id: int, end: StoredEvent) -> RunProgress | None:
     run, is_running = None, False
     async for events in iter_batches(log.iter_events(binding_id, until=end.position - 1, run_id=end.run_id)):
         for event in filter(is_recognised, events):
@@ -200,16 +215,6 @@ async def read_progress(log: Log, binding_id: int, end: StoredEvent) -> RunProgr
                 run.folded_to, is_running = event.position, False
     if end.kind == "plan.refused" and not is_running:
         return None
-    if run is None or (plan := await log.get_plan(run.checksum)) is None:
-        return None
-    with suppress(ValidationError):
-        run.manifest = Manifest.model_validate_json(plan.body)
-    async for operations in iter_records(log.iter_plan_lines(run.checksum), Operation):
-        for operation in operations:
-            if operation.cascade:
-                run.add_delete(operation)
-            elif operation.action != "delete":
-                run.add_operation(operation)
     return run
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import uuid
-from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -147,15 +146,3 @@ class EventLog:
     def stopped(self, *, run_id: str = RUN) -> StoredEvent:
         """Append ``run.stopped``."""
         return self.append("run.stopped", RunStopped(actor="somebody", reason="lunch", last_ordinal=0), run_id=run_id)
-
-
-def rechained(events: Sequence[StoredEvent], *, start: int) -> list[StoredEvent]:
-    """Return the events with all hashes recomputed from index ``start``."""
-    result: list[StoredEvent] = []
-    for index, event in enumerate(events):
-        changed = event
-        if index >= start:
-            changed = event._replace(prev_hash=result[-1].hash if result else GENESIS)
-            changed = changed._replace(hash=event_hash(changed))
-        result.append(changed)
-    return result
