@@ -70,10 +70,11 @@ def read_checkpoint(path: Path) -> Checkpoint:
 
 
 def write_checkpoint(path: Path, checkpoint: Checkpoint) -> None:
-    """Write a checkpoint file, and create its folder if necessary."""
+    """Write a checkpoint file. An existing file is evidence, so it is left as it is."""
     with translate_write_errors(path):
         path.parent.mkdir(parents=True, exist_ok=True)
-    write_durably(path, f"{checkpoint.model_dump_json(indent=2)}\n".encode())
+        if not path.exists():
+            write_durably(path, f"{checkpoint.model_dump_json(indent=2)}\n".encode())
 
 
 def parse_checkpoint_event(event: StoredEvent) -> Checkpoint:
@@ -130,8 +131,7 @@ async def publish_checkpoint(ledger: Ledger, row: BindingRow, keys: KeyFolder, f
     else:
         checkpoint = await _record_checkpoint(ledger, row, keys)
     path = subfolder / f"{checkpoint.position:012}.json"
-    if not path.exists():
-        await asyncio.to_thread(write_checkpoint, path, checkpoint)
+    await asyncio.to_thread(write_checkpoint, path, checkpoint)
     return PublishedCheckpoint(checkpoint, path, is_new=checkpoint is not recorded)
 
 
@@ -144,7 +144,8 @@ def _format_folder_name(row: BindingRow) -> str:
 
 
 def _read_last_saved(folder: Path) -> Checkpoint | None:
-    path = max(folder.glob("[0-9]*.json"), default=None)
+    with translate_write_errors(folder):
+        path = max(folder.glob("[0-9]*.json"), default=None)
     return None if path is None else read_checkpoint(path)
 
 

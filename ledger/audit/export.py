@@ -147,7 +147,10 @@ async def _export_checkpoint(ledger: Ledger, row: BindingRow, folder: Path) -> C
     event = await ledger.get_last_checkpoint_event(row.id, until=row.head_position)
     if event is None:
         return None
-    checkpoint = parse_checkpoint_event(event)
+    try:
+        checkpoint = parse_checkpoint_event(event)
+    except TamperingError:
+        return None  # A tampered log must still be exportable as evidence. Verification reports the event.
     write_checkpoint(folder / CHECKPOINT_FILE, checkpoint)
     return checkpoint
 

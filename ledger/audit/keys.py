@@ -71,7 +71,7 @@ class KeyFolder:
     def create(self, name: str) -> PublicKey:
         """Generate a key pair and return its public key. Raise ``ConflictError`` if the name has been used before."""
         public_path, private_path = self._get_path(name, ".pub"), self._get_path(name, ".key")
-        if public_path.exists() or private_path.exists():
+        if any(key.name == name for key in self.list_keys()):
             raise ConflictError(
                 f"A key named {name!r} already exists in {self.path}.",
                 next_action="choose another name, for example one that includes the year",
@@ -91,7 +91,16 @@ class KeyFolder:
 
     def list_keys(self) -> list[PublicKey]:
         """Return the public keys sorted by name, including retired ones."""
-        return [_read_public_key(path) for path in sorted(self.path.glob("*.pub"))]
+        try:
+            paths = sorted(self.path.iterdir())
+        except FileNotFoundError:
+            return []
+        except OSError as exc:
+            raise ConfigurationError(
+                f"Cannot read the key folder {self.path}: {exc.strerror}.",
+                next_action="correct its permissions, or the checkpoint_keys setting",
+            ) from exc
+        return [_read_public_key(path) for path in paths if path.suffix == ".pub"]
 
     def get_key(self, name: str) -> PublicKey:
         """Return one public key, or raise ``NotFoundError``."""

@@ -7,6 +7,7 @@ chain is intact: whoever removes an event can recompute the hashes, but usually 
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
@@ -77,7 +78,7 @@ class Check(StrEnum):
     """A run that needed an approval started only after a second person had approved its plan."""
 
 
-class Problem(BaseModel):
+class AuditProblem(BaseModel):
     """A failed check."""
 
     check: Check
@@ -103,7 +104,7 @@ class VerifyReport(LogHead):
         description="The last event that a given checkpoint covers. A rewrite of later events cannot be detected.",
     )
     problem_count: int = 0
-    problems: list[Problem] = Field(default=[], description=f"The first {MAX_LISTED_PROBLEMS} problems found.")
+    problems: list[AuditProblem] = Field(default=[], description=f"The first {MAX_LISTED_PROBLEMS} problems found.")
 
     @computed_field  # type: ignore[prop-decorator]  # mypy does not support decorated properties.
     @property
@@ -115,7 +116,7 @@ class VerifyReport(LogHead):
         """Record a failed check."""
         self.problem_count += 1
         if len(self.problems) < MAX_LISTED_PROBLEMS:
-            self.problems.append(Problem(check=check, position=position, message=message))
+            self.problems.append(AuditProblem(check=check, position=position, message=message))
 
     def require_intact(self) -> None:
         """Raise ``TamperingError`` if a check failed."""
@@ -334,7 +335,9 @@ class _LogVerifier:
         _check_order(run, report)
         if run.commit is None:
             return  # Reported as an event that is invalid or out of order.
-        plan = _check_plan(run, run.commit, await self._load_plan(run.commit.run_id), report)
+        files = await self._load_plan(run.commit.run_id)
+        # Parsing a large plan takes seconds, and a server may share this event loop with its writers.
+        plan = await asyncio.to_thread(_check_plan, run, run.commit, files, report)
         if plan is not None:
             _check_outcomes(run, plan.operations, report)
             _check_approvals(run, run.commit, plan, report)
@@ -416,7 +419,8 @@ def _check_outcomes(run: _Run, operations: Sequence[PlannedOperation], report: V
             return
         is_skipped = event.kind == "operation.skipped"
         if is_skipped != operation.is_recorded_delete:
-            message = f"It is {event.kind}, but exactly the recorded deletes of run {run.id} must be skipped."
+            required = "skipped" if operation.is_recorded_delete else "executed"
+            message = f"It is {event.kind}, but the plan of run {run.id} requires this operation to be {required}."
             report.add_problem(Check.OUTCOMES, event.position, message)
             return
         if is_skipped or event.kind == "operation.applied":

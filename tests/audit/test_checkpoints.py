@@ -67,6 +67,11 @@ def test_key_name_must_exist_and_cannot_be_a_path(keys: KeyFolder) -> None:
         keys.create("../other")
 
 
+def test_unreadable_key_folder_is_not_taken_for_an_empty_one(keys: KeyFolder) -> None:
+    with pytest.raises(ConfigurationError, match="Cannot read the key folder"):
+        KeyFolder(keys.path / "audit.pub").list_keys()
+
+
 def test_private_key_must_match_its_public_key(keys: KeyFolder) -> None:
     keys.create("other")
     for content in ((keys.path / "other.key").read_bytes(), b"not a key"):

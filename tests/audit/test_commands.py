@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.support.harness.cli import CommandLine
+from tests.support.ledgers.tampering import edit
 
 
 def run_json(cli: CommandLine, *arguments: str, code: int = 0) -> Any:
@@ -88,3 +89,22 @@ def test_keys_are_rotated(cli: CommandLine) -> None:
     assert run_json(cli, "checkpoint", "key", "list") == [old | {"signs": False}, new]
     assert cli.run("checkpoint", "key", "public").stdout == f"{new['key']}\n"
     assert cli.run("checkpoint", "key", "public", "2025").stdout == f"{old['key']}\n"
+
+
+@pytest.mark.rules("G8", "G9")
+async def test_edits_of_the_database_are_reported(cli: CommandLine, copy_dsns: dict[str, str]) -> None:
+    cli.variables["APPLY_LEDGER_DSN"] = copy_dsns["admin"]
+    assert {item["equal"] for item in run_json(cli, "rebuild")} == {True}
+    run_json(cli, "checkpoint", "key", "new", "audit")
+    [published] = run_json(cli, "checkpoint", "publish")
+
+    await edit(copy_dsns, "update ledger.projection_document set document = '{}' where projection = 'bindings'")
+    assert [item["projection"] for item in run_json(cli, "rebuild", code=1) if not item["equal"]] == ["bindings/1"]
+
+    await edit(copy_dsns, "update ledger.binding set branch = 'other'")
+    result = cli.run("verify", "--checkpoint", published["file"])
+    assert (result.returncode, "not among the bindings" in result.stderr) == (9, True)
+
+    await edit(copy_dsns, "update ledger.binding set url = url || '/'")
+    result = cli.run("verify")
+    assert (result.returncode, "address of the binding" in result.stderr) == (9, True)

@@ -130,7 +130,11 @@ async def test_export_never_overwrites_files(ledger: Ledger, row: BindingRow, ex
 async def test_tampered_ledger_can_be_exported_as_evidence(
     copy: Ledger, copy_dsns: dict[str, str], tmp_path: Path
 ) -> None:
-    await edit(copy_dsns, "update ledger.event set body = '{\"commit\": 1}' where position = 2")
+    await edit(
+        copy_dsns,
+        """update ledger.event set body = '{"commit": 1}' where position = 2""",
+        "update ledger.event set kind = 'checkpoint.published' where position = 3",
+    )
     await export_binding(copy, (await copy.list_bindings())[0], tmp_path)
 
     assert json.loads((tmp_path / "events.ndjson").read_bytes().splitlines()[1])["body_text"] == '{"commit": 1}'
