@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -92,7 +93,10 @@ def test_keys_are_rotated(cli: CommandLine) -> None:
 
 
 @pytest.mark.rules("G8", "G9")
-async def test_edits_of_the_database_are_reported(cli: CommandLine, copy_dsns: dict[str, str]) -> None:
+async def test_edits_of_the_database_are_reported(
+    cli: CommandLine, copy_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ledger.store.database.check_server", AsyncMock())  # The test server runs without fsync.
     cli.variables["APPLY_LEDGER_DSN"] = copy_dsns["admin"]
     assert {item["equal"] for item in run_json(cli, "rebuild")} == {True}
     run_json(cli, "checkpoint", "key", "new", "audit")
