@@ -99,7 +99,7 @@ async def site(
     for name, value in cli.environment.items():
         if "WRITER__" not in name:
             monkeypatch.setenv(name, value)
-    for module in ("db.pool", "writer"):
+    for module in ("database", "writer"):
         monkeypatch.setattr(f"ledger.store.{module}.check_server", _check_server)
     (tmp_path / "settings.toml").write_text(SETTINGS)
     async with Application.open(load_settings(config=tmp_path / "settings.toml")) as app:
