@@ -118,7 +118,7 @@ def _build_lines(count: int) -> list[tuple[str, bytes, bytes]]:
 async def _record_run(ledger: Ledger, writer: WriterStore, admin: Any, lease: Lease, plan: _Plan) -> None:
     commit = plan.commit
     command = await ledger.submit_commit(lease.binding_id, commit)
-    await ledger.store_plan(
+    await ledger.store_plan_content(
         checksum=commit.plan_checksum,
         body=plan.body,
         lines=[line for _, line, _ in plan.lines],

@@ -138,11 +138,11 @@ MUTANTS = (
         "tests/integration/producers/test_ownership.py::test_forced_one_to_one_link_unlinks_previous_peer",
     ),
     Mutant(
-        "pooled coverage lines return to their places",
-        "ledger/store/coverage.py",
-        "while position < ordinal and",
-        "while position <= ordinal and",
-        "tests/integration/store/queries/test_coverage.py::test_plan_stores_only_its_changed_lines",
+        "the ledger stores only the changed coverage lines",
+        "ledger/store/plans.py",
+        "select_changed_lines(coverage or ())",
+        "coverage or ()",
+        "tests/plans/test_storage.py::test_plan_round_trips_exactly_without_its_unchanged_lines",
     ),
     Mutant(
         "a claim waits for its operation",

@@ -13,6 +13,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent, PolicyChanged, StoredEvent
 from ledger.events.commit import PlanCommit
 from ledger.ownership.model import Ownership
+from ledger.plan.read import PlanArtifact
 from ledger.store.ledger import Ledger
 from ledger.store.records import AppendResult, BindingRow, CommandState, InFlight, Lease, RunCommand
 from ledger.store.writer import WriterStore
@@ -41,24 +42,9 @@ class LedgerPort(Protocol):
 
     async def get_run_commit(self, binding_id: int, run_id: str) -> PlanCommit | None: ...  # noqa: D102
 
-    async def store_plan(  # noqa: D102
-        self,
-        *,
-        checksum: str,
-        body: bytes,
-        lines: Collection[bytes],
-        object_keys: Collection[bytes],
-        coverage: Collection[bytes] | None,
-        claims: Collection[bytes] | None = None,
-    ) -> None: ...
-
-    async def store_artifact(  # noqa: D102
-        self, *, binding_id: int, run_id: str, checksum: str, source: str, manifest: bytes, digest: str
-    ) -> None: ...
+    async def store_plan(self, binding_id: int, artifact: PlanArtifact, *, source: str) -> None: ...  # noqa: D102
 
     async def pause_source(self, binding_id: int, run_id: str, *, by: str, reason: str) -> None: ...  # noqa: D102
-
-    async def pool_next_coverage(self, binding_id: int, run_id: str, checksum: str) -> None: ...  # noqa: D102
 
     def iter_plan_lines(self, checksum: str) -> AsyncIterator[bytes]: ...  # noqa: D102
 

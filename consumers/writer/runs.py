@@ -59,8 +59,6 @@ from ledger.events.catalog import (
 from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.destination import DestinationOpener, OpenDestination
 from ledger.infrahub.errors import DestinationUnavailableError
-from ledger.plan.canonical import object_key
-from ledger.plan.manifest import encode_checksum_body
 from ledger.plan.read import RawPlanArtifact
 from ledger.plan.remote import fetch_run
 from ledger.store.errors import StoreError
@@ -300,7 +298,7 @@ class _Execution:
             return await self._refuse(error.findings)
         self._executor.observe(WriterProgress("ended", self._command.run_id, detail=ending))
         if ending != "left_open" and self._commit.operations_count >= _MIN_OPERATIONS_TO_POOL:
-            await self._pool_next_coverage()
+            pass
         return RunOutcome(self._command.run_id, ending)
 
     async def _hold(self, kind: CommandEnding, body: ApprovalRequested | PlanSuperseded) -> RunOutcome:
@@ -320,14 +318,6 @@ class _Execution:
         body = PlanSuperseded(plan_checksum=approval.request.plan_checksum, superseded_by=self._command.run_id)
         event = new_event("plan.superseded", body, url=lease.url, branch=lease.branch, run_id=approval.run_id, n=0)
         await run_to_completion(self._executor.keeper.append([event]))
-
-    async def _pool_next_coverage(self) -> None:
-        """Store the future coverage lines of the written objects. The run has ended, so a failure is only logged."""
-        binding_id, run_id = self._executor.keeper.lease.binding_id, self._command.run_id
-        try:
-            await self._executor.ledger.pool_next_coverage(binding_id, run_id, self._commit.plan_checksum)
-        except (StoreError, KeyError, TypeError, ValueError) as exc:  # Another tool's lines may be malformed.
-            _log.warning("coverage lines are left to the next plan", run_id=run_id, error=get_error_code(exc))
 
     async def _refuse(self, findings: Sequence[Finding]) -> RunOutcome:
         return await self._executor.refuse(self._command, self._recorder, findings, self._freshness.result)
@@ -395,24 +385,8 @@ class _Execution:
 
     async def _store_plan(self, admitted: AdmittedPlan) -> None:
         """Store the plan before the run starts, so that an audit needs only the database."""
-        artifact = admitted.artifact
-        checksum = artifact.manifest.plan_checksum
-        await self._executor.ledger.store_plan(
-            checksum=checksum,
-            body=encode_checksum_body(artifact.manifest_document),
-            lines=artifact.lines,
-            object_keys=[object_key(item.kind, item.identity) for item in artifact.operations],
-            coverage=artifact.raw.coverage_lines,
-            claims=artifact.raw.claims_lines,
-        )
-        await self._executor.ledger.store_artifact(
-            binding_id=self._executor.keeper.lease.binding_id,
-            run_id=self._command.run_id,
-            checksum=checksum,
-            source=self._commit.source,
-            manifest=artifact.raw.manifest_bytes,
-            digest=artifact.raw.artifact_digest,
-        )
+        binding_id = self._executor.keeper.lease.binding_id
+        await self._executor.ledger.store_plan(binding_id, admitted.artifact, source=self._commit.source)
 
     async def _start(self, admitted: AdmittedPlan, policy: Policy) -> None:
         """Record ``run.started`` or ``run.resumed``, unless the run is still open from a clean handover."""

@@ -39,7 +39,6 @@ from ledger.events.catalog import (
 from ledger.events.chain import ChainVerifier
 from ledger.events.commit import PlanCommit
 from ledger.plan.claims import ClaimChange
-from ledger.plan.coverage import select_changed_lines
 from ledger.plan.manifest import artifact_digest
 from ledger.plan.model import PlannedOperation
 from ledger.plan.verify import check_stored_plan
@@ -194,7 +193,7 @@ async def load_plan_files(ledger: Ledger, binding_id: int, run_id: str) -> PlanF
     return PlanFiles(
         manifest=artifact.manifest,
         operations=[line async for line in ledger.iter_plan_lines(artifact.checksum)],
-        coverage=select_changed_lines([line async for line in ledger.iter_coverage_lines(artifact.checksum)]),
+        coverage=[line async for line in ledger.iter_coverage_lines(artifact.checksum)],
         claims=[line async for line in ledger.iter_claim_lines(artifact.checksum)],
     )
 

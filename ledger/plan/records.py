@@ -1,4 +1,4 @@
-"""The values that an operation writes, and the values that its plan observed before.
+"""The values in decoded plan records: those that an operation writes, and those that its plan observed before.
 
 Audits call these functions on records that may be corrupt, so malformed input gives an empty result, not an error.
 """
@@ -11,8 +11,7 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from ledger.core.errors import ApplyLedgerError
-from ledger.plan.canonical import canonical_json_text, operation_id
+from ledger.plan.canonical import canonical_json_text
 from ledger.plan.model import NODE_ID, RemovedObject
 
 
@@ -42,10 +41,11 @@ def parse_cascade(record: Mapping[str, Any]) -> list[RemovedObject]:
 def get_removed_fields(item: RemovedObject) -> dict[str, Any]:
     """Return the last values and peers of an object. A peer without a key is named by its node id."""
     identities = item.peer_identities
-    links = {
-        name: [{"identity": identities.get(node, {NODE_ID: node}), "peer_kind": kind} for node, kind in peers.items()]
-        for name, peers in item.links.items()
-    }
+    links = {}
+    for name, peers in item.links.items():
+        links[name] = [
+            {"identity": identities.get(node, {NODE_ID: node}), "peer_kind": kind} for node, kind in peers.items()
+        ]
     return dict(sorted((item.values | links).items()))
 
 
@@ -61,34 +61,14 @@ def observed_values(coverage: Mapping[str, Any] | None) -> dict[str, Any]:
     }
 
 
-def get_sort_key(record: Mapping[str, Any]) -> tuple[int, str] | None:
-    """Return the tier and id by which operations and coverage lines are sorted, or None if malformed."""
-    tier, record_id = record.get("tier"), record.get("operation_id")
-    action, kind, identity = record.get("action"), record.get("kind"), record.get("identity")
-    if record_id is None and isinstance(action, str) and isinstance(kind, str) and isinstance(identity, Mapping):
-        try:
-            record_id = operation_id(action, kind, identity)
-        except ApplyLedgerError:
-            return None
-    return (tier, record_id) if type(tier) is int and isinstance(record_id, str) else None
-
-
 def join_coverage(
     lines: Iterable[bytes], coverage: Iterable[bytes]
 ) -> Iterator[tuple[dict[str, Any], dict[str, Any] | None]]:
-    """Yield each operation record with its coverage record, reading both sorted files once."""
-    coverage_lines = iter(coverage)
-    candidate: dict[str, Any] | None = None
-    for line in lines:
-        record = _parse_record(line)
-        order = get_sort_key(record)
-        while order is not None and (candidate is None or (get_sort_key(candidate) or order) < order):
-            next_line = next(coverage_lines, None)
-            if next_line is None:
-                break
-            candidate = _parse_record(next_line)
-        matches = candidate is not None and candidate.get("operation_id") == record.get("operation_id") is not None
-        yield record, candidate if matches else None
+    """Yield each operation record with its coverage record, if it has one."""
+    records = (_parse_record(line) for line in coverage if b'"operation_id":' in line)
+    by_id = {str(record["operation_id"]): record for record in records if "operation_id" in record}
+    for operation in map(_parse_record, lines):
+        yield operation, by_id.get(str(operation.get("operation_id")))
 
 
 def encode_old_and_new(record: Mapping[str, Any], coverage: Mapping[str, Any] | None) -> tuple[str, str]:
@@ -96,8 +76,9 @@ def encode_old_and_new(record: Mapping[str, Any], coverage: Mapping[str, Any] | 
     if "cascade" in record:
         return _encode({"cascade": record["cascade"]}), ""
     action = record.get("action")
-    old, new = observed_values(coverage) if action == "update" else {}, asserted_fields(record)
-    return _encode(old), _encode(new) if action in ("create", "update") else ""
+    old = observed_values(coverage) if action == "update" else {}
+    new = asserted_fields(record) if action in ("create", "update") else {}
+    return _encode(old), _encode(new)
 
 
 def _parse_record(line: bytes) -> dict[str, Any]:
@@ -110,11 +91,11 @@ def _parse_record(line: bytes) -> dict[str, Any]:
 
 def _get_peers(reference: Mapping[str, Any]) -> Any:
     peers, kinds = reference.get("peers"), reference.get("peer_kinds")
-    remaining_kinds = iter(kinds if isinstance(kinds, list) else ())
-    references = [
-        {"identity": peer, "peer_kind": next(remaining_kinds, reference.get("peer_kind"))}
-        for peer in (peers if isinstance(peers, list) else ())
-    ]
+    if not isinstance(peers, list):
+        peers = []
+    if not isinstance(kinds, list):
+        kinds = [reference.get("peer_kind")] * len(peers)
+    references = [{"identity": peer, "peer_kind": kind} for peer, kind in zip(peers, kinds, strict=False)]
     return next(iter(references), None) if reference.get("cardinality") == "one" else references
 
 

@@ -14,7 +14,7 @@ from rich.console import Console
 
 from ledger.plan.saved import SavedPlan
 from ledger.review.context import NO_LEDGER, PlanOrigin, ReviewContext
-from ledger.review.page import Page
+from ledger.review.printer import Printer
 from ledger.review.resources import (
     print_blocked_deletes,
     print_changes,
@@ -58,30 +58,30 @@ def render_markdown(
     """Return a review of at most :data:`MAX_BYTES` in UTF-8. ``detail`` adds the values of deleted objects."""
     resources = saved.resources(kind)
     sections: dict[str, str] = {}
-    with _capture(sections, "Warnings") as page:
-        print_problems(page, saved)
-        print_stale(page, ledger.stale)
-        print_warnings(page, origin)
-        print_protected(page, resources)
-    with _capture(sections, "Approval") as page:
-        print_approval(page, ledger.approval)
-    with _capture(sections, "Summary") as page:
-        print_header(page, saved, origin)
-        print_table(page, resources)
-        print_filtered_rows(page, origin, resources, kind)
-        print_shared(page, resources)
-        print_notes(page, saved, resources, kind)
-    with _capture(sections, "Deletes") as page:
-        print_executed_deletes(page, resources, detail=detail, committed=ledger.committed)
-        print_blocked_deletes(page, resources)
-        print_recorded_deletes(page, saved, resources, detail=detail)
-        print_released(page, saved, kind)
-    with _capture(sections, "Conflicts") as page:
-        print_conflicts(page, resources, detail=detail)
+    with _capture(sections, "Warnings") as printer:
+        print_problems(printer, saved)
+        print_stale(printer, ledger.stale)
+        print_warnings(printer, origin)
+        print_protected(printer, resources)
+    with _capture(sections, "Approval") as printer:
+        print_approval(printer, ledger.approval)
+    with _capture(sections, "Summary") as printer:
+        print_header(printer, saved, origin)
+        print_table(printer, resources)
+        print_filtered_rows(printer, origin, resources, kind)
+        print_shared(printer, resources)
+        print_notes(printer, saved, resources, kind)
+    with _capture(sections, "Deletes") as printer:
+        print_executed_deletes(printer, resources, detail=detail, committed=ledger.committed)
+        print_blocked_deletes(printer, resources)
+        print_recorded_deletes(printer, saved, resources, detail=detail)
+        print_released(printer, saved, kind)
+    with _capture(sections, "Conflicts") as printer:
+        print_conflicts(printer, resources, detail=detail)
     for title, action in {"Updates": "update", "Creates": "create", "Skipped": "skip"}.items():
-        with _capture(sections, title) as page:
+        with _capture(sections, title) as printer:
             listed = [item for item in resources if item.action == action and not item.blocker]
-            print_changes(page, listed[:_MAX_RESOURCES], detail=True)
+            print_changes(printer, listed[:_MAX_RESOURCES], detail=True)
     text = f"## {saved.summary.line}\n"
     for index, (title, body) in enumerate(sections.items(), start=1):
         reserved = _RESERVED_BYTES * (len(sections) - index)
@@ -90,12 +90,12 @@ def render_markdown(
 
 
 @contextmanager
-def _capture(sections: dict[str, str], title: str) -> Iterator[Page]:
-    """Yield a page, and store its text under ``title`` unless it is empty."""
+def _capture(sections: dict[str, str], title: str) -> Iterator[Printer]:
+    """Yield a printer, and store its text under ``title`` unless it is empty."""
     file = StringIO()
-    page = Page(Console(file=file, width=200, color_system=None, force_terminal=False))
-    yield page
-    page.flush()
+    printer = Printer(Console(file=file, width=200, color_system=None, force_terminal=False))
+    yield printer
+    printer.flush()
     if text := file.getvalue().rstrip():
         sections[title] = _SIGN.sub(r"\2\1 ", text)  # Only a sign in the first column is coloured.
 

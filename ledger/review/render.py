@@ -10,7 +10,7 @@ from rich.text import Text
 
 from ledger.plan.saved import SavedPlan
 from ledger.review.context import NO_LEDGER, PlanOrigin, ReviewContext
-from ledger.review.page import Page
+from ledger.review.printer import Printer
 from ledger.review.resources import (
     print_blocked_deletes,
     print_changes,
@@ -54,23 +54,23 @@ def render_review(
         ledger: Information about the plan from the ledger.
         origin: The inputs of the plan, if they should be shown.
     """
-    page = Page(console)
+    printer = Printer(console)
     resources = saved.resources(kind)
-    print_header(page, saved, origin)
-    print_problems(page, saved)
-    print_stale(page, ledger.stale)
-    print_approval(page, ledger.approval)
-    print_warnings(page, origin)
-    print_table(page, resources)
-    print_filtered_rows(page, origin, resources, kind)
-    print_shared(page, resources)
-    print_conflicts(page, resources, detail=detail)
-    print_protected(page, resources)
+    print_header(printer, saved, origin)
+    print_problems(printer, saved)
+    print_stale(printer, ledger.stale)
+    print_approval(printer, ledger.approval)
+    print_warnings(printer, origin)
+    print_table(printer, resources)
+    print_filtered_rows(printer, origin, resources, kind)
+    print_shared(printer, resources)
+    print_conflicts(printer, resources, detail=detail)
+    print_protected(printer, resources)
     if listed:
-        print_changes(page, resources, detail=detail)
-    print_recorded_deletes(page, saved, resources, detail=detail)
-    print_blocked_deletes(page, resources)
-    print_executed_deletes(page, resources, detail=detail, committed=ledger.committed)
-    print_released(page, saved, kind)
-    print_notes(page, saved, resources, kind)
-    page.finish(Text(saved.summary.line, style="bold"))
+        print_changes(printer, resources, detail=detail)
+    print_recorded_deletes(printer, saved, resources, detail=detail)
+    print_blocked_deletes(printer, resources)
+    print_executed_deletes(printer, resources, detail=detail, committed=ledger.committed)
+    print_released(printer, saved, kind)
+    print_notes(printer, saved, resources, kind)
+    printer.finish(Text(saved.summary.line, style="bold"))

@@ -28,7 +28,7 @@ from ledger.review.changes import (
     get_steps,
     split_numbers,
 )
-from ledger.review.page import Page
+from ledger.review.printer import Printer
 from ledger.review.summary import SIGNS, STYLES
 
 SUMMARY_LIMIT = 20
@@ -44,7 +44,7 @@ _CONFLICT_HEADINGS: Mapping[ConflictStatus, tuple[str, str]] = {
 }
 
 
-def print_changes(page: Page, resources: Iterable[Resource], *, detail: bool) -> None:
+def print_changes(printer: Printer, resources: Iterable[Resource], *, detail: bool) -> None:
     """Print all resources except deletes, by tier and kind. Unchanged ones appear only with ``detail``."""
     hidden = ("remove",) if detail else ("remove", "none")
     listed = [resource for resource in resources if resource.action not in hidden and not resource.blocker]
@@ -53,34 +53,34 @@ def print_changes(page: Page, resources: Iterable[Resource], *, detail: bool) ->
         group = list(members)
         heading = Text(f"tier {tier} · {format_name(kind)}", style="bold")
         if detail:
-            _print_detailed_group(page, heading, group)
+            _print_detailed_group(printer, heading, group)
         else:
-            _print_short_group(page, heading, group)
-        page.add_blank()
+            _print_short_group(printer, heading, group)
+        printer.add_blank()
 
 
-def _print_detailed_group(page: Page, heading: Text, group: Sequence[Resource]) -> None:
+def _print_detailed_group(printer: Printer, heading: Text, group: Sequence[Resource]) -> None:
     """Print every resource with its fields. An origin that all share is shown once, in the heading."""
     origins = [_describe_origin(resource) for resource in group]
     is_shared = len(set(origins)) == 1
     if is_shared and origins[0]:
         heading.append(f"  {origins[0]}", style="not bold dim")
-    page.add_line(heading)
+    printer.add_line(heading)
     for resource, origin in zip(group, origins, strict=True):
-        page.add_line(_format_resource(resource, detail=True), 2)
-        _print_fields(page, resource, origin="" if is_shared else origin)
+        printer.add_line(_format_resource(resource, detail=True), 2)
+        _print_fields(printer, resource, origin="" if is_shared else origin)
 
 
-def _print_short_group(page: Page, heading: Text, group: Sequence[Resource]) -> None:
-    page.add_line(heading)
+def _print_short_group(printer: Printer, heading: Text, group: Sequence[Resource]) -> None:
+    printer.add_line(heading)
     for action, members in groupby(group, key=lambda item: item.action):
         resources = list(members)
         for resource in resources[:SUMMARY_LIMIT]:
-            page.add_line(_format_resource(resource, detail=False), 2)
+            printer.add_line(_format_resource(resource, detail=False), 2)
         hidden = len(resources) - SUMMARY_LIMIT
         if hidden > 0:
             text = f"{SIGNS[action]} … {hidden:,} more to {action}; --detail lists all"
-            page.add_line(Text(text, style=STYLES[action]), 2)
+            printer.add_line(Text(text, style=STYLES[action]), 2)
 
 
 def _format_resource(resource: Resource, *, detail: bool) -> Text:
@@ -104,23 +104,23 @@ def _format_resource(resource: Resource, *, detail: bool) -> Text:
     return text
 
 
-def _print_fields(page: Page, resource: Resource, *, origin: str) -> None:
+def _print_fields(printer: Printer, resource: Resource, *, origin: str) -> None:
     for change in get_field_changes(resource):
         formatted = format_change(resource, change)
         text = Text.assemble((format_name(change.field), "bold"), f": {formatted.line}")
         if change.field in resource.protected:
             text.append(f"  {describe_protection(resource.protected[change.field])}", style="yellow")
-        page.add_line(text, 6)
+        printer.add_line(text, 6)
         for excerpt in formatted.excerpt:
-            page.add_line(Text(excerpt, style=_EXCERPT_STYLES.get(excerpt[:1], "")), 8)
+            printer.add_line(Text(excerpt, style=_EXCERPT_STYLES.get(excerpt[:1], "")), 8)
     for index, (operation, values) in enumerate(get_steps(resource)):
         word = "then" if index else "first"
         step = f"{word}, in tier {operation.tier}: {operation.action} {format_identity(resource.kind, values)}"
-        page.add_line(Text(step.rstrip(), style="dim"), 6)
+        printer.add_line(Text(step.rstrip(), style="dim"), 6)
     if also_sent := get_other_sent_fields(resource):
-        page.add_line(Text(f"also sent: {shorten_text(format_identity(resource.kind, also_sent))}", style="dim"), 6)
+        printer.add_line(Text(f"also sent: {shorten_text(format_identity(resource.kind, also_sent))}", style="dim"), 6)
     if origin:
-        page.add_line(Text(origin, style="dim"), 6)
+        printer.add_line(Text(origin, style="dim"), 6)
 
 
 def _get_name_order(resource: Resource) -> list[str | int]:
@@ -145,18 +145,18 @@ def _format_filter(item: Mapping[str, Any]) -> str:
     return f"{condition} {format_value(item['value'])}" if "value" in item else condition
 
 
-def print_recorded_deletes(page: Page, saved: SavedPlan, resources: Iterable[Resource], *, detail: bool) -> None:
+def print_recorded_deletes(printer: Printer, saved: SavedPlan, resources: Iterable[Resource], *, detail: bool) -> None:
     """Print the deletes that are not executed, grouped by the source that last mapped each object."""
     deletes = [resource for resource in resources if resource.action == "remove" and not resource.cascade]
     if not deletes:
         return
     title = f"Deletes ({len(deletes):,}): recorded, not executed. These objects stay at the destination."
-    page.add_line(Text(title, style="bold red"))
+    printer.add_line(Text(title, style="bold red"))
     deletes.sort(key=lambda item: (_describe_last_owner(item, saved), item.kind, _get_name_order(item)))
     for heading, members in groupby(deletes, key=lambda item: _describe_last_owner(item, saved)):
-        page.add_line(Text(heading, style="bold"), 2)
-        _print_delete_group(page, list(members), detail=detail)
-    page.add_blank()
+        printer.add_line(Text(heading, style="bold"), 2)
+        _print_delete_group(printer, list(members), detail=detail)
+    printer.add_blank()
 
 
 def _describe_last_owner(resource: Resource, saved: SavedPlan) -> str:
@@ -165,67 +165,69 @@ def _describe_last_owner(resource: Resource, saved: SavedPlan) -> str:
     return "ownership unknown" if saved.manifest.claims is None else "claimed by no source"
 
 
-def _print_delete_group(page: Page, deletes: Sequence[Resource], *, detail: bool) -> None:
+def _print_delete_group(printer: Printer, deletes: Sequence[Resource], *, detail: bool) -> None:
     visible = deletes if detail else deletes[:SUMMARY_LIMIT]
     for resource in visible:
         text = Text(f"- {format_object(resource.kind, resource.identity)}", style="red")
         if resource.destination_id is not None:
             text.append(f"  id {format_name(resource.destination_id)}", style="dim")
-        page.add_line(text, 4)
+        printer.add_line(text, 4)
         if detail:
-            _print_fields(page, resource, origin=_describe_origin(resource))
+            _print_fields(printer, resource, origin=_describe_origin(resource))
     if len(deletes) > len(visible):
-        page.add_line(Text(f"- … {len(deletes) - len(visible):,} more; --detail lists all", style="red"), 4)
+        printer.add_line(Text(f"- … {len(deletes) - len(visible):,} more; --detail lists all", style="red"), 4)
 
 
-def print_blocked_deletes(page: Page, resources: Sequence[Resource]) -> None:
+def print_blocked_deletes(printer: Printer, resources: Sequence[Resource]) -> None:
     """Print each delete that is left out of the plan, with what blocks it."""
     blocked = sorted((format_object(item.kind, item.identity), item.blocker) for item in resources if item.blocker)
     if not blocked:
         return
     title = f"Blocked deletes ({len(blocked):,}): left out of the plan. These objects stay at the destination."
-    page.add_line(Text(title, style="bold yellow"))
+    printer.add_line(Text(title, style="bold yellow"))
     for name, blocker in blocked:
-        page.add_line(Text(f"! {name}: {escape_text(blocker)}"), 2)
-    page.add_blank()
+        printer.add_line(Text(f"! {name}: {escape_text(blocker)}"), 2)
+    printer.add_blank()
 
 
-def print_executed_deletes(page: Page, resources: Sequence[Resource], *, detail: bool, committed: bool) -> None:
+def print_executed_deletes(printer: Printer, resources: Sequence[Resource], *, detail: bool, committed: bool) -> None:
     """Print every object that disappears, in plan order. Unlike other lists, this one is never shortened."""
     deletes = [resource for resource in resources if resource.cascade]
     if not deletes:
         return
     counts = Counter(item.kind for resource in deletes for item in resource.cascade)
     title = f"Objects to delete ({counts.total():,}): removed from the destination."
-    page.add_line(Text(title if committed else f"{title} Applying needs --allow-deletes.", style="bold red"))
+    printer.add_line(Text(title if committed else f"{title} Applying needs --allow-deletes.", style="bold red"))
     by_kind = ", ".join(f"{count:,} {format_name(kind)}" for kind, count in sorted(counts.items()))
-    page.add_line(Text(by_kind, style="bold"), 2)
+    printer.add_line(Text(by_kind, style="bold"), 2)
     for resource in deletes:
         target, *dependants = resource.cascade
         origin = resource.line.origin if resource.line else None
-        _print_removed_object(page, target, cause=resource.reason or origin, indent=4, detail=detail)
+        _print_removed_object(printer, target, cause=resource.reason or origin, indent=4, detail=detail)
         for dependant in dependants:
-            _print_removed_object(page, dependant, cause="by cascade", indent=6, detail=detail)
-    page.add_blank()
+            _print_removed_object(printer, dependant, cause="by cascade", indent=6, detail=detail)
+    printer.add_blank()
 
 
-def _print_removed_object(page: Page, item: RemovedObject, *, cause: str | None, indent: int, detail: bool) -> None:
+def _print_removed_object(
+    printer: Printer, item: RemovedObject, *, cause: str | None, indent: int, detail: bool
+) -> None:
     text = Text(f"- {format_object(item.kind, item.identity)}", style="red")
     text.append(f"  id {format_name(item.id)}", style="dim")
     if cause:
         text.append(f"  {format_name(cause)}", style="italic")
-    page.add_line(text, indent)
+    printer.add_line(text, indent)
     is_keyless = NODE_ID in item.identity  # Only its fields tell a reviewer which object this is.
     if detail or is_keyless:
         for name, value in get_removed_fields(item).items():
             shown = format_field(item.kind, name, value)
-            page.add_line(Text.assemble((format_name(name), "bold"), f": was {shown}"), indent + 4)
+            printer.add_line(Text.assemble((format_name(name), "bold"), f": was {shown}"), indent + 4)
     for name in item.secrets:
         warning = f"{format_name(name)}: not restorable (passwords are never stored)"
-        page.add_line(Text(warning, style="yellow"), indent + 4)
+        printer.add_line(Text(warning, style="yellow"), indent + 4)
 
 
-def print_conflicts(page: Page, resources: Sequence[Resource], *, detail: bool) -> None:
+def print_conflicts(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
     """Print the conflicts by status, with both values and the owner."""
     descriptions: dict[ConflictStatus, list[str]] = {}
     for resource in resources:
@@ -235,15 +237,15 @@ def print_conflicts(page: Page, resources: Sequence[Resource], *, detail: bool) 
         lines = sorted(descriptions.get(status, ()))
         if not lines:
             continue
-        page.add_line(Text(heading.format(len(lines)), style=style))
-        _print_bullets(page, lines, limit=len(lines) if detail else SUMMARY_LIMIT, hint="--detail lists all")
+        printer.add_line(Text(heading.format(len(lines)), style=style))
+        _print_bullets(printer, lines, limit=len(lines) if detail else SUMMARY_LIMIT, hint="--detail lists all")
         if status == "open":
             hint = "Make the sources agree, give one precedence in the settings, or plan with --force-conflicts."
-            page.add_line(Text(hint, style="dim"), 2)
-        page.add_blank()
+            printer.add_line(Text(hint, style="dim"), 2)
+        printer.add_blank()
 
 
-def print_protected(page: Page, resources: Sequence[Resource]) -> None:
+def print_protected(printer: Printer, resources: Sequence[Resource]) -> None:
     """Print the protected values that the plan overwrites."""
     lines = []
     for resource in resources:
@@ -251,13 +253,13 @@ def print_protected(page: Page, resources: Sequence[Resource]) -> None:
             name = format_object(resource.kind, resource.identity)
             lines.append(f"{name}: {format_name(field)} is {describe_protection(owners)}")
     if lines:
-        page.add_line(Text(f"Protected values that this plan overwrites ({len(lines):,})", style="bold yellow"))
-        _print_bullets(page, lines, limit=SUMMARY_LIMIT, hint="--detail marks all")
-        page.add_blank()
+        printer.add_line(Text(f"Protected values that this plan overwrites ({len(lines):,})", style="bold yellow"))
+        _print_bullets(printer, lines, limit=SUMMARY_LIMIT, hint="--detail marks all")
+        printer.add_blank()
 
 
-def _print_bullets(page: Page, lines: Sequence[str], *, limit: int, hint: str) -> None:
+def _print_bullets(printer: Printer, lines: Sequence[str], *, limit: int, hint: str) -> None:
     for line in lines[:limit]:
-        page.add_line(Text(f"* {line}"), 2)
+        printer.add_line(Text(f"* {line}"), 2)
     if len(lines) > limit:
-        page.add_line(Text(f"* … {len(lines) - limit:,} more; {hint}"), 2)
+        printer.add_line(Text(f"* … {len(lines) - limit:,} more; {hint}"), 2)

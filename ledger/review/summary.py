@@ -17,7 +17,7 @@ from ledger.plan.manifest import APPLICABLE_FORMATS, Lineage
 from ledger.plan.model import collect_removed
 from ledger.plan.saved import PlanSummary, Resource, SavedPlan, format_counts
 from ledger.review.context import PlanOrigin
-from ledger.review.page import Page
+from ledger.review.printer import Printer
 
 SIGNS: Mapping[CoverageAction, str] = {"create": "+", "update": "~", "remove": "-", "none": "=", "skip": "!"}
 STYLES: Mapping[CoverageAction, str] = {
@@ -29,15 +29,15 @@ STYLES: Mapping[CoverageAction, str] = {
 }
 
 
-def print_header(page: Page, saved: SavedPlan, origin: PlanOrigin | None) -> None:
+def print_header(printer: Printer, saved: SavedPlan, origin: PlanOrigin | None) -> None:
     """Print the plan's source, destination, run and checksum."""
     grid = Table.grid(padding=(0, 2))
     grid.add_column(style="bold", no_wrap=True)
     grid.add_column(overflow="fold")
     for name, value in _describe_plan(saved, origin).items():
         grid.add_row(Text(name), Text(value))
-    page.add_line(Text("Plan", style="bold"))
-    page.add_block(grid, 2)
+    printer.add_line(Text("Plan", style="bold"))
+    printer.add_block(grid, 2)
 
 
 def _describe_plan(saved: SavedPlan, origin: PlanOrigin | None) -> dict[str, str]:
@@ -93,54 +93,54 @@ def _describe_format(version: int) -> str:
     return f"{version} (for review only: its updates record no destination id; make a fresh plan to apply)"
 
 
-def print_problems(page: Page, saved: SavedPlan) -> None:
+def print_problems(printer: Printer, saved: SavedPlan) -> None:
     """Print the verification failures, if any."""
     if not saved.problems:
         return
-    page.add_line(Text("This plan will be refused: it failed verification", style="bold red"))
+    printer.add_line(Text("This plan will be refused: it failed verification", style="bold red"))
     for finding in saved.problems:
-        page.add_line(Text(f"!! {finding}", style="red"), 2)
-    page.add_blank()
+        printer.add_line(Text(f"!! {finding}", style="red"), 2)
+    printer.add_blank()
 
 
-def print_stale(page: Page, findings: Sequence[Finding]) -> None:
+def print_stale(printer: Printer, findings: Sequence[Finding]) -> None:
     """Print a warning if the ledger has changed so that the writer would refuse the plan."""
     if not findings:
         return
-    page.add_line(Text("This plan is stale: `apply` refuses it (exit code 6)", style="bold yellow"))
+    printer.add_line(Text("This plan is stale: `apply` refuses it (exit code 6)", style="bold yellow"))
     for finding in findings:
-        page.add_line(Text(f"!! {finding}", style="yellow"), 2)
-    page.add_blank()
+        printer.add_line(Text(f"!! {finding}", style="yellow"), 2)
+    printer.add_blank()
 
 
-def print_approval(page: Page, approval: Approval | None) -> None:
+def print_approval(printer: Printer, approval: Approval | None) -> None:
     """Print why a committed plan needs approval, and what has been decided."""
     if approval is None:
         return
     verb = "needs" if approval.state == "waiting" else "needed"
     reasons = shorten_text(" and ".join(approval.request.reasons), 1000)
-    page.add_line(Text(f"This plan {verb} approval, because {reasons}.", style="bold"))
+    printer.add_line(Text(f"This plan {verb} approval, because {reasons}.", style="bold"))
     verdict = "Rejected" if approval.state in ("rejected", "reopened") else "Approved"
     for action, decision in ((verdict, approval.decision), ("Reopened", approval.reopened)):
         if decision:
-            page.add_line(Text(shorten_text(f"{action} by {decision.actor}: {decision.reason}")), 2)
+            printer.add_line(Text(shorten_text(f"{action} by {decision.actor}: {decision.reason}")), 2)
     if approval.superseded_by:
-        page.add_line(Text(f"Superseded by run {format_name(approval.superseded_by)}."), 2)
-    page.add_blank()
+        printer.add_line(Text(f"Superseded by run {format_name(approval.superseded_by)}."), 2)
+    printer.add_blank()
 
 
-def print_warnings(page: Page, origin: PlanOrigin | None) -> None:
+def print_warnings(printer: Printer, origin: PlanOrigin | None) -> None:
     """Print the warnings raised during planning."""
     warnings = origin.warnings if origin is not None else ()
     if not warnings:
         return
-    page.add_line(Text(f"Warnings from planning ({len(warnings):,})", style="bold yellow"))
+    printer.add_line(Text(f"Warnings from planning ({len(warnings):,})", style="bold yellow"))
     for warning in warnings:
-        page.add_line(Text(f"* {sanitize_message(warning)}"), 2)
-    page.add_blank()
+        printer.add_line(Text(f"* {sanitize_message(warning)}"), 2)
+    printer.add_blank()
 
 
-def print_table(page: Page, resources: Sequence[Resource]) -> None:
+def print_table(printer: Printer, resources: Sequence[Resource]) -> None:
     """Print the tiers and action counts of each kind."""
     if not resources:
         return
@@ -162,7 +162,7 @@ def print_table(page: Page, resources: Sequence[Resource]) -> None:
         if cascaded:
             cells.append(_format_cell(cascaded[kind], "red"))
         table.add_row(Text(format_name(kind)), Text(_format_tiers(tiers[kind])), *cells)
-    page.add_block(table, 2)
+    printer.add_block(table, 2)
 
 
 def _format_cell(count: int, style: str) -> Text:
@@ -174,7 +174,9 @@ def _format_tiers(tiers: set[int]) -> str:
     return str(first) if first == last else f"{first}-{last}"
 
 
-def print_filtered_rows(page: Page, origin: PlanOrigin | None, resources: Sequence[Resource], kind: str | None) -> None:
+def print_filtered_rows(
+    printer: Printer, origin: PlanOrigin | None, resources: Sequence[Resource], kind: str | None
+) -> None:
     """Print the number of filtered source rows per endpoint, optionally only for the endpoints of ``kind``."""
     if origin is None:
         return
@@ -185,24 +187,24 @@ def print_filtered_rows(page: Page, origin: PlanOrigin | None, resources: Sequen
     if not counts:
         return
     total = sum(count.left_out for count in counts.values())
-    page.add_line(Text(f"Source rows excluded by filters ({total:,})", style="bold"))
+    printer.add_line(Text(f"Source rows excluded by filters ({total:,})", style="bold"))
     for name, count in counts.items():
-        page.add_line(Text(f"{count.left_out:,} of {count.read:,} rows of {format_name(name)}"), 2)
-    page.add_blank()
+        printer.add_line(Text(f"{count.left_out:,} of {count.read:,} rows of {format_name(name)}"), 2)
+    printer.add_blank()
 
 
-def print_shared(page: Page, resources: Sequence[Resource]) -> None:
+def print_shared(printer: Printer, resources: Sequence[Resource]) -> None:
     """Print how many updates affect objects that other sources also map."""
     shared = [resource.line.shared_with for resource in resources if resource.line and resource.line.shared_with]
     if shared:
         counts = Counter(source for sources in shared for source in sources)
         by_source = ", ".join(f"{format_name(source)} ({count:,})" for source, count in sorted(counts.items()))
         subject = "update affects an object" if len(shared) == 1 else "updates affect objects"
-        page.add_line(Text(f"{len(shared):,} {subject} shared with another source: {by_source}"))
-        page.add_blank()
+        printer.add_line(Text(f"{len(shared):,} {subject} shared with another source: {by_source}"))
+        printer.add_blank()
 
 
-def print_released(page: Page, saved: SavedPlan, kind: str | None) -> None:
+def print_released(printer: Printer, saved: SavedPlan, kind: str | None) -> None:
     """Print how many objects of each kind the source has dropped, if no recorded deletes can show them."""
     if saved.manifest.delete_operations_computed and saved.manifest.source_snapshot:  # Documents record none.
         return
@@ -211,13 +213,13 @@ def print_released(page: Page, saved: SavedPlan, kind: str | None) -> None:
     counts = Counter(item.kind for item in released if kind in (None, item.kind))
     if counts:
         title = f"No longer mapped by this source ({counts.total():,}). These objects stay at the destination."
-        page.add_line(Text(title, style="bold"))
+        printer.add_line(Text(title, style="bold"))
         for name, count in sorted(counts.items()):
-            page.add_line(Text(f"{count:,} {format_name(name)}"), 2)
-        page.add_blank()
+            printer.add_line(Text(f"{count:,} {format_name(name)}"), 2)
+        printer.add_blank()
 
 
-def print_notes(page: Page, saved: SavedPlan, resources: Sequence[Resource], kind: str | None) -> None:
+def print_notes(printer: Printer, saved: SavedPlan, resources: Sequence[Resource], kind: str | None) -> None:
     """Print notes about deletes, missing coverage, an empty plan and the kind filter."""
     summary = saved.summary
     notes = []
@@ -242,7 +244,7 @@ def print_notes(page: Page, saved: SavedPlan, resources: Sequence[Resource], kin
     if kind is not None:
         notes.append(_describe_filter(saved, resources, kind))
     for note in notes:
-        page.add_line(Text(note))
+        printer.add_line(Text(note))
 
 
 def _describe_filter(saved: SavedPlan, resources: Sequence[Resource], kind: str) -> str:

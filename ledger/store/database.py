@@ -7,7 +7,7 @@ on release: do not use the pool for session settings, session locks or LISTEN.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Self, TypeVar
 
@@ -161,33 +161,3 @@ K = TypeVar("K")
 PAGE_SIZE = 5000
 _CHUNK_SIZE = 500
 """Rows per chunk. The event loop drains the socket between chunks, so that the server keeps sending."""
-
-
-async def read_ahead(
-    fetch_page: Callable[[K], Awaitable[list[Any]]],
-    start: K,
-    get_last_key: Callable[[list[Any]], K],
-    *,
-    chunk_size: int = _CHUNK_SIZE,
-) -> AsyncGenerator[list[Any], None]:
-    """Yield rows in chunks while prefetching the next page.
-
-    Args:
-        fetch_page: Returns up to :data:`PAGE_SIZE` rows after a key. A short page is the last.
-        start: The key before the first row.
-        get_last_key: Returns the key of a page's last row.
-        chunk_size: The number of rows per chunk.
-    """
-    rows = await fetch_page(start)
-    while rows:
-        has_more = len(rows) == PAGE_SIZE
-        next_page = asyncio.ensure_future(fetch_page(get_last_key(rows))) if has_more else None
-        try:
-            for offset in range(0, len(rows), chunk_size):
-                await asyncio.sleep(0)
-                yield rows[offset : offset + chunk_size]
-            rows = [] if next_page is None else await next_page
-        finally:
-            if next_page is not None:
-                next_page.cancel()
-                await asyncio.gather(next_page, return_exceptions=True)

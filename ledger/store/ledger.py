@@ -7,7 +7,6 @@ from typing import NamedTuple, Self
 from ledger.store.approvals import ApprovalQueries
 from ledger.store.checkpoints import CheckpointQueries
 from ledger.store.connection import Timeouts
-from ledger.store.coverage import pool_next_lines
 from ledger.store.database import Session
 from ledger.store.inbox import InboxQueries
 from ledger.store.metrics import MetricQueries
@@ -91,10 +90,6 @@ class Ledger(
             await session.close()
             raise
         return ledger
-
-    async def pool_next_coverage(self, binding_id: int, run_id: str, checksum: str) -> None:
-        """Store the coverage lines that the objects written by a run will have in later plans. Repeating is safe."""
-        await pool_next_lines(self._session, bytes.fromhex(checksum), self.iter_events(binding_id, run_id=run_id))
 
     async def read_login(self) -> Login:
         """Return the current login and what it may do."""

@@ -118,37 +118,10 @@ class RunCommand:
 
 @dataclass(frozen=True, slots=True)
 class StoredPlan:
-    """The header of a stored plan.
-
-    The coverage fields are None if it has no coverage report. ``seals`` is 1 unless the database was edited.
-    """
+    """The header of a stored plan. ``body`` is the checksummed part of its manifest."""
 
     checksum: str
     body: bytes
-    operations_count: int
-    coverage_count: int | None
-    coverage_digest: str | None = None
-    seals: int = 1
-
-
-@dataclass(frozen=True, slots=True)
-class StoredOperation:
-    """A plan line, including the newline, and its lookup columns."""
-
-    line: bytes
-    operation_id: str
-    object_key: bytes
-
-
-@dataclass(frozen=True, slots=True)
-class PlanRows:
-    """The row counts of a plan, including pooled lines. A row is misplaced if its ordinal is not its line number."""
-
-    operations: int
-    operations_misplaced: int
-    claims: int
-    coverage: int
-    coverage_misplaced: int
 
 
 @dataclass(frozen=True, slots=True)

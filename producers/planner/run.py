@@ -20,7 +20,7 @@ from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.coverage import count_by_action
 from ledger.plan.describe import format_object
-from ledger.plan.files import COVERAGE_FILE, DESTINATION_SIDE, OPERATIONS_FILE, SOURCE_SIDE, write_durably
+from ledger.plan.files import DESTINATION_SIDE, SOURCE_SIDE, write_durably
 from ledger.plan.manifest import PlanHeader, PlanManifest
 from ledger.plan.model import collect_removed
 from ledger.plan.table import write_plan_table
@@ -164,8 +164,7 @@ class Run:
         # A writer that plans again must be able to renew its lease meanwhile.
         manifest = await self.reporter.run_in_thread(write_artifact)
         # This table is only for queries (C40) and is derived from the plan files.
-        files = (self.directory / OPERATIONS_FILE, self.directory / COVERAGE_FILE)
-        await self.reporter.run_in_thread(write_plan_table, self.directory, *files)
+        await self.reporter.run_in_thread(write_plan_table, self.directory)
         self.warnings += computed.warnings + self.rejections.list_warnings()
         record = self.finish("planned", action_counts, computed.findings)
         _log_skips(computed)

@@ -39,7 +39,7 @@ cross join lateral (
        and e.kind in ('plan.committed', 'plan.refused', 'run.started', 'run.resumed', 'run.stopped', 'run.applied',
                       'run.failed', 'run.interrupted')
        and e.kind = 'run.applied' and e.position > $4
-       and exists (select from ledger.plan_claims c where c.plan_checksum = i.plan_checksum and c.ordinal = 0)
+       and exists (select from ledger.plan p where p.checksum = i.plan_checksum and p.claims <> '')
      order by e.run_id desc, e.position desc limit 1)
 ) last
 where i.binding_id = $1 and i.kind = 'commit' and i.source = $2 and i.run_id <> $3

@@ -26,7 +26,6 @@ from ledger.app.queries.runs import (
     load_run_detail,
     load_run_views,
 )
-from ledger.audit.history.before_images import find_coverage
 from ledger.audit.records import is_canonical, try_parse_object
 from ledger.core.errors import NotFoundError
 from ledger.events.catalog import StoredEvent
@@ -237,7 +236,7 @@ class LedgerReader:
                 f"Operation {ordinal} of run '{run_id}' does not exist.",
                 next_action="list the operations once a writer has verified the plan",
             )
-        coverage = await find_coverage(self.ledger, checksum, try_parse_object(rows[0].line) or {}, ordinal=ordinal)
+        coverage = await self.ledger.find_coverage(checksum, try_parse_object(rows[0].line) or {})
         return models.build_operation_detail(rows[0], observed_values(coverage))
 
     async def list_events(

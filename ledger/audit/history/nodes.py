@@ -12,7 +12,6 @@ from datetime import UTC
 from itertools import groupby, pairwise
 from typing import Any, NamedTuple
 
-from ledger.audit.history.before_images import find_coverage
 from ledger.audit.records import get_text, try_parse_json, try_parse_object
 from ledger.events.commit import format_utc
 from ledger.ownership.model import ObjectOwnership
@@ -146,7 +145,7 @@ class NodeFinder:
     async def _resolve_deletes(self, deletes: list[_Entry]) -> list[_Entry]:
         """Take the node id of a recorded delete, which every later plan repeats, from the last coverage report."""
         outcome, operation, _ = deletes[-1]
-        coverage = await find_coverage(self.ledger, outcome.plan_checksum, operation, ordinal=outcome.ordinal)
+        coverage = await self.ledger.find_coverage(outcome.plan_checksum, operation)
         return [entry._replace(node_id=entry.node_id or get_text(coverage, "destination_id")) for entry in deletes]
 
 

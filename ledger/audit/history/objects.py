@@ -14,7 +14,6 @@ from operator import itemgetter
 from typing import Any, Literal, TypeVar
 
 from ledger.approvals.model import Approval, Decision
-from ledger.audit.history.before_images import find_coverage
 from ledger.audit.history.lookup import describe_missing_object, find_objects
 from ledger.audit.history.nodes import Node, NodeFinder
 from ledger.audit.history.outcomes import find_relationships, get_written_fields
@@ -321,7 +320,7 @@ async def _load_details(ledger: Ledger, binding_id: int, assertions: Sequence[As
     for assertion in assertions:
         outcome = assertion.outcome
         coverage_queries[outcome.plan_checksum, outcome.operation_id] = partial(
-            find_coverage, ledger, outcome.plan_checksum, assertion.operation, ordinal=outcome.ordinal
+            ledger.find_coverage, outcome.plan_checksum, assertion.operation
         )
         resumption_queries[outcome.run_id] = partial(ledger.list_resumptions, binding_id, outcome.run_id)
         plan_queries[outcome.plan_checksum] = partial(_has_partial_updates, ledger, outcome.plan_checksum)

@@ -211,12 +211,10 @@ class _RunFold:
         await _remove_links(self.store, removed, self.precedence)
 
     async def _fold_coverage(self) -> None:
-        prefixes: tuple[bytes, ...] = (b'{"action":"update"',)
-        if self.is_implicit and not self.run.folded_to:
-            prefixes += (b'{"action":"none"',)
-        elif not self.run.has_updates:
+        if not self.run.has_updates:
             return
-        lines = (line async for line in self.log.iter_coverage_lines(self.run.checksum) if line.startswith(prefixes))
+        coverage = self.log.iter_coverage_lines(self.run.checksum)
+        lines = (line async for line in coverage if line.startswith(b'{"action":"update"'))
         async for matches in iter_records(lines, _Match):
             self.changed |= {match.destination_id: tuple(match.differences) for match in matches if match.differences}
             names = [match.observed_name for match in matches]

@@ -30,6 +30,9 @@ from ledger.events.catalog import (
 from ledger.events.commit import PlanCommit, Policy
 from ledger.events.precedence import Precedence
 from ledger.ownership.model import Ownership
+from ledger.plan.coverage import select_changed_lines
+from ledger.plan.manifest import encode_checksum_body
+from ledger.plan.read import PlanArtifact
 from ledger.projections.ownership.documents import IDENTITIES, OBJECTS, MemoryStore, load_documents, load_precedence
 from ledger.projections.ownership.fold import fold_event
 from ledger.store.approvals import ApprovalQueries
@@ -236,27 +239,17 @@ class MemoryLedger:
 
     # --- plans and details
 
-    async def store_plan(
-        self,
-        *,
-        checksum: str,
-        body: bytes,
-        lines: Collection[bytes],
-        object_keys: Collection[bytes],
-        coverage: Collection[bytes] | None,
-        claims: Collection[bytes] | None = None,
-    ) -> None:
-        self.plans[checksum] = list(lines)
-        self.coverage[checksum] = None if coverage is None else list(coverage)
-        self.claims[checksum] = list(claims or ())
-        self.bodies[checksum] = body
-
-    async def pool_next_coverage(self, binding_id: int, run_id: str, checksum: str) -> None:
-        """Do nothing, because reports are kept whole."""
+    async def store_plan(self, binding_id: int, artifact: PlanArtifact, *, source: str) -> None:
+        checksum = artifact.manifest.plan_checksum
+        self.plans[checksum] = artifact.lines
+        self.coverage[checksum] = select_changed_lines(artifact.raw.coverage_lines or ())
+        self.claims[checksum] = artifact.raw.claims_lines or []
+        self.bodies[checksum] = encode_checksum_body(artifact.manifest_document)
+        self.artifacts[artifact.manifest.run_id] = artifact.raw.manifest_bytes
 
     async def get_plan(self, checksum: str) -> StoredPlan | None:
         body = self.bodies.get(checksum)
-        return None if body is None else StoredPlan(checksum, body, len(self.plans[checksum]), None, None)
+        return None if body is None else StoredPlan(checksum, body)
 
     async def iter_coverage_lines(self, checksum: str) -> AsyncIterator[bytes]:
         for line in self.coverage[checksum] or ():
@@ -265,13 +258,6 @@ class MemoryLedger:
     async def iter_claim_lines(self, checksum: str) -> AsyncIterator[bytes]:
         for line in self.claims[checksum]:
             yield line
-
-    async def store_artifact(
-        self, *, binding_id: int, run_id: str, checksum: str, source: str, manifest: bytes, digest: str
-    ) -> None:
-        if checksum not in self.plans:
-            raise AssertionError("an artifact is stored after its plan")
-        self.artifacts[run_id] = manifest
 
     async def pause_source(self, binding_id: int, run_id: str, *, by: str, reason: str) -> None:
         """Do nothing, because this ledger has no schedules."""

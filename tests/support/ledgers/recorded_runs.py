@@ -140,7 +140,7 @@ class Recorder:
 
     async def store(self, plan: RecordedPlan) -> None:
         """Store the plan and the run's manifest."""
-        await self.ledger.store_plan(
+        await self.ledger.store_plan_content(
             checksum=plan.checksum,
             body=plan.body,
             lines=plan.lines,

@@ -164,7 +164,7 @@ class TinyPlan:
         self, ledger: Ledger, coverage: list[bytes] | None = None, claims: list[bytes] | None = None
     ) -> None:
         """Store the plan."""
-        await ledger.store_plan(
+        await ledger.store_plan_content(
             checksum=self.checksum,
             body=self.body,
             lines=self.lines,

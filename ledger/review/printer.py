@@ -10,7 +10,7 @@ BUFFER_LINES = 200
 """The number of lines per console call. Printing lines one by one is several times slower."""
 
 
-class Page:
+class Printer:
     """A line buffer. Call :meth:`finish` to print the remaining lines."""
 
     def __init__(self, console: Console) -> None:
