@@ -112,3 +112,20 @@ async def test_edits_of_the_database_are_reported(
     await edit(copy_dsns, "update ledger.binding set url = url || '/'")
     result = cli.run("verify")
     assert (result.returncode, "address of the binding" in result.stderr) == (9, True)
+
+
+@pytest.mark.slow
+def test_worker_publishes_checkpoints_if_it_has_a_key(cli: CommandLine) -> None:
+    apply_source(cli, "warm", "summer")
+    cli.variables["APPLY_LEDGER_CHECKPOINT_EVENTS"] = "1"
+    without_key = cli.run("work")
+    assert (without_key.returncode, "no signing key" in without_key.stderr) == (1, True)
+
+    run_json(cli, "checkpoint", "key", "new", "service")
+    with cli.start("--verbose", "work") as worker:
+        assert worker.stderr is not None
+        published = next(line for line in worker.stderr if "published a checkpoint" in line and cli.branch in line)
+        worker.terminate()
+        worker.communicate()
+
+    assert cli.run("verify", "--checkpoint", json.loads(published)["file"], "--branch", cli.branch).returncode == 0

@@ -7,6 +7,7 @@ from typing import Any
 
 import asyncpg
 import pytest
+from tenacity import wait_none
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import TamperingError, UnavailableError
@@ -222,6 +223,7 @@ async def test_stale_cursor_raises_collision(
         return stale
 
     monkeypatch.setattr(store, "get_cursor", always_stale)
+    monkeypatch.setattr(projections, "wait_random_exponential", lambda **_: wait_none())
     with pytest.raises(ProjectionCollisionError, match="Another process is updating"):
         await store.follow(target)
 
