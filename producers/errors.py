@@ -15,61 +15,21 @@ class UnsupportedConfigurationKeyError(ConfigurationError):
 
 
 class PlanRefusedError(ErrorGroup):
-    """The configuration, the mapping or some source rows are invalid."""
+    """No plan was saved, because of the configuration, some rows, or a guard."""
 
 
 class PlanningError(ApplyLedgerError):
-    """A source row or a plan is invalid."""
+    """Something in the source or at the destination stands in the way of a plan."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
 
 
 class InvalidRowError(PlanningError):
-    """A source row does not fit the mapping's filters, transforms, paths or identifiers."""
+    """A row does not fit its mapping, or asks for a change that no order of writes can make."""
 
 
 class UnresolvedReferenceError(PlanningError):
     """A reference matches no object, or several."""
-
-
-class ReferenceCycleError(PlanningError):
-    """Objects depend on each other through identifiers or mandatory references."""
-
-
-class UnwritableChangeError(PlanningError):
-    """A row needs a unique value or a link that no order of writes can give it."""
-
-
-class DeleteBlockedError(PlanningError):
-    """A delete would remove or unlink an object that must stay as it is."""
-
-
-class FieldConflictError(PlanningError):
-    """Another source owns a field and has a different value."""
-
-
-class ConflictsRefusedError(PlanRefusedError):
-    """The plan has open conflicts, and was made with --on-conflict fail."""
-
-
-class SuspiciousRenameError(PlanningError):
-    """A rename suggests that the source has reassigned its row ids."""
-
-
-class AmbiguousDestinationObjectError(PlanningError):
-    """Several objects at the destination have the same identity, so an update is ambiguous."""
-
-
-class SkippedPeerError(PlanningError):
-    """A row refers to an object that was skipped and does not exist at the destination."""
-
-
-class RowCountDropError(PlanningError):
-    """A kind has fewer than half as many rows as in the last applied plan of this source."""
-
-
-class PruneRefusedError(PlanningError):
-    """Pruning is impossible, or needs confirmation because the source may show different rows than before."""
 
 
 class SourceUnreadableError(PlanningError):

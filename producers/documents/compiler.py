@@ -10,7 +10,6 @@ from typing import Any
 from ledger.core.errors import Finding
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.plan.model import RemovedObject
-from producers.diff.row_checks import MAX_LISTED_ROWS
 from producers.documents.graph import Fields, Graph, encode
 from producers.documents.model import (
     ClientId,
@@ -22,9 +21,10 @@ from producers.documents.model import (
     Reference,
     find_default_key,
 )
-from producers.errors import AmbiguousDestinationObjectError, PlanningError, UnresolvedReferenceError
+from producers.errors import InvalidRowError, PlanningError, UnresolvedReferenceError
 from producers.extract.mapping import NAMESPACE_FIELD, has_namespace
-from producers.planner.declared import StatedObject
+from producers.planner.checks import MAX_LISTED_ROWS
+from producers.planner.declared import DeclaredObject
 
 
 class _CompileError(Exception):
@@ -73,7 +73,7 @@ class Compiler:
             with self._reporting(operation):
                 self._compile_operation(operation)
         for (object_id, name), (operation, entry) in self._deferred.items():
-            item = self.graph.stated[object_id]
+            item = self.graph.declared[object_id]
             with self._reporting(operation, entry):
                 peers = self._resolve_peers(item.kind, name, entry.peers[name])
                 self.graph.update(object_id, {name: peers}, override=False)
@@ -82,7 +82,7 @@ class Compiler:
 
     def locate_deletes(self) -> dict[str, str]:
         """Return the origin of each delete by node id. An object that any operation matches stays (S67)."""
-        return {node: locate(item) for node, (item, _) in self._deletes.items() if node not in self.graph.stated}
+        return {node: locate(item) for node, (item, _) in self._deletes.items() if node not in self.graph.declared}
 
     def check_cascade(self, root: str, member: RemovedObject) -> str | None:
         """Return a reason if the delete of ``root`` cascades to an object outside the scope of its operation (S44)."""
@@ -166,10 +166,10 @@ class Compiler:
         given = {name: value for name, value in scalars.items() if name in entry.values or name in scope}
         if (found := graph.find([entry.kind], {**scalars, **links})) or not (given or links):
             return found
-        if found := [other for other in graph.find([entry.kind], given | links) if other not in graph.stated]:
+        if found := [other for other in graph.find([entry.kind], given | links) if other not in graph.declared]:
             return found
         found = graph.find([entry.kind], given) if given else []
-        return found if len(found) == 1 and found[0] not in graph.stated else []
+        return found if len(found) == 1 and found[0] not in graph.declared else []
 
     def _write(self, operation: Operation, entry: Entry, match: str | None) -> str:
         """Set the writable fields of an entry (S29) on its match or on a new object, and return the object's id."""
@@ -178,11 +178,11 @@ class Compiler:
             raise _CompileError(f"{kind.kind} has no field {min(unknown)!r}", "remove the field")
         object_id, origin = match or f"#{entry.client_id}", locate(operation, entry)
         fields = {name: value for name, value in entry.values.items() if not kind.attributes[name].read_only}
-        if item := self.graph.stated.get(object_id):
+        if item := self.graph.declared.get(object_id):
             item.origin, item.client_id = f"{item.origin}; {origin}", item.client_id or entry.client_id
         else:
             read_only = {name: value for name, value in entry.values.items() if name not in fields}
-            self.graph.add(StatedObject(kind.kind, object_id, origin, client_id=entry.client_id), read_only)
+            self.graph.add(DeclaredObject(kind.kind, object_id, origin, client_id=entry.client_id), read_only)
         if entry.client_id is not None:
             self._ids[entry.client_id] = object_id
         links = entry.peers
@@ -240,7 +240,7 @@ class Compiler:
         if len(found) > 1:
             labels = " and ".join(map(self.graph.describe, sorted(found)[:MAX_LISTED_ROWS]))
             problem = f"{subject} is ambiguous, because it finds {len(found):,} objects: {labels}"
-            raise _CompileError(problem, next_action, AmbiguousDestinationObjectError)
+            raise _CompileError(problem, next_action, InvalidRowError)
         return found[0] if found else None
 
     @contextmanager

@@ -13,8 +13,7 @@ from ledger.plan.canonical import canonical_json_text
 from ledger.plan.validation.normal_form import normalise_text
 from producers.extract.destination import DestinationSide
 from producers.extract.mapping import NAMESPACE_FIELD, CompiledMapping
-from producers.extract.records import ObservedRecord
-from producers.planner.declared import StatedObject, list_friendly_ids
+from producers.planner.declared import DeclaredObject, list_friendly_ids
 
 Fields = Mapping[str, Any]
 """Attribute values and, for relationships, tuples of ids."""
@@ -23,31 +22,29 @@ _Index = dict[tuple[Hashable, ...], dict[str, None]]
 
 
 class Graph:
-    """The observed nodes, overlaid with the ``stated`` objects. Both are known by id."""
+    """The observed nodes, overlaid with the ``declared`` objects. Both are known by id."""
 
-    def __init__(
-        self, mapping: CompiledMapping, destination: DestinationSide, nodes: Mapping[str, ObservedRecord]
-    ) -> None:
-        namespace = destination.find_default_namespace()
+    def __init__(self, mapping: CompiledMapping, destination: DestinationSide) -> None:
+        namespace = destination.default_namespace
         self.schema = mapping.schema
         self.list_kinds = cache(self.schema.concrete_kinds)
-        self.nodes = nodes
-        self.stated: dict[str, StatedObject] = {}
+        self.nodes = destination.nodes
+        self.declared: dict[str, DeclaredObject] = {}
         self.default_namespace = () if namespace is None else (namespace.id,)
         self._observed_fields = {name: set(plan.fields) for name, plan in mapping.kinds.items()}
         self._implied: dict[tuple[str, str], Any] = {}
         self._indexes: dict[str, dict[tuple[str, ...], _Index]] = defaultdict(dict)
         self._ids: dict[str, list[str]] = defaultdict(list)
-        for node in nodes.values():
+        for node in self.nodes.values():
             self._ids[node.kind].append(node.id)
 
     def get_kind(self, object_id: str) -> Kind:
         """Return the kind of an object."""
-        return self.schema.kinds[(self.stated.get(object_id) or self.nodes[object_id]).kind]
+        return self.schema.kinds[(self.declared.get(object_id) or self.nodes[object_id]).kind]
 
     def get(self, object_id: str, name: str) -> Any:
         """Return the value of an attribute, or the ids of the peers of a relationship."""
-        item, node = self.stated.get(object_id), self.nodes.get(object_id)
+        item, node = self.declared.get(object_id), self.nodes.get(object_id)
         if item and (name in item.values or name in item.peers):
             return item.peers.get(name, item.values.get(name))
         if (object_id, name) in self._implied:
@@ -58,8 +55,8 @@ class Graph:
 
     def describe(self, object_id: str) -> str:
         """Return the name of an object in messages, with its plan reference if it has one (S80)."""
-        item, node = self.stated.get(object_id), self.nodes.get(object_id)
-        label = node.label if node else f"the new {self.stated[object_id].kind}"
+        item, node = self.declared.get(object_id), self.nodes.get(object_id)
+        label = node.label if node else f"the new {self.declared[object_id].kind}"
         return f"{label} (plan reference #{item.client_id})" if item and item.client_id else label
 
     def find(self, kinds: Iterable[str], fields: Fields) -> list[str]:
@@ -89,9 +86,9 @@ class Graph:
                 for choice in product(*options.values()):
                     yield from self.find([kind.kind], dict(zip(options, choice, strict=True)))
 
-    def add(self, item: StatedObject, fields: Fields) -> None:
-        """Add a stated object. A new one starts with ``fields``, so that even its read-only ones can be matched."""
-        self.stated[item.id] = item
+    def add(self, item: DeclaredObject, fields: Fields) -> None:
+        """Add a declared object. A new one starts with ``fields``, so that even its read-only ones can be matched."""
+        self.declared[item.id] = item
         if item.id not in self.nodes:
             self._implied |= {(item.id, name): value for name, value in fields.items()}
             self._ids[item.kind].append(item.id)
@@ -102,7 +99,7 @@ class Graph:
         """State fields of an object. With ``override``, a link replaces what was stated about it at its other end."""
         kind = self.get_kind(object_id)
         before = {name: self.get(object_id, name) for name in fields if name in kind.relationships}
-        self._write(object_id, fields, is_stated=True)
+        self._write(object_id, fields, is_declared=True)
         for name, peers in before.items():
             after = set(fields[name])
             for peer in after.symmetric_difference(peers):
@@ -112,17 +109,17 @@ class Graph:
                     continue
                 others = [other for other in self.get(peer, reverse.name) if other != object_id]
                 ids = (*others, object_id) if peer in after else tuple(others)
-                is_stated = peer in self.stated and reverse.name in self.stated[peer].peers
-                if not is_stated or (override and (len(ids) < 2 or reverse.cardinality == "many")):
-                    self._write(peer, {reverse.name: ids}, is_stated=is_stated)
+                is_declared = peer in self.declared and reverse.name in self.declared[peer].peers
+                if not is_declared or (override and (len(ids) < 2 or reverse.cardinality == "many")):
+                    self._write(peer, {reverse.name: ids}, is_declared=is_declared)
 
-    def _write(self, object_id: str, fields: Fields, *, is_stated: bool) -> None:
+    def _write(self, object_id: str, fields: Fields, *, is_declared: bool) -> None:
         kind = self.get_kind(object_id)
         indexes = self._indexes[kind.kind]
         keys = {names: self._build_key(object_id, names) for names in indexes}
         for name, value in fields.items():
-            if is_stated:
-                item = self.stated[object_id]
+            if is_declared:
+                item = self.declared[object_id]
                 (item.values if name in kind.attributes else item.peers)[name] = value
             else:
                 self._implied[object_id, name] = value

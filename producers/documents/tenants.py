@@ -50,7 +50,7 @@ def find_tenant_links(schema: DestinationSchema, tenant: str, written: Collectio
 def check_tenants(graph: Graph, tenant: str, links: dict[str, set[str]], deleted: Collection[str]) -> Iterator[Finding]:
     """Yield an error for each reference across tenants that the document states or brings about."""
     for holder in graph.find(links, {}):
-        own, item = set(graph.get(holder, tenant)), graph.stated.get(holder)
+        own, item = set(graph.get(holder, tenant)), graph.declared.get(holder)
         for name in sorted(links[graph.get_kind(holder).kind]) if own and holder not in deleted else ():
             for peer in graph.get(holder, name):
                 other = set(graph.get(peer, tenant))
@@ -69,7 +69,7 @@ def _get_observed(graph: Graph, object_id: str, name: str) -> set[str]:
 def _build_error(graph: Graph, holder: str, name: str, peer: str, tenant: str) -> TenantIsolationError:
     own, other = (" and ".join(map(graph.describe, graph.get(end, tenant))) or "no tenant" for end in (holder, peer))
     involved = (holder, peer, *graph.get(holder, tenant), *graph.get(peer, tenant))
-    origin = next((graph.stated[end].origin for end in involved if end in graph.stated), "The document")
+    origin = next((graph.declared[end].origin for end in involved if end in graph.declared), "The document")
     return TenantIsolationError(
         f"{origin}: {graph.describe(holder)} refers in {name} to {graph.describe(peer)}, which is outside its tenant.",
         checked=f"field {name} of {graph.describe(holder)} ({origin})",

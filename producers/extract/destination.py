@@ -7,8 +7,10 @@ planned as a create (FF01).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from dataclasses import dataclass, field, replace
+from functools import cached_property
+from typing import Any
 
 from ledger.core.schema import PROFILES_FIELD
 from ledger.infrahub.errors import IncompleteExtractionError
@@ -17,50 +19,91 @@ from ledger.plan.canonical import canonical_json_text
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.validation.normal_form import normal_form
 from producers.extract.cache import CachingReader
-from producers.extract.mapping import DEFAULT_NAMESPACE_FLAG, NAMESPACE_KIND, CompiledMapping
-from producers.extract.records import ObservedRecord, Peer, encode_identity_peers, join_identity_parts, to_peer
+from producers.extract.mapping import DEFAULT_NAMESPACE_FLAG, NAMESPACE_FIELD, NAMESPACE_KIND, CompiledMapping
+from producers.extract.records import Node, ObjectRef
 from producers.extract.snapshots import SnapshotSet
 
 
-@dataclass(slots=True)
+@dataclass
 class DestinationSide:
-    """The destination's objects, indexed per kind by id and by identity."""
+    """The destination's nodes. Once it is loaded, it does not change.
 
-    by_id: dict[str, dict[str, ObservedRecord]] = field(default_factory=dict)
-    by_identity: dict[str, dict[str, list[ObservedRecord]]] = field(default_factory=dict)
+    Attributes:
+        by_id: The nodes by kind and id. A kind that was read has an entry even if it is empty.
+        by_ref: The nodes by kind and identity. Infrahub may have several with the same.
+    """
 
-    def get_records(self, kind: str) -> Iterable[ObservedRecord]:
-        """Return the objects of a kind in the order in which they were read."""
-        return self.by_id.get(kind, {}).values()
+    by_id: dict[str, dict[str, Node]] = field(default_factory=dict)
+    by_ref: dict[ObjectRef, list[Node]] = field(default_factory=dict)
 
-    def find_by_identity(self, kind: str, text: str) -> list[ObservedRecord]:
-        """Return the objects of a kind that have the given identity. There may be duplicates."""
-        return self.by_identity.get(kind, {}).get(text, [])
+    @cached_property
+    def nodes(self) -> dict[str, Node]:
+        """The nodes of all kinds by id."""
+        return {node.id: node for nodes in self.by_id.values() for node in nodes.values()}
 
-    def find_default_namespace(self) -> ObservedRecord | None:
-        """Return the IP namespace that is flagged as the default, or else the one named ``default``."""
-        namespaces = self.get_records(NAMESPACE_KIND)
-        flagged = (item for item in namespaces if item.values.get(DEFAULT_NAMESPACE_FLAG))
-        named = (item for item in namespaces if item.values.get("name") == "default")
+    @cached_property
+    def default_namespace(self) -> Node | None:
+        """The IP namespace that is flagged as the default, or else the one named ``default``."""
+        namespaces = self.get_nodes(NAMESPACE_KIND)
+        flagged = (node for node in namespaces if node.values.get(DEFAULT_NAMESPACE_FLAG))
+        named = (node for node in namespaces if node.values.get("name") == "default")
         return next(flagged, None) or next(named, None)
 
-    def get_peer(self, pointer: PeerPointer) -> Peer | None:
-        """Return the peer behind a pointer, or None if its identity is incomplete or it was removed."""
-        record = self.by_id[pointer.kind].get(pointer.id)
-        return None if record is None or record.identity is None else to_peer(record)
+    def get_nodes(self, kind: str) -> Iterable[Node]:
+        """Return the nodes of a kind in the order in which they were read."""
+        return self.by_id.get(kind, {}).values()
 
-    def including(self, records: Iterable[ObservedRecord]) -> DestinationSide:
-        """Return a copy that also has the given objects, by id only."""
-        by_id = {kind: dict(nodes) for kind, nodes in self.by_id.items()}
-        for record in records:
-            by_id[record.kind][record.id] = record
-        return replace(self, by_id=by_id)
+    def find(self, ref: ObjectRef) -> list[Node]:
+        """Return the nodes that have a kind and identity."""
+        return self.by_ref.get(ref, [])
 
-    def remove(self, record: ObservedRecord) -> None:
-        """Forget an object that is deleted before the writes. Pointers to it stay, so replacing one is a change."""
-        del self.by_id[record.kind][record.id]
-        if record.identity is not None:
-            self.by_identity[record.kind][record.identity_text].remove(record)
+    def get_ref(self, node_id: str) -> ObjectRef | None:
+        """Return the kind and identity of a node, or None if the node is unknown or has no identity."""
+        node = self.nodes.get(node_id)
+        return None if node is None else node.ref
+
+    def is_in_default_namespace(self, node: Node) -> bool:
+        """Return whether a node is an address or prefix of the default namespace."""
+        pointer = node.one.get(NAMESPACE_FIELD)
+        return pointer is not None and self.default_namespace is not None and pointer.id == self.default_namespace.id
+
+    def describe_fields(self, node: Node, names: Iterable[str]) -> dict[str, Any]:
+        """Return some fields of a node as the coverage report shows them. Those that were not read are omitted."""
+        values: dict[str, Any] = {}
+        for name in names:
+            if name in node.values:
+                values[name] = node.values[name]
+            elif name in node.one:
+                pointer = node.one[name]
+                values[name] = None if pointer is None else self._describe_peer(pointer)
+            elif name in node.many:
+                values[name] = sorted(map(self._describe_peer, node.many[name]), key=_get_sort_key)
+        return values
+
+    def including(self, nodes: Iterable[Node]) -> DestinationSide:
+        """Return a copy that also has some nodes, by id only."""
+        by_id = {kind: dict(known) for kind, known in self.by_id.items()}
+        for node in nodes:
+            by_id[node.kind][node.id] = node
+        return DestinationSide(by_id, self.by_ref)
+
+    def without(self, node_ids: Container[str]) -> DestinationSide:
+        """Return a copy that lacks some nodes. Pointers to them stay, so that replacing one is still a change."""
+        side = DestinationSide({kind: {} for kind in self.by_id})
+        for node in self.nodes.values():
+            if node.id not in node_ids:
+                side.by_id[node.kind][node.id] = node
+                if node.ref is not None:
+                    side.by_ref.setdefault(node.ref, []).append(node)
+        return side
+
+    def _describe_peer(self, pointer: PeerPointer) -> dict[str, Any]:
+        ref = self.get_ref(pointer.id)
+        return {"destination_id": pointer.id, "peer_kind": pointer.kind} if ref is None else ref.to_json()
+
+
+def _get_sort_key(peer: dict[str, Any]) -> tuple[str, str]:
+    return peer["peer_kind"], canonical_json_text(peer.get("identity", peer.get("destination_id")))
 
 
 async def load_destination(
@@ -95,7 +138,7 @@ async def load_destination(
 def _mark_inherited_links(side: DestinationSide, mapping: CompiledMapping) -> None:
     """Mark each relationship that has the same peers as in one of the object's profiles."""
     for kind in mapping.kinds:
-        for record in side.get_records(kind):
+        for record in side.get_nodes(kind):
             for pointer in record.many.get(PROFILES_FIELD, ()):
                 profile = side.by_id[pointer.kind][pointer.id]
                 record.inherited += tuple(
@@ -134,7 +177,7 @@ class _Extraction:
             await self._read_kind(kind, expected)
 
     async def _read_kind(self, kind: str, expected: int) -> None:
-        records: dict[str, ObservedRecord] = {}
+        records: dict[str, Node] = {}
         self._side.by_id[kind] = records
         self._progress(self._done, self._total)
         if expected == 0:
@@ -159,7 +202,7 @@ class _Extraction:
         names = set(mapped.fields).intersection(selection.attributes).difference(mapped.identifiers)
         return replace(selection, origins=tuple(sorted(names)))
 
-    def _build_record(self, item: ObservedObject) -> ObservedRecord:
+    def _build_record(self, item: ObservedObject) -> Node:
         attributes = self._mapping.schema.kinds[item.kind].attributes
         try:
             values = {
@@ -177,7 +220,7 @@ class _Extraction:
         # Many objects have the same texts and peers, so keep one copy of each.
         values |= {name: self._texts.setdefault(text, text) for name, text in values.items() if isinstance(text, str)}
         one = {name: self._pointers.setdefault(pointer, pointer) for name, pointer in item.one.items()}
-        return ObservedRecord(item.kind, item.id, values, one, item.many, inherited=item.inherited)
+        return Node(item.kind, item.id, values, one, item.many, inherited=item.inherited)
 
     def iter_pointers(self) -> Iterable[PeerPointer]:
         """Yield the peer pointers of every object read so far."""
@@ -215,48 +258,40 @@ def identify(side: DestinationSide, mapping: CompiledMapping) -> None:
 
     This works in rounds because chains of peers can exceed the recursion limit.
     """
-    pending = [record for records in side.by_id.values() for record in records.values()]
+    pending = list(side.nodes.values())
     while pending:
-        waiting = [record for record in pending if not _try_identify(record, side, mapping)]
+        waiting = [node for node in pending if not _try_identify(node, side, mapping)]
         if len(waiting) == len(pending):
-            for record in waiting:
-                record.unidentified = "its identity depends on itself"
+            for node in waiting:
+                node.unidentified = "its identity depends on itself"
             break
         pending = waiting
-    for kind, records in side.by_id.items():
-        index = side.by_identity.setdefault(kind, {})
-        for record in records.values():
-            if record.identity is not None:
-                index.setdefault(record.identity_text, []).append(record)
+    for node in side.nodes.values():
+        if node.ref is not None:
+            side.by_ref.setdefault(node.ref, []).append(node)
 
 
-def _try_identify(record: ObservedRecord, side: DestinationSide, mapping: CompiledMapping) -> bool:
-    """Identify a record or mark it unidentified. Return False if it must wait for a peer."""
-    names = mapping.get_identifiers(record.kind)
+def _try_identify(node: Node, side: DestinationSide, mapping: CompiledMapping) -> bool:
+    """Identify a node or mark it unidentified. Return False if it must wait for a peer."""
+    names = mapping.get_identifiers(node.kind)
     if not names:
-        record.unidentified = "its kind has no key"
+        node.unidentified = "its kind has no key"
         return True
-    optional = mapping.kinds[record.kind].optional_identifiers if record.kind in mapping.kinds else frozenset()
-    identity, texts = {}, {}
+    optional = mapping.kinds[node.kind].optional_identifiers if node.kind in mapping.kinds else frozenset()
+    identity = {}
     for name in sorted(names):
-        if name in optional and record.one.get(name) is None:
+        if name in optional and node.one.get(name) is None:
             continue
-        if name in record.values:
-            identity[name] = record.values[name]
-            texts[name] = canonical_json_text(record.values[name])
+        if name in node.values:
+            identity[name] = node.values[name]
             continue
-        pointers = record.many[name] if name in record.many else (record.one.get(name),)
-        pairs = []
-        for pointer in pointers:
-            peer = None if pointer is None else side.by_id[pointer.kind][pointer.id]
-            if peer is not None and peer.identity is None and not peer.unidentified:
-                return False
-            if peer is None or peer.identity is None:
-                record.unidentified = f"it has no usable {name}"
-                return True
-            pairs.append(to_peer(peer))
-        ordered = sorted(pairs, key=lambda peer: (peer.kind, peer.text)) if len(pairs) > 1 else pairs
-        identity[name], texts[name] = encode_identity_peers(ordered, many=name in record.many)
-    record.identity = identity
-    record.identity_text = join_identity_parts(texts)
+        peers = [side.nodes[pointer.id] for pointer in node.get_pointers(name)]
+        if any(peer.unidentified for peer in peers) or not (peers or name in node.many):
+            node.unidentified = f"it has no usable {name}"
+            return True
+        refs = sorted(peer.ref for peer in peers if peer.ref is not None)
+        if len(refs) < len(peers):
+            return False
+        identity[name] = [ref.to_json() for ref in refs] if name in node.many else refs[0].to_json()
+    node.ref = ObjectRef.build(node.kind, identity)
     return True

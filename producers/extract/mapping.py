@@ -6,8 +6,9 @@ Errors in the mapping, such as an unknown kind or a read-only field, are all rep
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import asdict, dataclass
+from functools import cache, cached_property, partial
 from typing import Any
 
 from ledger.core.errors import ApplyLedgerError
@@ -38,12 +39,12 @@ class FieldMapping:
     """A mapped field: the origin of its value and its definition in the schema."""
 
     name: str
-    path: tuple[str, ...]
-    static: Any
-    is_static: bool
-    reference: str | None
-    attribute: Attribute | None
-    relationship: Relationship | None
+    path: tuple[str, ...] = ()
+    static: Any = None
+    is_static: bool = False
+    reference: str | None = None
+    attribute: Attribute | None = None
+    relationship: Relationship | None = None
 
     @property
     def source(self) -> str:
@@ -95,7 +96,7 @@ class KindMapping:
         return tuple(sorted({field.name for entry in self.entries for field in entry.fields}))
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class CompiledMapping:
     """The compiled mapping, with kinds in order of first appearance."""
 
@@ -107,6 +108,11 @@ class CompiledMapping:
     def entries(self) -> tuple[EntryMapping, ...]:
         """All entries in the order of the file."""
         return tuple(sorted((e for plan in self.kinds.values() for e in plan.entries), key=lambda e: e.index))
+
+    @cached_property
+    def get_reverse(self) -> Callable[[str, str, str], Relationship | None]:
+        """A function that returns the other end of a relationship, given a kind, its field and the peer's kind."""
+        return cache(partial(_find_reverse, self.schema))
 
     def _get_constraints(self, generic: str) -> tuple[tuple[KeyPath, ...], ...]:
         definition = self.schema.kinds.get(generic)
@@ -170,6 +176,11 @@ class CompiledMapping:
             one=tuple(item.name for item in relationships if item.cardinality == "one"),
             many=tuple(item.name for item in relationships if item.cardinality == "many"),
         )
+
+
+def _find_reverse(schema: DestinationSchema, kind: str, name: str, peer_kind: str) -> Relationship | None:
+    relationship = schema.kinds[kind].relationships.get(name)
+    return None if relationship is None else schema.find_reverse(relationship, peer_kind)
 
 
 def compile_mapping(config: SyncConfiguration, schema: DestinationSchema) -> CompiledMapping:

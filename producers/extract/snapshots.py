@@ -19,7 +19,8 @@ from ledger.plan.manifest import SourceSnapshotRecord
 from ledger.plan.snapshots import ColumnType, SnapshotWriter, get_column_type
 from ledger.plan.validation.attribute_values import check_value
 from producers.extract.mapping import CompiledMapping
-from producers.extract.records import LocalId, ObservedRecord, SourceRecord
+from producers.extract.records import Node, SourceRecord
+from producers.extract.references import encode_reference
 
 _INT64 = range(-(2**63), 2**63)
 _PYTHON_TYPES = {ColumnType.INTEGER: int, ColumnType.BOOLEAN: bool, ColumnType.TEXT: str}
@@ -74,12 +75,12 @@ class SnapshotSet:
         if invalid:
             return
         row: dict[str, Any] = dict(record.values)
-        for name, tokens in record.tokens.items():
-            row[name] = [{"id" if isinstance(token, LocalId) else "unique_id": token.text} for token in tokens]
+        for name, references in record.references.items():
+            row[name] = [encode_reference(reference) for reference in references]
         source_id = record.local_id if record.local_id is not None else str(record.row)
         self._source[record.kind].write(source_id, row)
 
-    def add_observed_record(self, record: ObservedRecord) -> None:
+    def add_observed_record(self, record: Node) -> None:
         """Write an object of the destination."""
         writer = self._destination.get(record.kind)
         if writer is None:

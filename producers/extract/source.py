@@ -20,13 +20,8 @@ from producers.errors import InvalidRowError
 from producers.extract.cells import coerce_value, convert_for_field, convert_for_filter
 from producers.extract.mapping import CompiledMapping, EntryMapping, FieldMapping
 from producers.extract.object_types import parse_type_name, parse_url_type
-from producers.extract.records import (
-    SourceRecord,
-    describe_typed_value,
-    format_local_id,
-    parse_constant_tokens,
-    parse_tokens,
-)
+from producers.extract.records import SourceRecord, describe_typed_value
+from producers.extract.references import format_local_id, parse_references, parse_static_references
 from producers.extract.snapshots import SnapshotSet
 from producers.runs.run_directory import EndpointRows
 from producers.sources import Source
@@ -240,14 +235,14 @@ def _extract(mapped: FieldMapping, row: Mapping[str, Any], record: SourceRecord,
     elif mapped.relationship is not None:
         if isinstance(value, Mapping) and not mapped.is_static:
             value = _add_content_type(value, row, mapped.path)
-        parse = parse_constant_tokens if mapped.is_static else parse_tokens
-        tokens = parse(value, many=mapped.relationship.cardinality == "many", field=mapped.name)
-        if tokens is None:
+        parse = parse_static_references if mapped.is_static else parse_references
+        references = parse(value, many=mapped.relationship.cardinality == "many", field=mapped.name)
+        if references is None:
             record.null_references |= {mapped.name}
             return True
-        for token in tokens:
-            canonical_value(token.text, kind=record.kind, field=mapped.name)
-        record.tokens[mapped.name] = tokens
+        for reference in references:
+            canonical_value(reference.text, kind=record.kind, field=mapped.name)
+        record.references[mapped.name] = references
     return True
 
 
@@ -290,7 +285,7 @@ def _add_row_context(error: ApplyLedgerError, record: SourceRecord) -> ApplyLedg
     """Return a copy of an error that names the row."""
     return type(error)(
         f"{record.label}: {error.message}",
-        checked=f"{record.label}: {error.checked}",
+        checked=error.checked and f"{record.label}: {error.checked}",
         expected=error.expected,
         found=error.found,
         next_action=error.next_action,

@@ -1,18 +1,20 @@
-"""Objects that are stated by id instead of being mapped from rows, and their conversion to the planner's records."""
+"""Objects that a document or a revert declares by id, instead of mapping them from rows (ADR 0031).
+
+Their nodes are known, so they need no matching. What they lack is a mapping and identities. This module derives both
+from the schema, and gives the ``Matches`` with which the pipeline continues as for a sync.
+"""
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from ledger.core.schema import DestinationSchema, Kind
-from ledger.plan.canonical import canonical_json_text
 from ledger.plan.model import NODE_ID, build_placeholder
 from ledger.plan.validation.keying import Key, is_usable
 from producers.documents.model import find_default_key
-from producers.extract.destination import DestinationSide
 from producers.extract.mapping import (
     NAMESPACE_FIELD,
     CompiledMapping,
@@ -21,19 +23,22 @@ from producers.extract.mapping import (
     KindMapping,
     has_namespace,
 )
-from producers.extract.records import ObservedRecord, SourceRecord, to_peer
+from producers.extract.records import ObjectRef, SourceRecord
+from producers.planner.model import Context, Matches, Row
 
 _MAX_KEY_DEPTH = 16
+"""The length of a chain of parents from which an object is named by its id."""
 
 
 @dataclass(slots=True)
-class StatedObject:
+class DeclaredObject:
     """The fields to set on one object. It is created if the destination has no node with its ``id``.
 
     Attributes:
-        origin: Where the object is stated, for messages.
+        origin: Where the object is declared, for messages.
         values: Attributes in normal form. None clears one.
-        peers: The ids of nodes or of other stated objects.
+        peers: The ids of nodes or of other declared objects.
+        client_id: The object's name in its document.
         invalid_fields: Fields that already have an error, and are not also reported as missing.
     """
 
@@ -46,27 +51,38 @@ class StatedObject:
     invalid_fields: frozenset[str] = frozenset()
 
 
+@dataclass(frozen=True, slots=True)
+class Declaration:
+    """The objects of a document or a revert. Unlike a sync, it says nothing about the objects that it lacks."""
+
+    objects: Sequence[DeclaredObject]
+
+
+# The mapping
+
+
 def build_mapping(schema: DestinationSchema, fields: Mapping[str, Collection[str]]) -> CompiledMapping:
-    """Return a mapping of the given fields by kind, with the keys of those kinds and of all their peers."""
+    """Return a mapping that reads the given fields by kind, with the keys of those kinds and of all their peers."""
     selected: dict[str, set[str]] = defaultdict(set)
     pending = list(fields.items())
     while pending:
-        name, names = pending.pop()
-        kind = schema.kinds[name]
-        paths = [path for key in list_friendly_ids(schema, kind) for path in key]
-        added = {*names, *_find_identifiers(kind), *(path.field for path in paths)} - selected[name]
-        selected[name] |= added
-        for link in added & kind.relationships.keys():
-            parts = [path.attribute for path in paths if path.relationship == link and path.attribute]
-            pending += [(peer, parts) for peer in schema.concrete_kinds(kind.relationships[link].peer)]
+        kind_name, names = pending.pop()
+        kind = schema.kinds[kind_name]
+        key_paths = [path for key in list_friendly_ids(schema, kind) for path in key]
+        added = {*names, *_find_identifiers(kind), *(path.field for path in key_paths)} - selected[kind_name]
+        selected[kind_name] |= added
+        for name in added & kind.relationships.keys():
+            # A human-friendly id such as device__name needs that attribute of the peer.
+            attributes = [path.attribute for path in key_paths if path.relationship == name and path.attribute]
+            pending += [(peer, attributes) for peer in schema.concrete_kinds(kind.relationships[name].peer)]
     kinds = {name: _map_kind(schema, index, name, selected[name]) for index, name in enumerate(sorted(selected))}
     return CompiledMapping(schema, kinds, order=())
 
 
 def list_friendly_ids(schema: DestinationSchema, kind: Kind) -> list[Key]:
     """Return the human-friendly ids of a kind and of its generics."""
-    kinds = [kind, *filter(None, map(schema.kinds.get, kind.inherit_from))]
-    return list(dict.fromkeys(item.human_friendly_id for item in kinds if item.human_friendly_id))
+    generics = [schema.kinds[name] for name in kind.inherit_from if name in schema.kinds]
+    return list(dict.fromkeys(item.human_friendly_id for item in (kind, *generics) if item.human_friendly_id))
 
 
 def _find_identifiers(kind: Kind) -> tuple[str, ...]:
@@ -77,85 +93,132 @@ def _find_identifiers(kind: Kind) -> tuple[str, ...]:
 def _map_kind(schema: DestinationSchema, index: int, name: str, names: set[str]) -> KindMapping:
     kind = schema.kinds[name]
     links = [item for item in kind.relationships.values() if item.name in names]
-    attributes = [item for item in kind.attributes.values() if item.name in names]
-    fields = [FieldMapping(item.name, (), None, False, item.peer, None, item) for item in links]
-    fields += [FieldMapping(item.name, (), None, False, None, item, None) for item in attributes]
-    entry = EntryMapping(index, name, endpoint=name, filters=(), transforms=(), fields=tuple(fields))
-    candidates, key = {item.name: schema.concrete_kinds(item.peer) for item in links}, _find_identifiers(kind)
-    return KindMapping(kind, key, (entry,), candidates, key, frozenset(), default_namespace_only=False)
+    fields = [FieldMapping(item.name, reference=item.peer, relationship=item) for item in links]
+    fields += [FieldMapping(item.name, attribute=item) for item in kind.attributes.values() if item.name in names]
+    identifiers = _find_identifiers(kind)
+    return KindMapping(
+        kind=kind,
+        identifiers=identifiers,
+        entries=(EntryMapping(index, name, endpoint=name, filters=(), transforms=(), fields=tuple(fields)),),
+        candidates={item.name: schema.concrete_kinds(item.peer) for item in links},
+        declared_identifiers=identifiers,
+        optional_identifiers=frozenset(),
+        default_namespace_only=False,
+    )
 
 
-class RecordBuilder:
-    """Gives stated objects and their peers the identities that they have after the plan.
+# The matches
 
-    An object is named by its key if that is complete and unambiguous, and otherwise by its id.
+
+def match_declared_objects(context: Context, declaration: Declaration) -> Matches:
+    """Return one row for each declared object, in the same order, matched with the node that has its id."""
+    namer = _Namer(context, declaration.objects)
+    rows = {item.id: _build_row(context, item, number, namer) for number, item in enumerate(declaration.objects, 1)}
+    # A peer that is named by its id gets a row too, so that all stages know it by that name. The row is not planned.
+    nodes = context.destination.nodes
+    peer_rows = {
+        node_id: _build_row(context, DeclaredObject(nodes[node_id].kind, node_id, origin=""), 0, namer)
+        for node_id in namer.peers_named_by_id
+    }
+    matches = Matches(destination=context.destination, rows=list(rows.values()), refs=namer.taken)
+    for object_id, row in (rows | peer_rows).items():
+        if object_id in nodes:
+            matches.add(row, nodes[object_id])
+    return matches
+
+
+def _build_row(context: Context, item: DeclaredObject, number: int, namer: _Namer) -> Row:
+    ref = namer.get_ref(item.id)
+    values = dict(item.values)
+    for name, part in ref.identity.items():
+        if name in values and values[name] is None:  # An identity needs an actual value, so null means the default.
+            values[name] = part
+    entry = context.mapping.kinds[item.kind].entries[0]
+    record = SourceRecord(entry, number, values=values, origin=item.origin, client_id=item.client_id)
+    peers = {name: tuple(map(namer.get_ref, ids)) for name, ids in item.peers.items()}
+    return Row(record, ref=ref, source_ref=ref, peers=peers, invalid_fields=item.invalid_fields)
+
+
+class _Namer:
+    """Names declared objects and their peers: by their key after the plan if that is usable, and otherwise by id.
 
     Attributes:
-        records: The record of each stated object, and of each peer that is named by its id.
+        taken: The names that have been given out, except to peers that keep their current one.
+        peers_named_by_id: The nodes that are not declared, and cannot be named by their key.
     """
 
-    def __init__(
-        self,
-        objects: Iterable[StatedObject],
-        mapping: CompiledMapping,
-        destination: DestinationSide,
-        nodes: Mapping[str, ObservedRecord],
-    ) -> None:
-        self.records: dict[str, SourceRecord] = {}
+    def __init__(self, context: Context, objects: Sequence[DeclaredObject]) -> None:
+        self.taken: set[ObjectRef] = set()
+        self.peers_named_by_id: list[str] = []
+        self._context = context
+        self._nodes = context.destination.nodes
         self._objects = {item.id: item for item in objects}
-        self._mapping = mapping
-        self._destination = destination
-        self._nodes = nodes
-        self._taken: dict[str, set[str]] = defaultdict(set)
-        self._unchanged: dict[str, ObservedRecord] = {}
+        self._refs: dict[str, ObjectRef] = {}
 
-    def build(self) -> Iterator[SourceRecord]:
-        """Yield the record of each stated object."""
-        for item in self._objects.values():
-            self._identify(item.id)
-            record = self.records[item.id]
-            record.origin, record.client_id, record.invalid_fields = item.origin, item.client_id, item.invalid_fields
-            # An identity needs an actual value, so there a null stands for the default.
-            defaults = {
-                name: part for name, part in (record.identity or {}).items() if item.values.get(name, 0) is None
-            }
-            record.values = item.values | defaults if defaults else item.values
-            for name, ids in item.peers.items():
-                record.peers[name] = tuple(to_peer(self._identify(peer)) for peer in ids)
-                record.dependencies += [(name, self.records[peer]) for peer in ids if peer in self._objects]
-            yield record
+    def get_ref(self, object_id: str, children: tuple[str, ...] = ()) -> ObjectRef:
+        """Return the name of an object. ``children`` are the objects whose keys are waiting for it."""
+        if object_id not in self._refs:
+            key = self._build_key(object_id, children)
+            item = self._objects.get(object_id)
+            self._refs[object_id] = self._name_peer(object_id, key) if item is None else self._name_declared(item, key)
+        return self._refs[object_id]
 
-    def _identify(self, object_id: str, children: tuple[str, ...] = ()) -> SourceRecord | ObservedRecord:
-        if known := self.records.get(object_id) or self._unchanged.get(object_id):
-            return known
-        item, node = self._objects.get(object_id), self._nodes.get(object_id)
-        plan = self._mapping.kinds[(item or self._nodes[object_id]).kind]
-        kind, path = plan.kind.kind, (*children, object_id)
-        identity = {name: self._find_part(plan.kind, name, path) for name in sorted(plan.identifiers)}
-        text = canonical_json_text(identity)
-        holders = self._destination.find_by_identity(kind, text)
-        is_key = bool(identity) and None not in identity.values() and text not in self._taken[kind]
-        if item is None and is_key and holders == [node]:
-            return self._unchanged.setdefault(object_id, holders[0])
-        if item is None or not is_key or len(holders) > 1 or any(other.id not in self._objects for other in holders):
-            label = item.client_id if item and item.client_id else object_id
-            identity = {NODE_ID: object_id} if node else build_placeholder(label)
-            text = canonical_json_text(identity)
-        self._taken[kind].add(text)
-        self.records[object_id] = SourceRecord(
-            plan.entries[0], len(self.records), None, identity=identity, identity_text=text
-        )
-        return self.records[object_id]
+    def _name_peer(self, node_id: str, key: ObjectRef | None) -> ObjectRef:
+        node = self._nodes[node_id]
+        if key is not None and self._context.destination.find(key) == [node]:
+            return key
+        self.peers_named_by_id.append(node_id)
+        return self._take(ObjectRef.build(node.kind, {NODE_ID: node_id}))
 
-    def _find_part(self, kind: Kind, name: str, path: tuple[str, ...]) -> Any:
-        """Return the final value of a key field of the last object in ``path``, or None if it is unusable."""
-        item, node = self._objects.get(path[-1]), self._nodes.get(path[-1])
-        if name in kind.attributes:
-            value = item.values[name] if item and name in item.values else node and node.values[name]
-            value = kind.attributes[name].default if value is None else value
-            return value if is_usable(value) and not isinstance(value, list | dict) else None
-        current = [pointer.id for pointer in node.get_pointers(name) if pointer.id in self._nodes] if node else []
-        ids = item.peers.get(name, current) if item else current
-        if not ids or ids[0] in path or len(path) > _MAX_KEY_DEPTH or kind.relationships[name].cardinality == "many":
+    def _name_declared(self, item: DeclaredObject, key: ObjectRef | None) -> ObjectRef:
+        if key is not None:
+            # The key must be free, or held by one declared object: this one, or one that may give it up.
+            holders = self._context.destination.find(key)
+            if not holders or (len(holders) == 1 and holders[0].id in self._objects):
+                return self._take(key)
+        identity = {NODE_ID: item.id} if item.id in self._nodes else build_placeholder(item.client_id or item.id)
+        return self._take(ObjectRef.build(item.kind, identity))
+
+    def _take(self, ref: ObjectRef) -> ObjectRef:
+        self.taken.add(ref)
+        return ref
+
+    def _build_key(self, object_id: str, children: tuple[str, ...]) -> ObjectRef | None:
+        """Return an object's key after the plan, or None if it is incomplete or another object has taken it."""
+        kind_name = (self._objects.get(object_id) or self._nodes[object_id]).kind
+        mapped = self._context.mapping.kinds[kind_name]
+        identity = {}
+        for name in sorted(mapped.identifiers):
+            if name in mapped.kind.attributes:
+                identity[name] = self._get_key_value(mapped.kind, object_id, name)
+            else:
+                identity[name] = self._get_key_peer(mapped.kind, object_id, name, children)
+        if not identity or None in identity.values():
             return None
-        return to_peer(self._identify(ids[0], path)).shared_pair
+        key = ObjectRef.build(kind_name, identity)
+        return None if key in self.taken else key
+
+    def _get_key_value(self, kind: Kind, object_id: str, name: str) -> Any:
+        item, node = self._objects.get(object_id), self._nodes.get(object_id)
+        value = None
+        if item is not None and name in item.values:
+            value = item.values[name]
+        elif node is not None:
+            value = node.values[name]
+        if value is None:
+            value = kind.attributes[name].default
+        return value if is_usable(value) and not isinstance(value, list | dict) else None
+
+    def _get_key_peer(self, kind: Kind, object_id: str, name: str, children: tuple[str, ...]) -> Any:
+        item, node = self._objects.get(object_id), self._nodes.get(object_id)
+        peer_ids: Sequence[str] = ()
+        if item is not None and name in item.peers:
+            peer_ids = item.peers[name]
+        elif node is not None:
+            peer_ids = [pointer.id for pointer in node.get_pointers(name) if pointer.id in self._nodes]
+        if not peer_ids or kind.relationships[name].cardinality == "many":
+            return None
+        path = (*children, object_id)
+        if peer_ids[0] in path or len(path) > _MAX_KEY_DEPTH:
+            return None
+        return self.get_ref(peer_ids[0], path).to_json()

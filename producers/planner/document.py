@@ -1,98 +1,92 @@
-"""Planning of a document: observe the destination, compile the operations and write the run directory."""
+"""The entry point for a document: observe the destination, compile the operations, and save their plan."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
 from ledger.core.errors import Finding
-from producers.diff.planner import ComputedPlan
 from producers.documents.compiler import Compiler, locate, select_fields
 from producers.documents.graph import Graph
-from producers.documents.model import Document, DocumentRefusedError
+from producers.documents.model import Document, DocumentRefusedError, Operation
 from producers.documents.tenants import check_tenants, find_tenant_links
-from producers.errors import PlanRefusedError
-from producers.extract.loading import Explainer
-from producers.extract.records import SourceRecord
-from producers.planner.declared_planner import StatePlanner
+from producers.errors import InvalidRowError
+from producers.planner.declared_planner import DeclaredPlanner
+from producers.planner.model import ComputedPlan, Context, Row
 from producers.planner.request import PlanRequest
 from producers.planner.run import PlannedRun, Run, open_run
 
-_MAPPING_ADVICE = re.compile(r"\b(map|mapping|filter|source|rows)\b")
-
 
 async def make_document_plan(
-    document: Document,
-    request: PlanRequest,
-    *,
-    name: str,
-    tenant_relationship: str | None = None,
+    document: Document, request: PlanRequest, *, name: str, tenant_relationship: str | None = None
 ) -> PlannedRun:
-    """Plan a checked document as the source ``name``. The other arguments are those of ``make_plan``.
+    """Plan a parsed document, and write the run directory.
+
+    Args:
+        document: The operations.
+        request: The destination and the options.
+        name: The source under which the document claims its objects.
+        tenant_relationship: The relationship that assigns objects to tenants, if references must stay within one.
 
     Raises:
         SyncBusyError: Another process is planning this source.
         IncompleteExtractionError: The destination could not be read completely.
         DocumentRefusedError: The document does not fit the destination's objects, or a delete is blocked.
     """
-    options = replace(
-        request.options, continue_on_error=False
-    )  # A reconcile would delete the object of a skipped entry.
-    with open_run(name, replace(request, options=options)) as run:
+    # An entry is never skipped, because a reconcile would then delete its object.
+    request = replace(request, options=replace(request.options, continue_on_error=False))
+    with open_run(name, request) as run:
         run.warnings += document.warnings
-
-        async def plan() -> PlannedRun:
-            planner, computed = await _compute(run, document, tenant_relationship or "", request.explain)
-            return await planner.save(computed, config_version=document.digest)
-
-        return await run.plan_incrementally(plan)
+        return await run.plan_incrementally(partial(_plan, run, document, tenant_relationship or ""))
 
 
-async def _compute(
-    run: Run, document: Document, tenant: str, explain: Explainer | None
-) -> tuple[StatePlanner, ComputedPlan]:
-    schema = await run.reader.schema()
+async def _plan(run: Run, document: Document, tenant: str) -> PlannedRun:
+    schema = await run.request.reader.schema()
     fields = select_fields(document.operations, schema)
-    links = find_tenant_links(schema, tenant, fields) if tenant else {}
-    for kind, names in links.items():
+    tenant_links = find_tenant_links(schema, tenant, fields) if tenant else {}
+    for kind, names in tenant_links.items():
         fields.setdefault(kind, set()).update(names, [tenant])
-    planner = await StatePlanner.observe(run, fields, explain=explain)
+    planner = await DeclaredPlanner.observe(run, fields, provider="document")
+
+    # Destroys run first, wherever they stand, and the other operations do not see what they remove.
     findings: list[Finding] = []
-
-    def compile_operations(*, destroys: bool) -> Compiler:
-        compiler = Compiler(Graph(planner.mapping, planner.destination, planner.nodes), findings)
-        compiler.compile([item for item in document.operations if (item.action == "destroy") == destroys])
-        return compiler
-
-    compiler = await run.reporter.run_in_thread(partial(compile_operations, destroys=True))
-    run.warnings += (f"{locate(item)}: the destroy matches no {item.kind}." for item in compiler.unmatched)
+    destroys = [operation for operation in document.operations if operation.action == "destroy"]
+    compiler = await run.reporter.run_in_thread(_compile, planner.context, destroys, findings)
+    run.warnings += [f"{locate(item)}: the destroy matches no {item.kind}." for item in compiler.unmatched]
     await planner.delete_first(compiler.locate_deletes(), compiler.check_cascade)
-    compiler = await run.reporter.run_in_thread(partial(compile_operations, destroys=False))
+
+    writes = [operation for operation in document.operations if operation.action != "destroy"]
+    compiler = await run.reporter.run_in_thread(_compile, planner.context, writes, findings)
     deletes = compiler.locate_deletes()
-    findings += check_tenants(compiler.graph, tenant, links, deletes)
-    try:
-        computed = await planner.compute(compiler.graph.stated.values(), deletes, compiler.check_cascade)
-    except PlanRefusedError as exc:
-        raise DocumentRefusedError([*findings, *_locate(exc.findings, planner.records)]) from None
+    findings += check_tenants(compiler.graph, tenant, tenant_links, deletes)
+    computed = await planner.compute(compiler.graph.declared.values(), deletes, compiler.check_cascade)
+
+    findings += _locate_findings(computed)
     if findings:
         raise DocumentRefusedError(findings)
-    if computed.claims is not None and all(item.action == "destroy" for item in document.operations):
-        computed.claims = []  # A teardown says nothing about the other objects.
-    return planner, computed
+    if not writes and computed.claims is not None:  # A teardown says nothing about the source's other objects.
+        computed = replace(computed, claims=[])
+    return await planner.save(computed, config_version=document.digest)
 
 
-def _locate(findings: Sequence[Finding], records: Mapping[str, SourceRecord]) -> Iterator[Finding]:
-    """Add the entry (S80) to the planner's findings, and replace advice about mappings."""
-    subjects = {item: record for record in records.values() for error in record.errors for item in error.findings}
-    for finding in findings:
-        changes = {}
-        if record := subjects.get(finding):
-            changes["message"], changes["checked"] = (
-                text if record.label in text else f"{record.label}: {text}"
-                for text in (finding.message, finding.checked)
-            )
-            if _MAPPING_ADVICE.search(finding.next_action):
-                changes["next_action"] = "correct the document and plan again"
-        yield Finding(**dict(finding) | changes)
+def _compile(context: Context, operations: Sequence[Operation], findings: list[Finding]) -> Compiler:
+    compiler = Compiler(Graph(context.mapping, context.destination), findings)
+    compiler.compile(operations)
+    return compiler
+
+
+def _locate_findings(computed: ComputedPlan) -> list[Finding]:
+    """Return the findings of a plan as the author of a document needs them."""
+    located = {}
+    for row in computed.matches.rows:
+        for finding in computed.problems.get_errors(row.record):
+            # The planner's own errors name their entry. Those of validation do not, and they advise on a mapping.
+            if finding.code != InvalidRowError.code:
+                located[finding] = _locate_finding(finding, row)
+    return [located.get(finding, finding) for finding in computed.findings]
+
+
+def _locate_finding(finding: Finding, row: Row) -> Finding:
+    changes = {"message": f"{row.label}: {finding.message}", "next_action": "correct the document and plan again"}
+    return Finding(**dict(finding) | changes)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import insort
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 
@@ -47,42 +48,45 @@ def _get_setting(config: SyncConfiguration, role: str, environ: Mapping[str, str
     if name is None or isinstance(name, str):
         return name
     raise ConfigurationError(
-        f"The setting destination.settings.{role} is not a name.",
-        checked=f"destination.settings.{role}",
-        expected="text",
-        found=type(name).__name__,
+        f"The setting destination.settings.{role} is not a name, but of type {type(name).__name__}.",
         next_action="set it to the name of an account or account group, in quotes",
     )
 
 
 async def mark_protected(
-    coverage: Sequence[CoverageLine], reader: InfrahubReader, observed: DestinationSide, lineage: Lineage | None
+    coverage: Sequence[CoverageLine], reader: InfrahubReader, destination: DestinationSide, lineage: Lineage | None
 ) -> list[CoverageLine]:
     """Return the coverage lines, with ``protected`` set where an update overwrites another owner's protected value."""
     updates: dict[str, dict[str, CoverageLine]] = defaultdict(dict)
     for line in coverage:
         if line.action == "update" and line.destination_id is not None:
             updates[line.kind][line.destination_id] = line
-    owner_id = lineage.owner.id if lineage and lineage.owner else None
-    marks: dict[str | None, dict[str, list[str]]] = defaultdict(dict)
+
+    own_id = lineage.owner.id if lineage and lineage.owner else None
+    protected: dict[str | None, dict[str, list[str]]] = defaultdict(dict)  # Owners by operation id and field.
     for kind, lines in updates.items():
         fields = {node_id: sorted(line.differences) for node_id, line in lines.items()}
-        for item in await reader.read_protections(kind, fields, exclude_owner=owner_id):
-            line = lines[item.node_id]
-            # A sync that has only a source protects its own values without an owner.
-            is_own = lineage is not None and lineage.owner is None and item.owner is None
-            if not is_own and not _keeps_peer(line, item, observed):
-                owners = marks[line.operation_id].setdefault(item.field, [])
-                if item.owner is not None:
-                    owners[:] = sorted({*owners, item.owner.name})
+        for protection in await reader.read_protections(kind, fields, exclude_owner=own_id):
+            line = lines[protection.node_id]
+            if _is_own_value(protection, lineage) or _keeps_peer(line, protection, destination):
+                continue
+            owners = protected[line.operation_id].setdefault(protection.field, [])
+            if protection.owner is not None and protection.owner.name not in owners:
+                insort(owners, protection.owner.name)
     return [
-        line.model_copy(update={"protected": marks[line.operation_id]}) if line.operation_id in marks else line
+        line.model_copy(update={"protected": protected[line.operation_id]}) if line.operation_id in protected else line
         for line in coverage
     ]
 
 
-def _keeps_peer(line: CoverageLine, item: Protection, observed: DestinationSide) -> bool:
-    """Return whether a protected value is a link that stays in its peer list."""
-    pointers = observed.by_id[line.kind][item.node_id].many.get(item.field, ())
-    peer = next((observed.get_peer(pointer) for pointer in pointers if pointer.id == item.peer_id), None)
-    return peer is not None and peer.to_pair() in line.differences[item.field].desired
+def _is_own_value(protection: Protection, lineage: Lineage | None) -> bool:
+    """Return whether a value may be this sync's. A sync that has only a source protects values without an owner."""
+    return lineage is not None and lineage.owner is None and protection.owner is None
+
+
+def _keeps_peer(line: CoverageLine, protection: Protection, destination: DestinationSide) -> bool:
+    """Return whether a protected value is a link that stays in its list of peers."""
+    if protection.peer_id is None or protection.field not in destination.nodes[protection.node_id].many:
+        return False
+    peer = destination.get_ref(protection.peer_id)
+    return peer is not None and peer.to_json() in line.differences[protection.field].desired

@@ -1,4 +1,4 @@
-"""A planning run: its options, its directory and the saving of its plan."""
+"""A planning run: the directory that it writes to, and the saving of its plan."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ import shutil
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from dataclasses import dataclass, replace
+from datetime import UTC
 from functools import partial
 from pathlib import Path
 from typing import Any, Literal
@@ -17,22 +17,24 @@ import structlog
 
 from ledger.approvals.model import REJECTED_BY
 from ledger.core.errors import ApplyLedgerError, Finding
-from ledger.infrahub.reader import InfrahubReader
-from ledger.plan.coverage import count_by_action
+from ledger.plan.coverage import CoverageLine, Providers, count_by_action
 from ledger.plan.describe import format_object
 from ledger.plan.files import DESTINATION_SIDE, SOURCE_SIDE, write_durably
-from ledger.plan.manifest import PlanHeader, PlanManifest
+from ledger.plan.manifest import Lineage, PlanHeader, PlanManifest
 from ledger.plan.model import collect_removed
 from ledger.plan.table import write_plan_table
 from ledger.plan.write import write_plan_artifact
 from producers.config.model import FULL_RESYNC_EVERY
-from producers.diff.planner import ComputedPlan
-from producers.diff.rejections import Rejections
 from producers.extract.cache import CACHE_FILE, CachePolicy, CachingReader, FullReadRequiredError
+from producers.extract.destination import DestinationSide
 from producers.extract.mapping import CompiledMapping, compute_schema_hash
 from producers.extract.progress import ProgressReporter
-from producers.ownership.conflicts import require_no_conflicts
-from producers.planner.request import LedgerState, PlanOptions, PlanRequest
+from producers.planner.claim_index import ClaimIndex
+from producers.planner.guards import require_no_conflicts
+from producers.planner.lineage import mark_protected
+from producers.planner.model import ComputedPlan, Context
+from producers.planner.rejections import Rejections
+from producers.planner.request import PlanRequest
 from producers.runs.run_directory import (
     EndpointRows,
     RunRecord,
@@ -93,90 +95,103 @@ class PlannedRun:
     destination_read: Literal["full", "incremental"]
 
 
-@dataclass(slots=True)
 class Run:
-    """One planning run of the source ``name``. ``details`` are further fields of its ``run.json``."""
+    """One planning run of the source ``name``.
 
-    name: str
-    reader: InfrahubReader
-    cache: CachingReader
-    directory: Path
-    options: PlanOptions
-    ledger: LedgerState
-    clock: Callable[[], datetime]
-    reporter: ProgressReporter
-    warnings: list[str] = field(default_factory=list)
-    details: dict[str, Any] = field(default_factory=dict)
-    rejections: Rejections = field(init=False)
+    Attributes:
+        directory: The run's directory. Its name is the run id.
+        cache: Reads the destination, incrementally if it can.
+        reporter: Runs blocking work in a thread, and forwards its progress.
+        warnings: What the user should know about the plan.
+        details: Further fields of ``run.json``.
+    """
 
-    def __post_init__(self) -> None:
-        self.rejections = Rejections(self.ledger.rejected)
+    def __init__(self, name: str, request: PlanRequest, directory: Path) -> None:
+        self.name = name
+        self.request = request
+        self.directory = directory
+        self.cache = CachingReader(request.reader)
+        self.reporter = ProgressReporter(request.progress)
+        self.rejections = Rejections(request.ledger.rejected)
+        self.warnings: list[str] = []
+        self.details: dict[str, Any] = {}
 
     async def plan_incrementally(
         self, plan: Callable[[], Awaitable[PlannedRun]], full_resync_every: int = FULL_RESYNC_EVERY
     ) -> PlannedRun:
         """Call ``plan`` with the source's cache, and once more if the plan turns out to need a full read."""
-        policy = partial(CachePolicy, self.directory.parent / CACHE_FILE, self.clock(), full_resync_every)
-        if self.options.use_cache:
-            self.cache = CachingReader(self.reader, policy("requested" if self.options.full_extract else None))
-        earlier_warnings = len(self.warnings)
+        reader, options = self.request.reader, self.request.options
+        build_policy = partial(CachePolicy, self.directory.parent / CACHE_FILE, self.request.clock(), full_resync_every)
+        if options.use_cache:
+            self.cache = CachingReader(reader, build_policy("requested" if options.full_extract else None))
+        earlier_warnings = list(self.warnings)
         try:
             return await plan()
         except FullReadRequiredError as exc:
-            self.cache = CachingReader(self.reader, policy(str(exc)))
-        del self.warnings[earlier_warnings:]
+            self.cache = CachingReader(reader, build_policy(str(exc)))
+        # Forget the first attempt.
+        self.warnings = earlier_warnings
         for side in (SOURCE_SIDE, DESTINATION_SIDE):
             shutil.rmtree(self.directory / side, ignore_errors=True)
         return await plan()
 
-    async def save(self, computed: ComputedPlan, mapping: CompiledMapping, **manifest_fields: Any) -> PlannedRun:
-        """Write a plan, and ``run.json`` last. ``manifest_fields`` are passed to :func:`write_plan_artifact`.
+    def build_context(self, mapping: CompiledMapping, destination: DestinationSide, providers: Providers) -> Context:
+        """Return the input of the pipeline. This blocks while it indexes the claims, so call it in a thread."""
+        return Context(
+            source=self.name,
+            mapping=mapping,
+            destination=destination,
+            claims=ClaimIndex(self.name, self.request.ledger.ownership, mapping, destination),
+            options=self.request.options,
+            providers=providers,
+            progress=self.reporter.report,
+        )
+
+    async def save(
+        self, context: Context, computed: ComputedPlan, *, lineage: Lineage | None = None, **header: Any
+    ) -> PlannedRun:
+        """Write a plan, and ``run.json`` last. ``header`` has the fields of ``PlanHeader`` that only the caller knows.
 
         Raises:
-            ConflictsRefusedError: The plan has open conflicts, and the options do not allow any.
-            FullReadRequiredError: The plan executes deletes, but the destination was read incrementally (C37).
+            PlanRefusedError: The plan has open conflicts, and the options do not allow any.
+            FullReadRequiredError: The plan executes deletes, but the destination was read incrementally.
         """
         deletes_count = len(collect_removed(computed.operations))
+        # The cache can miss a change. The next full read repairs a wrong update, but not a wrong delete.
         if deletes_count and self.cache.mode == "incremental":
             raise FullReadRequiredError("the plan deletes objects")
-        if self.options.on_conflict == "fail":
+        if self.request.options.on_conflict == "fail":
             require_no_conflicts(self.name, computed.coverage)
-        self.reporter.report("saving the plan", 0, len(computed.operations))
-        self._write_sidecars(mapping)
-        action_counts = count_by_action(computed.coverage)
-        header = PlanHeader(
+        coverage = await mark_protected(computed.coverage, self.request.reader, context.destination, lineage)
+
+        total = len(computed.operations)
+        self.reporter.report("saving the plan", 0, total)
+        self._write_sidecars(context.mapping)
+        plan_header = PlanHeader(
             source=self.name,
-            destination_binding=self.reader.binding,
-            delete_operations_computed=computed.delete_operations_computed,
+            destination_binding=self.request.reader.binding,
+            delete_operations_computed=context.records_deletes,
             partial_updates=True,
-            rebind_rows=self.options.rebind_rows,
-            **manifest_fields,
+            rebind_rows=self.request.options.rebind_rows,
+            lineage=lineage,
+            **header,
         )
-        write_artifact = partial(
-            write_plan_artifact,
-            self.directory,
-            header,
-            computed.operations,
-            created_at=self.clock(),
-            coverage=computed.coverage,
-            claims=computed.claims,
+        manifest = await self.reporter.run_in_thread(
+            self._write_plan, plan_header, replace(computed, coverage=coverage)
         )
-        # A writer that plans again must be able to renew its lease meanwhile.
-        manifest = await self.reporter.run_in_thread(write_artifact)
-        # This table is only for queries (C40) and is derived from the plan files.
-        await self.reporter.run_in_thread(write_plan_table, self.directory)
-        self.warnings += computed.warnings + self.rejections.list_warnings()
-        record = self.finish("planned", action_counts, computed.findings)
-        _log_skips(computed)
-        self.reporter.report("saving the plan", len(computed.operations), len(computed.operations))
+        self.warnings += [*computed.warnings, *self.rejections.list_warnings()]
+        counts = count_by_action(coverage)
+        record = self.finish("planned", counts, computed.findings)
+        _log_skips(coverage)
+        self.reporter.report("saving the plan", total, total)
         return PlannedRun(
             run_dir=self.directory,
             run_id=self.directory.name,
             manifest=manifest,
-            counts=action_counts,
+            counts=counts,
             deletes_count=deletes_count,
-            skipped_count=sum(line.action == "skip" and not line.conflicts for line in computed.coverage),
-            conflicts=Counter(conflict.status for line in computed.coverage for conflict in line.conflicts),
+            skipped_count=sum(line.action == "skip" and not line.conflicts for line in coverage),
+            conflicts=Counter(conflict.status for line in coverage for conflict in line.conflicts),
             findings=tuple(computed.findings),
             warnings=tuple(self.warnings),
             filtered_rows=record.filtered_rows,
@@ -192,17 +207,29 @@ class Run:
             mode=self.cache.mode,
             destination_read=self.cache.describe(),
             summary=dict(summary),
-            finished_at=self.clock().astimezone(UTC).isoformat(timespec="microseconds"),
-            ledger_position=self.ledger.position,
+            finished_at=self.request.clock().astimezone(UTC).isoformat(timespec="microseconds"),
+            ledger_position=self.request.ledger.position,
             warnings=self.warnings,
-            prune=self.options.prune_mode,
+            prune=self.request.options.prune_mode,
             **self.details,
         )
         write_run_record(self.directory, record)
         return record
 
+    def _write_plan(self, header: PlanHeader, computed: ComputedPlan) -> PlanManifest:
+        manifest = write_plan_artifact(
+            self.directory,
+            header,
+            computed.operations,
+            created_at=self.request.clock(),
+            coverage=computed.coverage,
+            claims=computed.claims,
+        )
+        write_plan_table(self.directory)
+        return manifest
+
     def _write_sidecars(self, mapping: CompiledMapping) -> None:
-        """Write the schema hash (C7) and the cursors (C6). Sources are read in full, so theirs are null."""
+        """Write the cursors and the schema hash. A source is always read in full, so its cursors are null."""
         cursors = dict.fromkeys(sorted(mapping.kinds))
         write_json(self.directory / "cursors.json", {"A": cursors, "B": cursors | self.cache.cursors})
         write_durably(self.directory / "schema-sub-hash.txt", f"{compute_schema_hash(mapping)}\n".encode())
@@ -210,37 +237,26 @@ class Run:
 
 @contextmanager
 def open_run(name: str, request: PlanRequest) -> Iterator[Run]:
-    """Lock a source's directory under ``root`` and yield a new run. An error in the block marks the run as failed.
+    """Lock the directory of a source and yield a new run in it. An error in the block marks the run as failed.
 
     Raises:
         SyncBusyError: Another process is planning this source.
     """
-    reader, root, clock = request.reader, request.root, request.clock
-    with reduce_gc_frequency(), lock_sync_directory(root / name):
-        directory = create_run_directory(root / name, clock())
-        run = Run(
-            name,
-            reader,
-            CachingReader(reader),
-            directory,
-            request.options,
-            request.ledger,
-            clock,
-            ProgressReporter(request.progress),
-        )
+    sync_dir = request.root / name
+    with reduce_gc_frequency(), lock_sync_directory(sync_dir):
+        run = Run(name, request, create_run_directory(sync_dir, request.clock()))
         try:
             yield run
         except ApplyLedgerError as exc:
             try:
                 run.finish("failed", {"errors": len(exc.findings)}, exc.findings)
-            except ApplyLedgerError as write_error:  # For example a full disk. Raise the original error.
+            except ApplyLedgerError as write_error:  # For example a full disk. The original error matters more.
                 _log.warning("the failure of a plan could not be written beside it", error=str(write_error))
             raise
 
 
-def _log_skips(computed: ComputedPlan) -> None:
-    for line in computed.coverage:
+def _log_skips(coverage: Sequence[CoverageLine]) -> None:
+    for line in coverage:
         # The review lists conflicts, and each rejection has a warning.
         if line.action == "skip" and not line.conflicts and REJECTED_BY not in (line.reason or ""):
-            label = format_object(line.kind, line.identity)
-            _log.warning("left out of the plan", object=label, reason=line.reason)
+            _log.warning("left out of the plan", object=format_object(line.kind, line.identity), reason=line.reason)

@@ -16,8 +16,8 @@ from ledger.plan.coverage import FieldConflict
 from ledger.plan.model import NODE_ID, RemovedObject
 from ledger.plan.validation.normal_form import normal_form
 from producers.extract.mapping import NAMESPACE_FIELD
-from producers.extract.records import ObservedRecord
-from producers.planner.declared import StatedObject
+from producers.extract.records import Node
+from producers.planner.declared import DeclaredObject
 from producers.revert.changes import RunChanges
 from producers.revert.ownership import OwnershipHistory
 
@@ -31,9 +31,9 @@ class Inverse:
     """
 
     def __init__(self, changes: RunChanges, history: OwnershipHistory, schema: DestinationSchema) -> None:
-        self.nodes: Mapping[str, ObservedRecord] = {}
+        self.nodes: Mapping[str, Node] = {}
         self.templates: list[RemovedObject] = []
-        self.objects: dict[PeerPointer, StatedObject] = {}
+        self.objects: dict[PeerPointer, DeclaredObject] = {}
         self.conflicts: dict[PeerPointer, list[FieldConflict]] = defaultdict(list)
         self._changes = changes
         self._history = history
@@ -197,8 +197,8 @@ class Inverse:
             same_bytes(form, record.values[name]) for form in forms
         )
 
-    def _state(self, node: PeerPointer) -> StatedObject:
-        return self.objects.setdefault(node, StatedObject(node.kind, node.id, f"revert of node {node.id}"))
+    def _state(self, node: PeerPointer) -> DeclaredObject:
+        return self.objects.setdefault(node, DeclaredObject(node.kind, node.id, f"revert of node {node.id}"))
 
     def _add_conflict(self, node: PeerPointer, name: str, value: Any, current: Any, holder: str | None = None) -> None:
         self.conflicts[node].append(

@@ -3,21 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import cached_property
 
 from ledger.core.schema import TEMPLATE_FIELD
 from ledger.infrahub.cascades import DeleteGraph, read_graph
 from ledger.infrahub.objects import PeerPointer
 from ledger.ownership.model import Ownership
-from ledger.plan.canonical import canonical_json_text
+from ledger.plan.canonical import canonical_json_text, canonical_operation_id
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.coverage import DELETE_BLOCKED, CoverageLine, FieldConflict, MappingEntry, Providers
 from ledger.plan.describe import format_object
 from ledger.plan.errors import DestinationIdentityCollisionError
-from producers.diff.delete_order import schedule_deletes
-from producers.diff.planner import ComputedPlan
-from producers.ownership.index import OwnershipIndex
-from producers.planner.declared_planner import StatePlanner
+from producers.planner.claim_index import ClaimIndex
+from producers.planner.declared_planner import DeclaredPlanner
+from producers.planner.deletes import schedule_deletes
+from producers.planner.model import ComputedPlan, Row
 from producers.planner.run import PlannedRun, Run
 from producers.revert.changes import ChangeReader, RunChanges, StoredRun
 from producers.revert.inverse import Inverse
@@ -28,15 +29,19 @@ _PROVIDERS = Providers(source="revert", destination="infrahub")
 
 async def make_revert_plan(run: Run, stored: StoredRun, ownership: Ownership) -> PlannedRun:
     """Save the plan that undoes ``stored``. The options of ``run`` must have ``continue_on_error`` and no ownership."""
-    schema, manifest, history = await run.reader.schema(), stored.manifest, OwnershipHistory(run.name, ownership)
+    schema, manifest, history = (
+        await run.request.reader.schema(),
+        stored.manifest,
+        OwnershipHistory(run.name, ownership),
+    )
     await history.load(stored.ledger, stored.binding_id, manifest.run_id)
-    changes = await ChangeReader(stored, history, run.reader, schema).read()
+    changes = await ChangeReader(stored, history, run.request.reader, schema).read()
     inverse = Inverse(changes, history, schema)
-    planner = await StatePlanner.observe(run, inverse.list_fields(), provider=_PROVIDERS.source)
-    inverse.nodes = dict(planner.nodes)
-    graph = await read_graph(run.reader, schema, [node for node in changes.created if node.id in planner.nodes])
+    planner = await DeclaredPlanner.observe(run, inverse.list_fields(), provider=_PROVIDERS.source)
+    inverse.nodes = planner.context.destination.nodes
+    graph = await read_graph(run.request.reader, schema, [node for node in changes.created if node.id in inverse.nodes])
     templates = {link.peer for link in changes.added if link.field == TEMPLATE_FIELD}
-    inverse.templates = list((await read_graph(run.reader, schema, templates)).objects.values())
+    inverse.templates = list((await read_graph(run.request.reader, schema, templates)).objects.values())
     computed = await _Revert(planner, inverse, changes, history, graph).compute()
     run.details["reverts"] = manifest.run_id
     return await planner.save(
@@ -49,7 +54,7 @@ class _Revert:
 
     def __init__(
         self,
-        planner: StatePlanner,
+        planner: DeclaredPlanner,
         inverse: Inverse,
         changes: RunChanges,
         history: OwnershipHistory,
@@ -60,7 +65,8 @@ class _Revert:
         self._changes = changes
         self._history = history
         self._graph = graph
-        self._owners = OwnershipIndex(history.source, history.now, graph.schema, planner.destination)
+        self._owners = ClaimIndex(history.source, history.now, planner.context.mapping, planner.context.destination)
+        self._rows: dict[str, Row] = {}
         self._created = {node.id: node for node in changes.created if node.id in graph.objects}
         self._edits = {node_id: inverse.find_edits(graph.objects[node_id]) for node_id in self._created}
 
@@ -72,20 +78,27 @@ class _Revert:
         inverse.restore_links(self._created[node_id] for node_id in blocked)
         roots = dict.fromkeys(sorted(self._created.keys() - blocked), "created by the run")
         # What can go first does, because a restored object may need its key or its place at a peer.
-        restated = {
+        replaced = {
             (node.id, name) for node, item in inverse.objects.items() for name in item.peers if self._needs_keys
         }
         graph = self._graph.copy()
         optional = (link for link in graph.find_references(roots) if graph.get_relationship(link).optional)
-        graph.remove_links(link for link in optional if (link.holder.id, link.field) in restated)
+        graph.remove_links(link for link in optional if (link.holder.id, link.field) in replaced)
         _, late = schedule_deletes(graph, roots, self._explain_kept)
         last = {node_id: roots.pop(node_id) for node_id in sorted(late)}
-        await self._planner.delete_first(roots, lambda _, item: self._explain_kept(item.id), restated=restated)
+        await self._planner.delete_first(roots, lambda _, item: self._explain_kept(item.id), replaced)
         objects = [inverse.objects[node] for node in sorted(inverse.objects)]
         computed = await self._planner.compute(objects, last, lambda _, item: self._explain_kept(item.id))
-        computed.claims = list(self._iter_claims())
-        self._report(computed, blocked)
-        return computed
+        self._rows = {item.id: row for item, row in zip(objects, computed.matches.rows, strict=True)}
+        claims = list(self._iter_claims(computed))
+        return self._report(replace(computed, claims=claims), blocked)
+
+    def _get_name(self, object_id: str) -> str:
+        """Return the name of an object in claims: its node id, or the id of the operation that creates it."""
+        row = self._rows.get(object_id)
+        if row is None or object_id in self._planner.context.destination.nodes:
+            return object_id
+        return canonical_operation_id("create", row.kind, row.ref.identity)
 
     @cached_property
     def _needs_keys(self) -> bool:
@@ -101,19 +114,18 @@ class _Revert:
     def _explain_kept(self, node_id: str) -> str | None:
         if node_id not in self._created and not self._inverse.is_copy(node_id, self._graph.objects):
             return "was not created by the run"
-        if others := self._owners.list_other_sources(node_id):
+        if others := self._owners.list_other_users(node_id):
             return f"is claimed by {' and '.join(others)}"
         return f"has changed since the run ({', '.join(edits)})" if (edits := self._edits.get(node_id)) else None
 
-    def _iter_claims(self) -> Iterator[ClaimChange]:
+    def _iter_claims(self, computed: ComputedPlan) -> Iterator[ClaimChange]:
         """Yield the restored claims. An object that stays as the run left it keeps its claim."""
-        records = self._planner.records
-        skipped = {key for key, record in records.items() if record.is_skipped}
+        skipped = {key for key, row in self._rows.items() if computed.problems.is_skipped(row.record)}
         removed = {node.id for node in self._changes.removed} - self._inverse.nodes.keys()
 
         def get_name(node_id: str) -> str | None:
-            is_gone = node_id in removed and (node_id in skipped or node_id not in records)
-            return None if is_gone else self._planner.get_name(node_id)
+            is_gone = node_id in removed and (node_id in skipped or node_id not in self._rows)
+            return None if is_gone else self._get_name(node_id)
 
         for node in sorted({*self._history.list_changed(), *self._inverse.objects} - self._changes.created):
             exists = node.id in self._inverse.nodes or node in self._inverse.objects
@@ -121,7 +133,7 @@ class _Revert:
                 continue
             claim = change.claim or Claim()
             if node.id in removed and '{"id":' in canonical_json_text(claim.identity):  # It was named by an old id.
-                claim = claim.model_copy(update={"identity": records[node.id].identity})
+                claim = claim.model_copy(update={"identity": self._rows[node.id].ref.identity})
                 change = change.model_copy(update={"claim": claim})
             for name in change.forced:
                 held = change.contested[name]
@@ -134,13 +146,14 @@ class _Revert:
                 )
             yield change
 
-    def _report(self, computed: ComputedPlan, blocked: dict[str, str]) -> None:
+    def _report(self, computed: ComputedPlan, blocked: dict[str, str]) -> ComputedPlan:
         """Add the conflicts, the blocked deletes and what cannot be restored to the coverage and the warnings."""
         inverse, notes = self._inverse, self._changes.notes
         self._explain_skipped_creates(computed)
-        lines = {
-            line.destination_id or line.operation_id or number: line for number, line in enumerate(computed.coverage)
-        }
+        # The planner's lines of skipped creates advise on a source's rows. The notes replace them.
+        coverage = [line for line in computed.coverage if line.destination_id or line.operation_id]
+        warnings = list(computed.warnings)
+        lines = {line.destination_id or line.operation_id or number: line for number, line in enumerate(coverage)}
         deleted = {item.id for operation in computed.operations for item in operation.cascade or ()}
         kept = (self._created[node_id] for node_id in blocked)
         for node in sorted({*inverse.conflicts, *filter(notes.get, notes), *kept}):
@@ -151,30 +164,30 @@ class _Revert:
                 reasons = [DELETE_BLOCKED + blocked[node.id]]
             elif note := "; ".join(dict.fromkeys(notes[node])):
                 reasons.append(f"not restorable: {note}")
-                computed.warnings.append(f"{format_object(node.kind, inverse.get_identity(node))}: {reasons[-1]}.")
-            key = self._planner.get_name(node.id)
+                warnings.append(f"{format_object(node.kind, inverse.get_identity(node))}: {reasons[-1]}.")
+            key = self._get_name(node.id)
             line = lines.get(key) or self._cover(node, len(lines))
             reason = "; ".join(filter(None, [line.reason, *reasons])) or None
             action = "skip" if line.action == "none" and reason else line.action
             lines[key] = line.model_copy(
                 update={"action": action, "reason": reason, "conflicts": inverse.conflicts[node]}
             )
-        computed.coverage = list(lines.values())
+        return replace(computed, coverage=list(lines.values()), warnings=warnings)
 
     def _explain_skipped_creates(self, computed: ComputedPlan) -> None:
-        """Replace the planner's lines, which advise on a source's rows, with notes."""
-        computed.coverage = [line for line in computed.coverage if line.destination_id or line.operation_id]
+        """Add a note for each object that cannot be created again."""
         for node in self._inverse.objects:
-            record = self._planner.records[node.id]
-            if record.is_skipped and node.id not in self._inverse.nodes:
-                reasons = [error.message.rstrip(".") for error in record.errors]
-                if any(isinstance(error, DestinationIdentityCollisionError) for error in record.errors):
+            record = self._rows[node.id].record
+            errors = computed.problems.get_errors(record)
+            if computed.problems.is_skipped(record) and node.id not in self._inverse.nodes:
+                reasons = [error.message.rstrip(".") for error in errors]
+                if any(error.code == DestinationIdentityCollisionError.code for error in errors):
                     reasons = ["it conflicts with an object that now has its key"]
                 self._changes.notes[node] += reasons or ["it needs an object that is left out"]
 
     def _cover(self, node: PeerPointer, number: int) -> CoverageLine:
         """Return the line of an object without a write. It has an entry of its own, as its key may be used twice."""
-        entry = MappingEntry(index=len(self._planner.mapping.kinds) + number, name=node.kind)
+        entry = MappingEntry(index=len(self._planner.context.mapping.kinds) + number, name=node.kind)
         identity = self._inverse.get_identity(node)
         return CoverageLine(
             kind=node.kind, identity=identity, action="none", destination_id=node.id, entry=entry, providers=_PROVIDERS

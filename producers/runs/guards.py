@@ -7,7 +7,7 @@ from pathlib import PurePosixPath
 
 from ledger.core.errors import Finding
 from ledger.plan.manifest import SourceSnapshotRecord
-from producers.errors import PlanRefusedError, RowCountDropError
+from producers.errors import PlanningError, PlanRefusedError
 
 MINIMUM_SHARE = 0.5
 """A kind with less than this share of its last applied rows blocks the plan."""
@@ -55,7 +55,7 @@ def require_no_rowcount_drop(
 
 def _build_finding(kind: str, current: int, before: int, since: str, cause: str) -> Finding:
     return Finding(
-        code=RowCountDropError.code,
+        code=PlanningError.code,
         message=f"{kind} dropped from {before:,} to {current:,} rows since the last {since}. {cause}".rstrip(),
         checked=f"the rows of {kind}",
         expected=f"at least half of {before:,}",

@@ -13,7 +13,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan.coverage import DELETE_BLOCKED
 from ledger.plan.read import load_plan_artifact
-from producers.errors import PlanRefusedError, PruneRefusedError
+from producers.errors import PlanningError, PlanRefusedError
 from producers.planner.run import PlannedRun
 from tests.support.harness.lab import BY_NAME, NAME, REFERENCES, Inventory, Lab
 from tests.support.harness.pipeline import Pipeline, operations
@@ -220,7 +220,7 @@ async def test_child_that_its_parent_lists_is_pruned(lab: Lab) -> None:
 )
 async def test_prune_needs_ownership_deletes_and_history(lab: Lab, options: dict[str, Any]) -> None:
     await load(lab, {"Tag": {"t": {}}})
-    with pytest.raises(PruneRefusedError):
+    with pytest.raises(PlanningError):
         await prune(lab, {"Tag": {}}, **options)
 
 

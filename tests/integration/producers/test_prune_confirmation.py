@@ -9,7 +9,7 @@ import pytest
 
 from ledger.app import Application
 from ledger.events.commit import Policy
-from producers.errors import PruneRefusedError
+from producers.errors import PlanningError
 from producers.planner.request import PlanOptions
 from producers.runs.source_view import compute_view
 from producers.sources.context import SourceContext
@@ -35,7 +35,7 @@ async def test_changed_filter_is_confirmed_once(app: Application, sandbox: Runni
 
     await sync("abc", TAGS, prune=True)
     await sync("abc", hide("c"))
-    with pytest.raises(PruneRefusedError, match="change of its filters"):
+    with pytest.raises(PlanningError, match="change of its filters"):
         await sync("abc", hide("c"), prune=True)
     await sync("abc", hide("c"), prune=True, confirm_prune=True)
     assert sandbox.store.count("BuiltinTag") == 2

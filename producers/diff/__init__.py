@@ -1,1 +1,0 @@
-"""Comparison of records and ordering of operations."""

@@ -1,0 +1,172 @@
+"""The claims that the ledger has recorded, indexed for the questions that the planning of one source asks.
+
+A source *claims* the objects that it maps, with their values and links. Of the sources that claim a field, one *owns*
+it. ``ledger.ownership`` has those rules, and ``claims`` computes what a plan changes about them.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Sequence
+from functools import cached_property, lru_cache
+from typing import Any
+
+from ledger.events.precedence import Precedence
+from ledger.ownership.model import ObjectOwnership, Ownership
+from ledger.ownership.precedence import resolve_precedence
+from ledger.plan.canonical import Identity
+from ledger.plan.claims import Claim
+from producers.extract.destination import DestinationSide
+from producers.extract.mapping import CompiledMapping
+from producers.extract.records import ObjectRef, SourceRecord
+
+_CACHED_OBJECTS = 1_024
+
+
+class ClaimIndex:
+    """The recorded ownership of a destination, as one source sees it. Objects are given by node id.
+
+    Attributes:
+        is_known: False if the ledger could not be read. The index is then empty.
+        own: The nodes on which this source has a claim.
+        shared: The nodes on which another source has a claim.
+    """
+
+    def __init__(
+        self, source: str, ownership: Ownership | None, mapping: CompiledMapping, destination: DestinationSide
+    ) -> None:
+        self.is_known = ownership is not None
+        ownership = ownership or Ownership({}, Precedence(), position=0)
+        self.source = source
+        self.precedence = resolve_precedence(ownership.precedence, mapping.schema)
+        self.own: set[str] = set()
+        self.shared: set[str] = set()
+        self._mapping = mapping
+        self._destination = destination
+        # Claims are decoded on each look-up, because together they would take as much memory as the inventory.
+        self._load = lru_cache(_CACHED_OBJECTS)(ownership.objects.get)
+        self._by_row_id: dict[tuple[str, str, str], list[str]] = defaultdict(list)
+        self._listing_sources: dict[str, str] = {}
+        self._other_peers: dict[tuple[str, str], list[str]] = defaultdict(list)
+        self._claimed_refs: dict[str, ObjectRef] = {}
+        for node_id, state in ownership.objects.items():
+            for claimant, claim in state.claims.items():
+                if claimant == source:
+                    self._add_own_claim(node_id, claim)
+                else:
+                    self._add_other_claim(claimant, node_id, claim)
+        self._renamed = self._index_renamed_nodes()
+
+    def get(self, node_id: str) -> ObjectOwnership | None:
+        """Return the ownership of a node, or None if no source has ever claimed it."""
+        return self._load(node_id)
+
+    # This source
+
+    def get_own_claim(self, node_id: str) -> Claim | None:
+        """Return the claim of this source on a node."""
+        state = self.get(node_id) if node_id in self.own else None
+        return None if state is None else state.claims[self.source]
+
+    def find_by_row_id(self, record: SourceRecord) -> Sequence[str]:
+        """Return the existing nodes that were claimed with the id of a record."""
+        return self._by_row_id.get((record.kind, record.entry.endpoint, record.local_id or ""), ())
+
+    def find_renamed(self, ref: ObjectRef) -> Sequence[str]:
+        """Return the existing nodes that this source claimed under a name which they no longer have."""
+        return self._renamed.get(ref, ())
+
+    def list_peer_identities(self, node_id: str) -> list[Identity]:
+        """Return every recorded identity of a node that this source links to but does not map."""
+        state = self.get(node_id) if node_id in self._linked_nodes else None
+        if state is None or self.source in state.claimants:
+            return []
+        return [*state.former_identities, *(claim.identity for claim in state.claims.values() if claim.identity)]
+
+    def get_last_claimant(self, node_id: str) -> str | None:
+        """Return the source whose orphan a node is after the plan, given that no row describes it."""
+        state = self.get(node_id)
+        if state is None:
+            return None
+        return self.source if self.source in state.claimants else state.orphan_of
+
+    # Other sources
+
+    def get_shared(self, node_id: str) -> ObjectOwnership | None:
+        """Return the ownership of a node if another source has a claim on it."""
+        return self.get(node_id) if node_id in self.shared else None
+
+    def list_other_claimants(self, node_id: str) -> list[str]:
+        """Return the other sources that map a node."""
+        state = self.get_shared(node_id)
+        return [] if state is None else [name for name in state.claimants if name != self.source]
+
+    def is_used_by_others(self, node_id: str) -> bool:
+        """Return whether another source has a claim on a node, or has it in a list of peers."""
+        return node_id in self.shared or node_id in self._listing_sources
+
+    def list_other_users(self, node_id: str) -> list[str]:
+        """Return the other sources that have a claim on a node, or else one that has it in a list of peers."""
+        if state := self.get_shared(node_id):
+            return sorted(state.claims.keys() - {self.source})
+        return [self._listing_sources[node_id]] if node_id in self._listing_sources else []
+
+    def get_other_peers(self, node_id: str, field: str) -> Collection[str]:
+        """Return the existing peers that other sources list in a relationship, from either of its ends."""
+        return self._other_peers.get((node_id, field), ())
+
+    def is_held_by_others(self, node_id: str, field: str) -> bool:
+        """Return whether another source has the value of a field too, so that this source may not clear it."""
+        state = self.get_shared(node_id)
+        return state is not None and state.decide(self.source, field, None, self.precedence) == "keep"
+
+    def describe_node(self, node_id: str) -> Any:
+        """Return a node as the coverage report names a peer: by a known identity, or else by its id."""
+        if ref := self._destination.get_ref(node_id):
+            return ref.to_json()
+        state = self.get(node_id)
+        if state is not None and state.claimants:
+            return {"identity": state.claims[state.claimants[0]].identity, "peer_kind": state.kind}
+        return node_id
+
+    # Building the index
+
+    def _add_own_claim(self, node_id: str, claim: Claim) -> None:
+        self.own.add(node_id)
+        node = self._destination.nodes.get(node_id)
+        if node is None or claim.identity is None:  # Without an identity, the source only claims links to the node.
+            return
+        if claim.identity != node.identity:
+            self._claimed_refs[node.id] = ObjectRef.build(node.kind, claim.identity)
+        for endpoint, row_id in claim.rows.items():
+            self._by_row_id[node.kind, endpoint, row_id].append(node.id)
+
+    def _add_other_claim(self, source: str, node_id: str, claim: Claim) -> None:
+        self.shared.add(node_id)
+        nodes = self._destination.nodes
+        for field, peer_ids in claim.peers.items():
+            for peer_id in peer_ids:
+                self._listing_sources[peer_id] = source
+                if node_id not in nodes or peer_id not in nodes:
+                    continue
+                self._other_peers[node_id, field].append(peer_id)
+                if reverse := self._mapping.get_reverse(nodes[node_id].kind, field, nodes[peer_id].kind):
+                    self._other_peers[peer_id, reverse.name].append(node_id)
+
+    def _index_renamed_nodes(self) -> dict[ObjectRef, list[str]]:
+        renamed: dict[ObjectRef, list[str]] = defaultdict(list)
+        for node_id, ref in self._claimed_refs.items():
+            # A plan that was made without the ledger creates a renamed object again. The new node then has the name.
+            holders = self._destination.find(ref)
+            if not any(node.id in self.own and node.id not in self._claimed_refs for node in holders):
+                renamed[ref].append(node_id)
+        return renamed
+
+    @cached_property
+    def _linked_nodes(self) -> set[str]:
+        """The nodes at either end of this source's links. This is slow, but only an unknown name needs it."""
+        node_ids = set(self.own)
+        for node_id in self.own:
+            if claim := self.get_own_claim(node_id):
+                node_ids.update(claim.links.values(), *claim.peers.values())
+        return node_ids

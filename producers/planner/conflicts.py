@@ -1,0 +1,191 @@
+"""Conflicts: the values of this source that differ from those of the sources that own their fields.
+
+A conflict is *lost* unless this source has precedence or forces it. A lost value is left out of the plan, and the rest
+of its object is still written.
+
+A link is owned on each of its ends that has cardinality one. A site that lists a device therefore conflicts with a
+source that gives the device another site. A link without such an end, like a tag, never conflicts.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import replace
+from typing import Any
+
+from ledger.plan.canonical import same_bytes
+from ledger.plan.coverage import ConflictPeer, ConflictStatus, FieldConflict
+from producers.extract.records import ObjectRef
+from producers.planner.model import Context, DesiredObject, End, Matches, ObjectId, Row
+from producers.planner.problems import Problems
+
+
+class ConflictResolver:
+    """Decides which values of a source are written.
+
+    Call :meth:`resolve` for every object before reading the attributes or calling :meth:`unlink_moved_peers`.
+
+    Attributes:
+        forced: The fields that ``--force-conflicts`` takes over, by node.
+        lost_links: For each object, field and peer that lost a conflict, the ends on which it lost.
+        assigned_peers: The peer that this source gives to each end that another source could own or occupy.
+    """
+
+    def __init__(self, context: Context, matches: Matches, problems: Problems) -> None:
+        self.forced: dict[ObjectId, set[str]] = defaultdict(set)
+        self.lost_links: dict[tuple[ObjectId, str, ObjectId], set[End]] = {}
+        self.assigned_peers: dict[End, ObjectId] = {}
+        self._context = context
+        self._claims = context.claims
+        self._matches = matches
+        self._problems = problems
+
+    def would_lose(self, row: Row, node_id: str, name: str) -> bool:
+        """Return whether a row may not write an attribute or a relationship of cardinality one. Record nothing."""
+        if name in row.record.values:
+            values = {(node_id, name): row.record.values[name]}
+        else:
+            values = self._list_ownable_ends(row.kind, (node_id, name), row.peers[name][0])
+        return any(conflict.is_lost for conflict in self._find_conflicts(values).values())
+
+    def resolve(self, item: DesiredObject) -> DesiredObject:
+        """Return an object with its conflicts, and without the values that yield to other sources."""
+        if not self._claims.shared:
+            return item
+        if item.id in self._claims.shared:
+            for name in item.values:
+                item = self._resolve_attribute(item, name)
+        for name in item.peers:
+            item = self._resolve_relationship(item, name)
+        return item
+
+    def unlink_moved_peers(self, item: DesiredObject) -> DesiredObject:
+        """Clear a one-to-one link that was left as it is, if another row takes the peer, which has room for one."""
+        node, row = item.node, item.row
+        if node is None or not self.assigned_peers:
+            return item
+        for name, pointer in node.one.items():
+            is_mapped = name in row.peers or name in row.record.null_references
+            if pointer is None or not is_mapped or name in item.peers or (node.id, name) in self.assigned_peers:
+                continue
+            reverse = self._context.mapping.get_reverse(node.kind, name, pointer.kind)
+            is_taken = reverse is not None and self.is_moved_away(node.id, (pointer.id, reverse.name))
+            if is_taken and item.kind.relationships[name].optional:
+                item = item.with_field(name, ())
+        return item
+
+    def is_moved_away(self, node_id: str, peer_end: End) -> bool:
+        """Return whether this source points a peer's end of cardinality one at another object than ``node_id``."""
+        return self.assigned_peers.get(peer_end, node_id) != node_id
+
+    def _resolve_attribute(self, item: DesiredObject, name: str) -> DesiredObject:
+        if item.values[name] is None:  # A null is never a conflict, but it clears no value that another source has.
+            return self._leave_out(item, name) if self._claims.is_held_by_others(item.id, name) else item
+        conflict = self._find_conflict((item.id, name), item.values[name])
+        if conflict is None:
+            return item
+        if conflict.status == "forced":
+            self.forced[item.id].add(name)
+        item = replace(item, conflicts=(*item.conflicts, conflict))
+        return self._leave_out(item, name) if conflict.is_lost else item
+
+    def _resolve_relationship(self, item: DesiredObject, name: str) -> DesiredObject:
+        wanted = item.peers[name]
+        is_one = item.kind.relationships[name].cardinality == "one"
+        if is_one and not wanted:
+            is_held = self._claims.is_held_by_others(item.id, name) or self._claims.get_other_peers(item.id, name)
+            return self._leave_out(item, name) if is_held else item
+        allowed = []
+        for peer in wanted:
+            is_allowed, conflicts = self._resolve_link(item, name, peer)
+            if is_allowed:
+                allowed.append(peer)
+            if conflicts:
+                item = replace(item, conflicts=(*item.conflicts, *conflicts))
+        if len(allowed) == len(wanted):
+            return item
+        return self._leave_out(item, name) if is_one else item.with_field(name, tuple(allowed))
+
+    def _resolve_link(self, item: DesiredObject, name: str, peer: ObjectRef) -> tuple[bool, list[FieldConflict]]:
+        """Return whether a link may be written, and the conflicts to show. It loses if either of its ends does."""
+        ends = self._list_ownable_ends(item.row.kind, (item.id, name), peer)
+        conflicts = self._find_conflicts(ends)
+        lost = {end: conflict for end, conflict in conflicts.items() if conflict.is_lost}
+        if lost:
+            self.lost_links[item.id, name, self._matches.get_id(peer)] = set(lost)
+            return False, self._describe_link_conflicts(item, peer, lost)
+        for (object_id, field), conflict in conflicts.items():
+            if conflict.status == "forced":
+                self.forced[object_id].add(field)
+        if not self._problems.is_skipped(item.record):
+            self.assigned_peers |= ends
+        return True, self._describe_link_conflicts(item, peer, conflicts)
+
+    def _list_ownable_ends(self, kind: str, end: End, peer: ObjectRef) -> dict[End, ObjectId]:
+        """Return the ends of a link that another source could own or occupy, each with the id that it would get."""
+        object_id, name = end
+        peer_id = self._matches.get_id(peer)
+        is_one = self._context.schema.kinds[kind].relationships[name].cardinality == "one"
+        ends = {}
+        if is_one and object_id in self._claims.shared:
+            ends[end] = peer_id
+        if is_one or peer_id in self._claims.shared:
+            reverse = self._context.mapping.get_reverse(kind, name, peer.kind)
+            if reverse is not None and reverse.cardinality == "one":
+                ends[peer_id, reverse.name] = object_id
+        return ends
+
+    def _find_conflicts(self, values: dict[End, Any]) -> dict[End, FieldConflict]:
+        conflicts = {}
+        for end, value in values.items():
+            if conflict := self._find_conflict(end, value):
+                conflicts[end] = conflict
+        return conflicts
+
+    def _find_conflict(self, end: End, value: Any) -> FieldConflict | None:
+        object_id, name = end
+        state = self._claims.get_shared(object_id)
+        if state is None or name not in state.owners:
+            return None
+        source, owner = self._context.source, state.owners[name]
+        owner_value = state.claims[owner].get(name)
+        if owner == source or same_bytes(value, owner_value):
+            return None
+        status: ConflictStatus
+        if self._claims.precedence.outranks(source, owner, state.kind, name):
+            status = "prevails"
+        elif self._claims.precedence.outranks(owner, source, state.kind, name):
+            status = "overruled"  # Even --force-conflicts does not go against the configured precedence.
+        else:
+            status = "forced" if self._context.options.force_conflicts else "open"
+        return FieldConflict(field=name, value=value, owner=owner, owner_value=owner_value, status=status)
+
+    def _describe_link_conflicts(
+        self, item: DesiredObject, peer: ObjectRef, conflicts: dict[End, FieldConflict]
+    ) -> list[FieldConflict]:
+        """Return conflicts as a reviewer sees them, with identities instead of node ids."""
+        described = []
+        for (object_id, name), conflict in conflicts.items():
+            update = {"value": peer.to_json(), "owner_value": self._claims.describe_node(conflict.owner_value)}
+            if object_id != item.id:  # The conflict is about the peer's end.
+                peer_row = self._matches.get_row(object_id)
+                if peer_row is not None and peer_row.peers.get(name):
+                    continue  # That row reports it.
+                update |= {"peer": ConflictPeer(**peer.to_json()), "value": item.row.ref.to_json()}
+            described.append(conflict.model_copy(update=update))
+        return described
+
+    def _leave_out(self, item: DesiredObject, name: str) -> DesiredObject:
+        """Return the object with a field as it is at the destination."""
+        identity = item.row.ref.identity
+        # A new object can lose only a link, on the end of its peer.
+        if item.node is None and (name in identity or not item.kind.relationships[name].optional):
+            reason = f"it cannot be created without {name}, whose peer another source links elsewhere"
+            self._problems.skip(item.record, reason)
+            return item
+        if name not in identity:
+            return item.without(name)
+        if self._problems.is_skipped(item.record):
+            return item
+        # An operation must carry its identity, where ``keep_owned_keys`` has already put the current value.
+        return item.with_field(name, identity[name] if name in item.values else (ObjectRef.from_json(identity[name]),))

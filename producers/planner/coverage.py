@@ -1,0 +1,243 @@
+"""The coverage report: one line for every object that was considered, whether or not the plan changes it.
+
+Reviews are built from it. The freshness check and reverts rely on the observed values in the lines of updates.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from ledger.plan.canonical import canonical_value
+from ledger.plan.coverage import DELETE_BLOCKED, CoverageLine, Difference, FieldConflict, MappingEntry, Providers
+from ledger.plan.model import DECODED, PlannedOperation
+from producers.extract.mapping import CompiledMapping, EntryMapping
+from producers.extract.records import Node, SourceRecord
+from producers.extract.references import encode_reference
+from producers.planner.deletes import DeletePlan
+from producers.planner.diff import Diff, is_ignored
+from producers.planner.model import Context, DesiredObject, Draft, Matches
+from producers.planner.order import Schedule
+from producers.planner.problems import Problems
+from producers.planner.tiers import Edge, assign_tiers
+
+SOURCE_ID = "_source_id"
+DESTINATION_ID = "_destination_id"
+"""Extra identity keys that distinguish objects whose identity is incomplete or not unique."""
+
+
+def build_coverage(context: Context, diff: Diff, schedule: Schedule, problems: Problems) -> list[CoverageLine]:
+    """Return the lines of a plan, in no particular order."""
+    builder = _LineBuilder(context, problems)
+    final = {operation.operation_id: operation for operation in schedule.operations}
+    lines = [builder.cover_write(draft, final[draft.operation_id].tier) for draft in schedule.drafts]
+    lines += [builder.cover_unchanged(item) for item in diff.unchanged if not problems.is_skipped(item.record)]
+    lines += builder.cover_skipped_rows(diff)
+    for node, operation in schedule.recorded:
+        lines.append(builder.cover_recorded_delete(node, final[operation.operation_id]))
+    for operation in schedule.pruned.operations:
+        lines.append(cover_delete(final[operation.operation_id], context.providers, orphan_of=context.source))
+    lines += cover_blocked_deletes(schedule.pruned, context.providers)
+    if context.records_deletes:
+        lines += builder.cover_unmatched_nodes(diff.matches)
+    return lines
+
+
+def cover_delete(
+    operation: PlannedOperation, providers: Providers, *, orphan_of: str | None = None, origin: str | None = None
+) -> CoverageLine:
+    """Return the line of an executed delete that has its final tier. The operation itself has the deleted values."""
+    names = operation.model_dump(include={"kind", "identity", "tier", "operation_id", "destination_id"})
+    return CoverageLine(action="remove", providers=providers, orphan_of=orphan_of, origin=origin, **names)
+
+
+def cover_blocked_deletes(plan: DeletePlan, providers: Providers) -> list[CoverageLine]:
+    """Return the lines of the objects that were to be deleted, but stay."""
+    return [
+        CoverageLine(
+            kind=plan.objects[node_id].kind,
+            identity=plan.objects[node_id].identity,
+            action="skip",
+            destination_id=node_id,
+            reason=DELETE_BLOCKED + reason,
+            providers=providers,
+        )
+        for node_id, reason in plan.blocked.items()
+    ]
+
+
+class _LineBuilder:
+    def __init__(self, context: Context, problems: Problems) -> None:
+        self._context = context
+        self._problems = problems
+        self._kind_tiers = _compute_kind_tiers(context.mapping)
+        # The fields that all lines of a mapping entry share. Most lines are copies of these with an identity.
+        self._templates = {entry.index: self._build_template(entry) for entry in context.mapping.entries}
+
+    def _build_template(self, entry: EntryMapping) -> CoverageLine:
+        filters = [
+            {
+                "field": ".".join(condition.path),
+                "operation": condition.operation,
+                "value": canonical_value(condition.value, kind=entry.kind, field="filters"),
+            }
+            for condition in entry.filters
+        ]
+        return CoverageLine.model_construct(
+            kind=entry.kind,
+            action="none",
+            tier=self._kind_tiers[entry.kind],
+            entry=MappingEntry(index=entry.index, name=entry.endpoint),
+            filters=filters,
+            providers=self._context.providers,
+        )
+
+    def _build_line(self, entry: EntryMapping, /, **values: Any) -> CoverageLine:
+        """Return a line of a mapping entry, from values that are in canonical form already."""
+        return CoverageLine.model_validate(vars(self._templates[entry.index]) | values, context=DECODED)
+
+    # Rows
+
+    def cover_write(self, draft: Draft, tier: int) -> CoverageLine:
+        """Return the line of a create or an update. It shows the final values, also if a step writes them."""
+        return self._build_line(
+            draft.record.entry,
+            identity=draft.operation.identity,
+            action=draft.operation.action,
+            tier=tier,
+            operation_id=draft.operation_id,
+            reason=_explain_remainder(draft.desired),
+            conflicts=list(draft.desired.conflicts),
+            shared_with=self._context.claims.list_other_claimants(draft.desired.id),
+            origin=draft.record.origin or None,
+            client_id=draft.record.client_id,
+            **({} if draft.node is None else self._describe_update(draft, draft.node)),
+        )
+
+    def _describe_update(self, draft: Draft, node: Node) -> dict[str, Any]:
+        observed = self._context.destination.describe_fields(node, draft.changed)
+        desired = draft.operation.field_values
+        peer_ids = {}  # By these, the freshness check knows the replaced peers even after a rename.
+        for name in draft.list_changed_links():
+            if pointers := node.get_pointers(name):
+                peer_ids[name] = sorted(pointer.id for pointer in pointers)
+        return {
+            "destination_id": node.id,
+            "differences": {name: Difference(observed=observed[name], desired=desired[name]) for name in draft.changed},
+            "inherited": sorted(set(node.inherited).intersection(draft.changed)),
+            "peer_ids": peer_ids,
+        }
+
+    def cover_unchanged(self, item: DesiredObject) -> CoverageLine:
+        """Return the line of an object without a write. It counts as skipped if it still differs from its row."""
+        record, reason = item.record, _explain_remainder(item)
+        values: dict[str, Any] = {"identity": item.row.ref.identity, "destination_id": item.id}
+        values["client_id"] = record.client_id
+        if reason is None and not item.conflicts:  # As for most objects, so save the cost of validation.
+            return self._templates[record.entry.index].model_copy(update=values)
+        action = "skip" if reason else "none"
+        return self._build_line(record.entry, action=action, reason=reason, conflicts=list(item.conflicts), **values)
+
+    def cover_skipped_rows(self, diff: Diff) -> Iterator[CoverageLine]:
+        matches = diff.matches
+        for record in matches.unidentified:
+            yield self._cover_skipped(record, self._build_partial_identity(record))
+        skipped = [row for row in matches.rows if self._problems.is_skipped(row.record)]
+        uses = Counter((row.record.entry.index, row.ref) for row in skipped)
+        for row in skipped:
+            is_unique = uses[row.record.entry.index, row.ref] == 1  # No two lines of an entry may share an identity.
+            identity = row.ref.identity if is_unique else self._build_partial_identity(row.record)
+            item = diff.objects.get(matches.get_id(row.ref))
+            conflicts = item.conflicts if item is not None and item.row is row else ()
+            yield self._cover_skipped(row.record, identity, matches.get_node(row), conflicts)
+
+    def _cover_skipped(
+        self,
+        record: SourceRecord,
+        identity: dict[str, Any],
+        node: Node | None = None,
+        conflicts: Sequence[FieldConflict] = (),
+    ) -> CoverageLine:
+        return self._build_line(
+            record.entry,
+            identity=identity,
+            action="skip",
+            destination_id=None if node is None else node.id,
+            reason=self._problems.explain(record),
+            conflicts=[conflict for conflict in conflicts if conflict.is_lost],  # A skipped row wins nothing.
+        )
+
+    def _build_partial_identity(self, record: SourceRecord) -> dict[str, Any]:
+        identity: dict[str, Any] = {SOURCE_ID: record.local_id or f"row {record.row}"}
+        for name in self._context.mapping.kinds[record.kind].identifiers:
+            if name in record.values:
+                identity[name] = record.values[name]
+            elif name in record.references:
+                identity[name] = [encode_reference(reference) for reference in record.references[name]]
+        return dict(sorted(identity.items()))
+
+    # Nodes without a row
+
+    def cover_recorded_delete(self, node: Node, operation: PlannedOperation) -> CoverageLine:
+        mapped = self._context.mapping.kinds[node.kind]
+        observed = self._context.destination.describe_fields(node, mapped.fields)
+        line = self._build_line(
+            mapped.entries[0],
+            identity=operation.identity,
+            action="remove",
+            tier=operation.tier,
+            operation_id=operation.operation_id,
+            destination_id=node.id,
+            differences={name: Difference(observed=value, desired=None) for name, value in observed.items()},
+            orphan_of=self._context.claims.get_last_claimant(node.id),
+        )
+        if len(mapped.entries) > 1:  # There is no telling which entry the node came from.
+            return line.model_copy(update={"entry": None, "filters": []})
+        return line
+
+    def cover_unmatched_nodes(self, matches: Matches) -> Iterator[CoverageLine]:
+        """Yield the lines that explain why a node without a row is not a delete."""
+        for node in matches.unmatched:
+            if is_ignored(self._context, node):
+                continue
+            if node.ref is None:
+                yield self._cover_unmatchable(node, node.unidentified)
+            elif len(self._context.destination.find(node.ref)) > 1:
+                yield self._cover_unmatchable(node, "others there have the same identity")
+            elif referrer := matches.referenced.get(node.id):
+                entry = self._context.mapping.kinds[node.kind].entries[0]
+                reason = f"in use as a peer of {referrer}"
+                yield self._build_line(entry, identity=node.ref.identity, destination_id=node.id, reason=reason)
+
+    def _cover_unmatchable(self, node: Node, reason: str) -> CoverageLine:
+        mapped = self._context.mapping.kinds[node.kind]
+        identity = {DESTINATION_ID: node.id} | self._context.destination.describe_fields(node, mapped.identifiers)
+        return self._build_line(
+            mapped.entries[0],
+            identity=dict(sorted(identity.items())),
+            action="skip",
+            destination_id=node.id,
+            reason=f"cannot be matched: {reason}",
+        )
+
+
+def _explain_remainder(item: DesiredObject) -> str | None:
+    """Return why an object will still differ from its row after the plan, if it will."""
+    reasons = list(item.unwritable)
+    for conflict in item.conflicts:
+        if conflict.is_lost:
+            field = f"{conflict.field} of a peer" if conflict.peer else conflict.field
+            reasons.append(f"{field} is owned by {conflict.owner}")
+    return "; ".join(dict.fromkeys(reasons)) or None
+
+
+def _compute_kind_tiers(mapping: CompiledMapping) -> dict[str, int]:
+    """Return a tier for each mapped kind, after the kinds that it refers to. Lines without an operation use it."""
+    if mapping.order:
+        return {kind: mapping.order.index(kind) for kind in mapping.kinds}
+    graph: dict[str, list[Edge]] = {kind: [] for kind in mapping.kinds}
+    for kind, mapped in mapping.kinds.items():
+        for name, peers in mapped.candidates.items():
+            graph[kind] += [Edge(peer, name, hard=False) for peer in peers if peer != kind]
+    return assign_tiers(graph).tiers

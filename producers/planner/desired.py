@@ -1,0 +1,115 @@
+"""The desired state of each object: what its row says, less what Infrahub would never store (ADR 0023).
+
+This takes the matches and gives a ``DesiredObject`` for each row. Every rule here removes a difference that no write
+can settle. Without it, each sync would send the same update again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema
+from ledger.plan.canonical import same_bytes
+from producers.planner.model import Context, DesiredObject, End, Matches, ObjectId, Row
+
+
+def build_desired_objects(context: Context, matches: Matches) -> dict[ObjectId, DesiredObject]:
+    """Return the desired state of every row with a valid identity. Of rows that share one, the first is used."""
+    objects: dict[ObjectId, DesiredObject] = {}
+    for row in matches.rows:
+        if row.has_valid_identity:
+            item = _build_object(context, matches, row)
+            item = _drop_supplied_nulls(item, context.schema)
+            item = _drop_self_references(item)
+            item = _drop_type_changes(item)
+            objects.setdefault(item.id, item)
+    for object_id, name in _find_nulls_set_by_peers(context, matches, objects):
+        objects[object_id] = objects[object_id].without(name)
+    return objects
+
+
+def _build_object(context: Context, matches: Matches, row: Row) -> DesiredObject:
+    record, node = row.record, matches.get_node(row)
+    values, peers = record.values, row.peers
+    # Extraction puts the default in place of a null, but only an identity needs an actual value.
+    if nulls := [name for name in record.defaulted if name not in row.ref.identity]:
+        values = {**values, **dict.fromkeys(nulls)}
+    # A null reference removes the peers. A new object has none, unless it copies them from a template.
+    if record.null_references and (node is not None or peers.get(TEMPLATE_FIELD)):
+        peers = {**dict.fromkeys(record.null_references, ()), **peers}
+    return DesiredObject(row, context.schema.kinds[row.kind], matches.get_id(row.ref), node, values, peers)
+
+
+def _drop_supplied_nulls(item: DesiredObject, schema: DestinationSchema) -> DesiredObject:
+    """Leave a null field to the object's template or profiles if it is mandatory, or a profile already fills it."""
+    suppliers = {name for name in (TEMPLATE_FIELD, PROFILES_FIELD) if item.peers.get(name)}
+    if not suppliers:
+        return item
+    inherited: tuple[str, ...] = ()
+    if item.node is not None:
+        # A node shows what it has from a profile, but not what it has copied from its template.
+        inherited = item.node.inherited
+        suppliers.discard(PROFILES_FIELD)
+    suppliable = schema.find_suppliable_fields(item.kind.kind, suppliers)
+    nulls = [name for name, value in item.values.items() if value is None]
+    nulls += [name for name, peers in item.peers.items() if not peers]
+    for name in nulls:
+        field = item.kind.attributes.get(name) or item.kind.relationships[name]
+        if name in inherited or (name in suppliable and not field.optional):
+            item = item.without(name)
+    return item
+
+
+def _drop_self_references(item: DesiredObject) -> DesiredObject:
+    """Remove an object from its own relationships, because Infrahub accepts such a link but does not store it."""
+    for name, peers in item.peers.items():
+        if item.row.ref not in peers:
+            continue
+        if item.node is None and not item.kind.relationships[name].optional:
+            continue  # The object cannot be created at all, and ordering reports that as a cycle.
+        if item.node is not None and any(pointer.id == item.id for pointer in item.node.get_pointers(name)):
+            continue  # The link exists, so there is no difference.
+        item = item.with_field(name, tuple(peer for peer in peers if peer != item.row.ref))
+        item = _add_unwritable(item, f"{name} refers to the object itself, which Infrahub does not store")
+    return item
+
+
+def _drop_type_changes(item: DesiredObject) -> DesiredObject:
+    """Drop lists and mappings that differ only as 1, 1.0 and true do, because Infrahub keeps the old value."""
+    node = item.node
+    if node is None:
+        return item
+    for name, value in item.values.items():
+        if not isinstance(value, list | dict) or name in item.row.ref.identity:
+            continue
+        current = node.values.get(name)
+        if value == current and not same_bytes(value, current):
+            item = item.without(name)
+            item = _add_unwritable(item, f"{name} differs only as 1, 1.0 and true do, which Infrahub treats as equal")
+    return item
+
+
+def _add_unwritable(item: DesiredObject, reason: str) -> DesiredObject:
+    return replace(item, unwritable=(*item.unwritable, reason))
+
+
+def _find_nulls_set_by_peers(context: Context, matches: Matches, objects: Mapping[ObjectId, DesiredObject]) -> set[End]:
+    """Return the null references whose link another row sets from its other end. The two would undo each other."""
+    nulls: set[End] = set()
+    null_fields: set[tuple[str, str]] = set()
+    for item in objects.values():
+        for name in item.record.null_references:
+            nulls.add((item.id, name))
+            null_fields.add((item.row.kind, name))
+    if not nulls:
+        return set()
+
+    linked: set[End] = set()
+    for item in objects.values():
+        for name, peers in item.peers.items():
+            for peer in peers:
+                reverse = context.mapping.get_reverse(item.row.kind, name, peer.kind)
+                if reverse is not None and (peer.kind, reverse.name) in null_fields:
+                    linked.add((matches.get_id(peer), reverse.name))
+    return nulls & linked

@@ -1,0 +1,264 @@
+"""The diff: compare the desired objects with their nodes, and draft a write for each one that differs.
+
+This takes the resolved objects and gives a :class:`Diff`. diffsync does the comparison. It gets each object under its
+``ObjectId``, so that a rename is an update, and each field as text, so that 1, 1.0 and true differ.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from diffsync import Adapter, DiffSyncModel
+from diffsync.diff import DiffElement
+from diffsync.enum import DiffSyncActions, DiffSyncFlags
+
+from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
+from ledger.infrahub.objects import PeerPointer
+from ledger.plan.canonical import canonical_json_text, canonical_operation_id
+from ledger.plan.model import DECODED, PlannedOperation, RelationshipReference
+from producers.extract.records import Node
+from producers.planner.model import (
+    Context,
+    DesiredObject,
+    Draft,
+    Matches,
+    ObjectId,
+    encode_node_field,
+    encode_peer_ids,
+)
+from producers.planner.ownership import Resolution
+from producers.planner.problems import Problems
+
+_BATCH_SIZE = 2_000
+"""The number of objects that diffsync compares at a time. It needs about 2 kB for each."""
+
+_Fields = dict[str, str]
+
+
+class RecordedDelete(NamedTuple):
+    """The note in a plan that a node has no row. The writer never executes it."""
+
+    node: Node
+    operation: PlannedOperation
+
+
+@dataclass(frozen=True, slots=True)
+class Diff:
+    """The differences between source and destination. Skipped rows are still included, so that they are checked too."""
+
+    matches: Matches
+    objects: Mapping[ObjectId, DesiredObject]
+    drafts: Sequence[Draft]
+    unchanged: Sequence[DesiredObject]
+    deletes: Sequence[RecordedDelete]
+
+
+def compute_diff(context: Context, resolution: Resolution, problems: Problems) -> Diff:
+    """Sort the desired objects into drafts and unchanged ones, and record a delete for each node without a row."""
+    matches, objects = resolution.matches, resolution.objects
+    desired: dict[ObjectId, _Fields] = {}
+    observed: dict[ObjectId, _Fields] = {}
+    unchanged = []
+    for item in objects.values():
+        if item.node is not None:
+            wanted, current = _encode_desired(item, matches), _encode_observed(item, item.node)
+            if wanted == current:  # Most objects are. Building models for them would take most of the planning time.
+                unchanged.append(item)
+            else:
+                desired[item.id], observed[item.id] = wanted, current
+        elif reason := _explain_not_created(context, matches, item):
+            problems.skip(item.record, reason)
+        else:
+            desired[item.id] = {}
+    for node in matches.unmatched:
+        if is_removable(context, matches, node) and not is_ignored(context, node):
+            observed[node.id] = {}
+
+    drafts, deletes = [], []
+    for element in _compare(context, desired, observed):
+        if element.action == DiffSyncActions.DELETE:
+            deletes.append(_record_delete(context.destination.nodes[element.name]))
+        elif element.action == DiffSyncActions.CREATE:
+            item = objects[element.name]
+            drafts.append(_build_draft(context, matches, item, _list_created_fields(item)))
+        else:
+            changed = sorted(element.get_attrs_diffs()["+"])
+            drafts.append(_build_draft(context, matches, objects[element.name], changed))
+    drafts.sort(key=lambda draft: (draft.row.kind, draft.desired.id))
+    return Diff(matches, objects, drafts, unchanged, deletes)
+
+
+def is_removable(context: Context, matches: Matches, node: Node) -> bool:
+    """Return whether a node without a row can be a delete: it has a name of its own, and no row refers to it."""
+    has_unique_name = node.ref is not None and len(context.destination.find(node.ref)) == 1
+    return has_unique_name and context.is_in_scope(node) and node.id not in matches.referenced
+
+
+def is_ignored(context: Context, node: Node) -> bool:
+    """Return whether a node without a row is no concern of this source."""
+    if context.claims.is_used_by_others(node.id):
+        return True
+    return context.ignore_unclaimed and context.claims.get_last_claimant(node.id) != context.source
+
+
+def _explain_not_created(context: Context, matches: Matches, item: DesiredObject) -> str | None:
+    """Return why a row without a node must not be created, if there is a reason."""
+    # A create is an upsert. It would overwrite a node that has its identity, unless another row renames that node.
+    if any(matches.get_row(node.id) is None for node in context.destination.find(item.row.ref)):
+        return "it or a peer in its identity matches several objects at the destination"
+    if context.flags & DiffSyncFlags.SKIP_UNMATCHED_SRC:  # diffsync would drop the row without a trace in the review.
+        return "not at the destination, and diffsync_flags has SKIP_UNMATCHED_SRC"
+    return None
+
+
+# Comparison
+
+
+def _encode_desired(item: DesiredObject, matches: Matches) -> _Fields:
+    fields = {name: canonical_json_text(value) for name, value in item.values.items()}
+    for name, peers in item.peers.items():
+        fields[name] = encode_peer_ids(matches.get_ids(peers))
+    return fields
+
+
+def _encode_observed(item: DesiredObject, node: Node) -> _Fields:
+    fields = {name: encode_node_field(node, name) for name in (*item.values, *item.peers)}
+    for name in node.inherited:
+        if name in item.values and item.values[name] is None:  # A default or a profile's value satisfies a null.
+            fields[name] = canonical_json_text(None)
+    return fields
+
+
+class _ComparedObject(DiffSyncModel):
+    """An object of any kind. Its fields vary from row to row, so they cannot be declared on the class."""
+
+    _modelname = "compared_object"
+    _identifiers = ("id",)
+
+    id: str
+    fields: _Fields
+
+    def get_identifiers(self) -> dict[str, Any]:
+        """Return the id, without the cost of dumping the model."""
+        return {"id": self.id}
+
+    def get_attrs(self) -> dict[str, Any]:
+        """Return the fields to compare."""
+        return self.fields
+
+
+class _Side(Adapter):
+    compared_object = _ComparedObject
+    top_level = ["compared_object"]  # noqa: RUF012
+
+
+def _compare(
+    context: Context, desired: Mapping[ObjectId, _Fields], observed: Mapping[ObjectId, _Fields]
+) -> Iterator[DiffElement]:
+    ids = list({**desired, **observed})
+    for start in range(0, len(ids), _BATCH_SIZE):
+        batch = ids[start : start + _BATCH_SIZE]
+        source = _build_side("source", desired, batch)
+        destination = _build_side("destination", observed, batch)
+        yield from source.diff_to(destination, flags=context.flags).get_children()
+        context.progress("comparing", start + len(batch), len(ids))
+
+
+def _build_side(name: str, objects: Mapping[ObjectId, _Fields], batch: Sequence[ObjectId]) -> _Side:
+    side = _Side(name=name)
+    for object_id in batch:
+        if object_id in objects:
+            side.add(_ComparedObject(id=object_id, fields=objects[object_id]))
+    return side
+
+
+# Operations
+
+
+def _list_created_fields(item: DesiredObject) -> list[str]:
+    """Return the fields that a create sends."""
+    has_template = bool(item.peers.get(TEMPLATE_FIELD))
+    names = []
+    for name, value in item.values.items():
+        # An explicit null would hide the value of a profile, so it is sent in two cases only. Without it, a template's
+        # value would be copied and then cleared by the next sync. And validation reports a mandatory null.
+        if value is not None or has_template or not item.kind.attributes[name].optional:
+            names.append(name)
+    for name, peers in item.peers.items():
+        if peers or item.kind.relationships[name].cardinality == "many":
+            names.append(name)
+    return names
+
+
+def _build_draft(context: Context, matches: Matches, item: DesiredObject, changed: Sequence[str]) -> Draft:
+    operation = build_operation(item, changed, context.schema)
+    links = {}
+    for reference in operation.relationships or ():
+        peers = item.peers[reference.field]
+        links[reference.field] = tuple(PeerPointer(peer.kind, matches.get_id(peer)) for peer in peers)
+    return Draft(item, tuple(changed), operation, links)
+
+
+def build_operation(
+    item: DesiredObject, fields: Collection[str], schema: DestinationSchema, *, step: int | None = None
+) -> PlannedOperation:
+    """Return the write of an object's identity and some of its fields, in a provisional tier of 0.
+
+    With ``step``, it is an update that follows the object's main operation.
+    """
+    kind, identity = item.row.kind, item.row.ref.identity
+    action = "create" if item.node is None and step is None else "update"
+    names = sorted({*identity, *fields})
+    values: dict[str, Any] = {
+        "operation_id": canonical_operation_id(action, kind, identity, step),
+        "action": action,
+        "kind": kind,
+        "identity": identity,
+        "tier": 0,
+        "payload": {name: item.values[name] for name in names if name in item.values},
+    }
+    # The plan format omits absent keys, and refuses null ones.
+    if references := [_build_reference(item, name, schema) for name in names if name in item.peers]:
+        values["relationships"] = references
+    if step is not None:
+        values["step"] = step
+    if item.node is not None:
+        values["destination_id"] = item.node.id
+    elif step is not None:
+        values["created_by"] = canonical_operation_id("create", kind, identity)
+    return PlannedOperation.model_validate(values, context=DECODED)  # The values are in canonical form already.
+
+
+def _build_reference(item: DesiredObject, name: str, schema: DestinationSchema) -> RelationshipReference:
+    peers, relationship = sorted(item.peers[name]), item.kind.relationships[name]
+    values: dict[str, Any] = {
+        "field": name,
+        "cardinality": relationship.cardinality,
+        "peers": [peer.identity for peer in peers],
+    }
+    if not peers:
+        values["peer_kind"] = _get_declared_peer_kind(item, name, schema)
+    elif all(peer.kind == peers[0].kind for peer in peers):
+        values["peer_kind"] = peers[0].kind
+    else:
+        values["peer_kind"] = relationship.peer
+        values["peer_kinds"] = [peer.kind for peer in peers]
+    return RelationshipReference.model_validate(values, context=DECODED)
+
+
+def _get_declared_peer_kind(item: DesiredObject, name: str, schema: DestinationSchema) -> str:
+    """Return a kind that both the mapping and the schema allow, for a reference that has no peer to take it from."""
+    declared = next(field.reference or "" for field in item.record.entry.fields if field.name == name)
+    mapped_kinds = schema.concrete_kinds(declared) or (declared,)
+    peer = item.kind.relationships[name].peer
+    allowed_kinds = (peer, *schema.concrete_kinds(peer))
+    return next((kind for kind in mapped_kinds if kind in allowed_kinds), mapped_kinds[0])
+
+
+def _record_delete(node: Node) -> RecordedDelete:
+    identity = node.identity or {}
+    operation_id = canonical_operation_id("delete", node.kind, identity)
+    operation = PlannedOperation(operation_id=operation_id, action="delete", kind=node.kind, identity=identity, tier=0)
+    return RecordedDelete(node, operation)

@@ -1,0 +1,171 @@
+"""Guards refuse a plan whose rows are valid, but which looks like an accident at the source.
+
+Each of them has an option by which the user confirms that the change is intended.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from diffsync.enum import DiffSyncFlags
+
+from ledger.core.errors import Finding
+from ledger.plan.coverage import CoverageLine, FieldConflict
+from ledger.plan.describe import format_object
+from ledger.plan.model import PlannedOperation
+from producers.config.model import SyncConfiguration
+from producers.errors import PlanningError, PlanRefusedError
+from producers.extract.mapping import CompiledMapping
+from producers.extract.records import Node
+from producers.extract.source import SourceSide
+from producers.planner.model import Context, Matches, Row
+from producers.planner.request import PlanOptions, PlanRequest
+from producers.runs.guards import require_no_rowcount_drop
+from producers.runs.run_directory import read_rowcounts
+from producers.runs.source_view import find_view_changes
+
+MIN_MASS_RENAMES = 10
+"""The number of renames from which renaming most objects of a kind needs confirmation."""
+
+_RENAME_ADVICE = "use --confirm-renames if the objects were renamed, or --rebind-rows if the rows have new ids"
+_PRUNE_ADVICE = "check that the missing rows are deleted and not only hidden, and add --confirm-prune"
+_CONFLICT_ADVICE = "make the sources agree, give one precedence in the settings, or plan with --force-conflicts"
+
+
+# Reassigned row ids
+
+
+@dataclass(frozen=True, slots=True)
+class Rename:
+    """A row whose key differs from that of its node. ``taker`` is the row that has the node's current key."""
+
+    row: Row
+    node: Node
+    taker: Row | None
+
+
+def require_stable_row_ids(context: Context, matches: Matches, renames: Sequence[Rename]) -> None:
+    """Raise ``PlanRefusedError`` if the renames suggest that the source has given its ids to other rows.
+
+    That happens when a source is rebuilt or imported again. Each node would then take another object's identity.
+    """
+    by_kind: dict[str, list[Rename]] = defaultdict(list)
+    for rename in renames:
+        is_matched_by_id = rename.node.id in context.get_tracked_ids(rename.row.record)
+        # If the row still has the key that it claimed, the node was renamed by hand or by another source.
+        has_new_key = rename.node.id not in context.claims.find_renamed(rename.row.ref)
+        if is_matched_by_id and has_new_key:
+            by_kind[rename.row.kind].append(rename)
+    if not by_kind:
+        return
+    records = [*(row.record for row in matches.rows), *matches.unidentified]
+    tracked = Counter(record.kind for record in records if context.get_tracked_ids(record))
+    findings: list[Finding] = []
+    for kind, group in by_kind.items():
+        findings += _check_renames(group, tracked[kind])
+    if findings:
+        message = f"The row ids of {context.source} seem to have been reassigned."
+        raise PlanRefusedError(message, findings=findings, next_action=_RENAME_ADVICE)
+
+
+def _check_renames(renames: Sequence[Rename], tracked: int) -> list[Finding]:
+    """Return the findings about the renames of one kind, which has ``tracked`` rows with a known id."""
+    is_mass_rename = len(renames) >= MIN_MASS_RENAMES and 2 * len(renames) > tracked
+    findings = []
+    for rename in renames:
+        change = f"{rename.node.label} would become {rename.row.label}"
+        if rename.taker is not None:
+            findings.append(_build_finding(f"{change}, while {rename.taker.label} takes its key.", _RENAME_ADVICE))
+        elif is_mass_rename:
+            message = f"{change}, while {len(renames):,} of {tracked:,} objects of this kind change their key."
+            findings.append(_build_finding(message, _RENAME_ADVICE))
+            break  # One example is enough.
+    return findings
+
+
+# Row counts
+
+
+def require_complete_source(request: PlanRequest, sync_dir: Path, source: SourceSide, mapping: CompiledMapping) -> None:
+    """Raise ``PlanRefusedError`` if a kind has lost most of its rows, as it does in a truncated export."""
+    if request.options.allow_rowcount_drop:
+        return
+    baseline = request.ledger.baseline
+    if baseline is None:
+        baseline = read_rowcounts(sync_dir)
+    causes = {
+        entry.kind: f"Its filter uses '{path}', which no row of {entry.endpoint} has."
+        for entry, path in source.list_missing_filter_paths(mapping)
+    }
+    rows = source.count_rows(mapping.kinds)
+    require_no_rowcount_drop(rows, baseline, allowed=request.options.allow_rowcount_drop_of, causes=causes)
+
+
+def require_moderate_prune(
+    options: PlanOptions, rows: Mapping[str, int], operations: Iterable[PlannedOperation]
+) -> None:
+    """Apply the same limit to what a plan deletes, because the rows may have been dropped over several passes."""
+    if options.allow_rowcount_drop:
+        return
+    before = Counter(rows)
+    for operation in operations:
+        if operation.action == "create":
+            before[operation.kind] -= 1
+        before.update(item.kind for item in operation.cascade or ())
+    require_no_rowcount_drop(rows, before, allowed=options.allow_rowcount_drop_of, since="prune")
+
+
+# Pruning
+
+
+def require_safe_prune(request: PlanRequest, config: SyncConfiguration, fingerprints: Mapping[str, str]) -> None:
+    """Raise ``PlanningError`` unless a missing row is evidence that its object was deleted in the source.
+
+    ``fingerprints`` are those of the source's address, user, filters and mapped kinds. After a change of any of
+    them, a row may only be hidden.
+    """
+    ledger, refusal = request.ledger, f"Cannot prune {config.name}"
+    if ledger.ownership is None:
+        message = f"{refusal}: the ledger cannot be reached to find out what it owns."
+        raise PlanningError(message, next_action="plan again later, or without --prune")
+    if config.flags & DiffSyncFlags.SKIP_UNMATCHED_DST:
+        message = f"{refusal}: diffsync_flags tells it to ignore objects without a row."
+        raise PlanningError(message, next_action="remove that flag, or --prune")
+    if request.options.confirm_prune:
+        return
+    states = ledger.ownership.objects.values()
+    # A source that got its objects by a transfer has no runs to compare with.
+    if not ledger.history and any(config.name in (state.orphan_of, *state.claims) for state in states):
+        message = f"{refusal}: its earlier address, user, filters and mapped kinds are not known here."
+        raise PlanningError(message, next_action=_PRUNE_ADVICE)
+    if changes := find_view_changes(fingerprints, ledger.history):
+        message = f"{refusal}: a change of its {' and '.join(changes)} has not been confirmed."
+        raise PlanningError(message, next_action=_PRUNE_ADVICE)
+
+
+# --on-conflict fail
+
+
+def require_no_conflicts(source: str, coverage: Iterable[CoverageLine]) -> None:
+    """Raise ``PlanRefusedError`` with every open conflict of a plan."""
+    findings = []
+    for line in coverage:
+        findings += [_describe_conflict(source, line, item) for item in line.conflicts if item.status == "open"]
+    if findings:
+        message = f"The plan of {source} conflicts with other sources."
+        raise PlanRefusedError(message, findings=findings, next_action=_CONFLICT_ADVICE)
+
+
+def _describe_conflict(source: str, line: CoverageLine, conflict: FieldConflict) -> Finding:
+    kind, identity = conflict.locate(line.kind, line.identity)
+    value, owner_value = conflict.format_values(kind)
+    field = f"{conflict.field} of {format_object(kind, identity)}"
+    message = f"{conflict.owner} owns {field} with {owner_value}, but {source} has {value}."
+    return _build_finding(message, _CONFLICT_ADVICE)
+
+
+def _build_finding(message: str, next_action: str) -> Finding:
+    return Finding(code=PlanningError.code, message=message, next_action=next_action)

@@ -1,0 +1,298 @@
+"""The types that the stages of the planner pass on.
+
+One object takes these forms on its way into a plan:
+
+1. ``SourceRecord``: a row as it was extracted.
+2. :class:`Row`: that record with its identity and its peers.
+3. :class:`DesiredObject`: the fields that its node should have.
+4. :class:`Draft`: the create or update that gives it those fields.
+
+A ``Node`` is an object at the destination, and an ``ObjectRef`` is a kind with an identity.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from diffsync.enum import DiffSyncFlags
+
+from ledger.core.errors import Finding
+from ledger.core.schema import DestinationSchema, Kind
+from ledger.infrahub.cascades import DeleteGraph
+from ledger.infrahub.objects import PeerPointer
+from ledger.plan.canonical import canonical_json_text
+from ledger.plan.claims import ClaimChange
+from ledger.plan.coverage import CoverageLine, FieldConflict, Providers
+from ledger.plan.model import NODE_ID, PlannedOperation
+from producers.extract.destination import DestinationSide
+from producers.extract.mapping import CompiledMapping
+from producers.extract.records import Node, ObjectRef, SourceRecord
+from producers.planner.claim_index import ClaimIndex
+from producers.planner.problems import Problems
+from producers.planner.request import PlanOptions
+
+ObjectId = str
+"""A node id or, for an object that the plan creates, its kind and identity. Unlike a ref, it survives a rename."""
+
+End = tuple[ObjectId, str]
+"""An object and one of its fields, usually one end of a link."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Context:
+    """What every stage can read, and none changes.
+
+    Attributes:
+        source: The name under which the ledger knows the source.
+        claims: What all sources have claimed so far.
+        providers: The names of both adapters, for the coverage report.
+        progress: Called with a phase, the number done and the total. It raises an error if planning was cancelled.
+        flags: The sync's ``diffsync_flags``.
+        track_renames: Match rows by their ids, and record the ids in the claims.
+        ignore_unclaimed: Record deletes only for the objects that this source has dropped.
+        read_cascades: Reads what deleting some nodes would affect. It is set only if the plan prunes.
+    """
+
+    source: str
+    mapping: CompiledMapping
+    destination: DestinationSide
+    claims: ClaimIndex
+    options: PlanOptions
+    providers: Providers
+    progress: Callable[[str, int, int], None]
+    flags: DiffSyncFlags = DiffSyncFlags.NONE
+    track_renames: bool = False
+    ignore_unclaimed: bool = False
+    read_cascades: Callable[[Sequence[PeerPointer]], DeleteGraph] | None = None
+
+    @property
+    def schema(self) -> DestinationSchema:
+        """The destination's schema."""
+        return self.mapping.schema
+
+    @property
+    def records_deletes(self) -> bool:
+        """Whether the plan accounts for the nodes that have no row."""
+        return not self.flags & DiffSyncFlags.SKIP_UNMATCHED_DST
+
+    def is_in_scope(self, node: Node) -> bool:
+        """Return False for an address or prefix in another namespace, if the mapping only knows the default one."""
+        mapped = self.mapping.kinds.get(node.kind)
+        return mapped is None or not mapped.default_namespace_only or self.destination.is_in_default_namespace(node)
+
+    def get_tracked_ids(self, record: SourceRecord) -> Sequence[str]:
+        """Return the nodes that a row's id stood for so far. There are several if several entries selected the row."""
+        if not self.track_renames or self.options.rebind_rows:
+            return ()
+        return self.claims.find_by_row_id(record)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Row:
+    """A source record with its identity and its peers.
+
+    Attributes:
+        ref: The object's name in the plan.
+        source_ref: Its name in the source. It differs from ``ref`` only if another source owns a part of the key.
+        peers: Relationships, without those that are null or could not be resolved.
+        invalid_fields: Fields that already have an error, and are not also reported as missing.
+    """
+
+    record: SourceRecord
+    ref: ObjectRef
+    source_ref: ObjectRef
+    peers: Mapping[str, tuple[ObjectRef, ...]]
+    invalid_fields: frozenset[str]
+
+    @property
+    def kind(self) -> str:
+        """The row's kind."""
+        return self.ref.kind
+
+    @property
+    def has_valid_identity(self) -> bool:
+        """Whether no part of the identity has an error. Other rows are neither matched nor compared."""
+        return self.invalid_fields.isdisjoint(self.ref.identity)
+
+    @property
+    def label(self) -> str:
+        """The row's name in messages."""
+        return self.record.describe(self.ref)
+
+    @property
+    def peer_label(self) -> str:
+        """The row's name in messages about other objects. The document format prescribes the suffix."""
+        client_id = self.record.client_id
+        return f"{self.label} (plan reference #{client_id})" if client_id else self.label
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Matches:
+    """The result of matching: which row describes which node.
+
+    Attributes:
+        rows: The rows to plan, including skipped ones.
+        refs: The names of all rows.
+        nodes: The node of each name that has one. Rows that share an identity share a node.
+        rows_by_node: The row of each node that has one.
+        unidentified: The records that have no identity. All of them are skipped.
+        unmatched: The nodes of mapped kinds that no row describes.
+        referenced: The nodes that rows refer to without describing them, each with a referring ``Kind.field``.
+    """
+
+    destination: DestinationSide
+    rows: Sequence[Row]
+    refs: Set[ObjectRef]
+    nodes: dict[ObjectRef, Node] = field(default_factory=dict)
+    rows_by_node: dict[str, Row] = field(default_factory=dict)
+    unidentified: Sequence[SourceRecord] = ()
+    unmatched: Sequence[Node] = ()
+    referenced: Mapping[str, str] = field(default_factory=dict)
+
+    def add(self, row: Row, node: Node) -> None:
+        """Record that a row describes a node. Only the function that builds this result may call it."""
+        self.nodes[row.ref] = node
+        self.rows_by_node.setdefault(node.id, row)
+
+    def get_node(self, row: Row) -> Node | None:
+        """Return the node of a row, or None if the row has no match."""
+        return self.nodes.get(row.ref)
+
+    def get_row(self, node_id: str) -> Row | None:
+        """Return the row of a node, or None if no row describes it."""
+        return self.rows_by_node.get(node_id)
+
+    def get_id(self, ref: ObjectRef) -> ObjectId:
+        """Return the id of the object that the plan means by a name."""
+        if node := self.nodes.get(ref):
+            return node.id
+        # A row without a match is a new object, even if a node that is being renamed still has its identity.
+        if ref not in self.refs:
+            if nodes := self.destination.find(ref):
+                return nodes[0].id
+            if NODE_ID in ref.identity:
+                return str(ref.identity[NODE_ID])
+        return ref.kind + ref.text
+
+    def get_ids(self, refs: Iterable[ObjectRef]) -> list[ObjectId]:
+        """Return the ids of several objects, in the same order."""
+        return [self.get_id(ref) for ref in refs]
+
+    def get_final_ref(self, node_id: str) -> ObjectRef | None:
+        """Return the name that a node has after the plan, or None if it has none."""
+        if row := self.get_row(node_id):
+            return row.ref
+        return self.destination.get_ref(node_id)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class DesiredObject:
+    """The fields that a row sets on its object. Other fields are neither compared nor written.
+
+    Attributes:
+        node: The matching node, or None if the object must be created.
+        values: Attributes. None means that the object has no value of its own.
+        peers: Relationships. An empty tuple means that the object has no peer.
+        unwritable: A description of each difference that Infrahub would accept and then ignore.
+        conflicts: The values of the row that differ from those of their owners.
+    """
+
+    row: Row
+    kind: Kind
+    id: ObjectId
+    node: Node | None
+    values: Mapping[str, Any]
+    peers: Mapping[str, tuple[ObjectRef, ...]]
+    unwritable: tuple[str, ...] = ()
+    conflicts: tuple[FieldConflict, ...] = ()
+
+    @property
+    def record(self) -> SourceRecord:
+        """The source record."""
+        return self.row.record
+
+    def without(self, name: str) -> DesiredObject:
+        """Return a copy that leaves a field as it is at the destination."""
+        values = {key: value for key, value in self.values.items() if key != name}
+        peers = {key: refs for key, refs in self.peers.items() if key != name}
+        return replace(self, values=values, peers=peers)
+
+    def with_field(self, name: str, value: Any) -> DesiredObject:
+        """Return a copy with another value for an attribute, or another tuple of refs for a relationship."""
+        if name in self.kind.attributes:
+            return replace(self, values={**self.values, name: value})
+        return replace(self, peers={**self.peers, name: value})
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Draft:
+    """The create or update of one object, before it has a place in the plan.
+
+    Attributes:
+        changed: The fields that differ. For a create, those that are sent.
+        operation: The write of the identity and the changed fields, in a provisional tier of 0.
+        links: The peers in each relationship of that operation, by kind and ``ObjectId``.
+    """
+
+    desired: DesiredObject
+    changed: tuple[str, ...]
+    operation: PlannedOperation
+    links: Mapping[str, tuple[PeerPointer, ...]]
+
+    @property
+    def operation_id(self) -> str:
+        """The id of the operation."""
+        return self.operation.operation_id
+
+    @property
+    def row(self) -> Row:
+        """The source row."""
+        return self.desired.row
+
+    @property
+    def record(self) -> SourceRecord:
+        """The source record."""
+        return self.desired.row.record
+
+    @property
+    def node(self) -> Node | None:
+        """The node to update, or None for a create."""
+        return self.desired.node
+
+    def list_changed_links(self) -> list[str]:
+        """Return the changed fields that are relationships."""
+        return [name for name in self.changed if name in self.links]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ComputedPlan:
+    """A plan before it is saved.
+
+    Attributes:
+        claims: The claims that change, or None if ownership is unknown.
+        findings: The errors of the objects that are left out.
+        matches, drafts, problems: How the plan came about, for callers that add to it or explain it.
+    """
+
+    operations: Sequence[PlannedOperation]
+    coverage: Sequence[CoverageLine]
+    claims: Sequence[ClaimChange] | None
+    findings: Sequence[Finding]
+    warnings: Sequence[str]
+    matches: Matches
+    drafts: Sequence[Draft]
+    problems: Problems
+
+
+def encode_peer_ids(ids: Iterable[ObjectId]) -> str:
+    """Return a text that is equal for equal sets of peers. It is empty if there are none."""
+    return "\n".join(sorted(ids))
+
+
+def encode_node_field(node: Node, name: str) -> str:
+    """Return the text by which a node's field is compared: canonical JSON, or the ids of its peers."""
+    if name in node.values:
+        return canonical_json_text(node.values[name])
+    return encode_peer_ids(pointer.id for pointer in node.get_pointers(name))

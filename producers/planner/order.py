@@ -1,0 +1,158 @@
+"""Ordering: decide which changes can be made together, and give each operation its tier.
+
+This takes the diff and gives a :class:`Schedule`. Leaving one change out has consequences. A skipped create fails the
+rows that refer to it, a skipped update can block a delete, and a blocked delete fails the write that needs its key.
+The stage therefore repeats until nothing more is left out. That ends, because a skipped row never comes back.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence, Set
+from dataclasses import dataclass, replace
+
+from ledger.plan.model import PlannedOperation
+from producers.errors import InvalidRowError
+from producers.extract.records import ObjectRef
+from producers.planner.checks import check_collisions
+from producers.planner.deletes import DeletePlan
+from producers.planner.dependencies import Dependencies, find_dependencies
+from producers.planner.diff import Diff, RecordedDelete
+from producers.planner.graph import OperationGraph
+from producers.planner.match import find_skipped_nodes
+from producers.planner.model import Context, Draft, Matches, Row
+from producers.planner.problems import Problems
+from producers.planner.prune import Pruner
+from producers.planner.rejections import Rejections
+
+
+@dataclass(frozen=True, slots=True)
+class Schedule:
+    """The changes that a plan makes.
+
+    Attributes:
+        operations: All writes, steps and deletes, with their final tiers.
+        drafts: The drafts that are not skipped.
+        recorded: The deletes that are only recorded.
+        pruned: The deletes that are executed or blocked.
+        kept: The nodes that stay as they are, claims included, because a change is left out.
+    """
+
+    operations: Sequence[PlannedOperation]
+    drafts: Sequence[Draft]
+    recorded: Sequence[RecordedDelete]
+    pruned: DeletePlan
+    kept: Set[str]
+
+
+def order_changes(context: Context, diff: Diff, rejections: Rejections, problems: Problems) -> Schedule:
+    """Return the operations in tiers, and skip the rows that no order of writes can serve."""
+    context.progress("ordering operations", 0, len(diff.drafts))
+    pruner = Pruner(context, diff, problems)
+    recorded = [delete for delete in diff.deletes if delete.node.id not in pruner.candidates]
+
+    # Check the plan as if nothing were rejected. A write that needs a rejected delete is then skipped, not an error.
+    wanted_deletes = pruner.plan(Rejections())
+    check_collisions(context, diff.matches, diff.drafts, wanted_deletes.removed, problems)
+    dependencies = _find_dependencies(context, diff, wanted_deletes, rejections, problems)
+    rejections.match_deletes(wanted_deletes.operations)
+    rejections.skip_rejected_writes(context, diff.drafts, problems)
+
+    while True:
+        _skip_dependants(diff.matches, dependencies, problems)
+        pruned = pruner.plan(rejections)  # A row that is skipped no longer moves or unlinks anything.
+        drafts = [draft for draft in diff.drafts if not problems.is_skipped(draft.record)]
+        if _skip_writes_after_blocked_deletes(drafts, dependencies, pruned, problems):
+            continue
+        ordering = OperationGraph(context, diff.matches, drafts, dependencies).order(recorded, pruned)
+        if not ordering.cycles:
+            break
+        for cycle in ordering.cycles:
+            _report_cycle(cycle, dependencies, problems)
+
+    kept = find_skipped_nodes(context, diff.matches, problems)
+    if rejections.matched:
+        kept |= rejections.kept | (wanted_deletes.removed.keys() - pruned.removed.keys())
+    withdrawn = {delete.operation.operation_id for delete in recorded if delete.node.id in kept}
+    return Schedule(
+        operations=[operation for operation in ordering.operations if operation.operation_id not in withdrawn],
+        drafts=drafts,
+        recorded=[delete for delete in recorded if delete.node.id not in kept],
+        pruned=pruned,
+        kept=kept,
+    )
+
+
+def _find_dependencies(
+    context: Context, diff: Diff, deletes: DeletePlan, rejections: Rejections, problems: Problems
+) -> Dependencies:
+    removed = set(deletes.removed)
+    if undeleted := rejections.list_undeleted():  # Writes wait for these deletes too, and in vain.
+        context = replace(context, destination=context.destination.including(undeleted))
+        removed.update(node.id for node in undeleted)
+    return find_dependencies(context, diff, removed, problems)
+
+
+def _skip_dependants(matches: Matches, dependencies: Dependencies, problems: Problems) -> None:
+    """Skip every row that needs the write of a skipped row, directly or not."""
+    pending = [row for row in matches.rows if problems.is_skipped(row.record)]
+    if not pending:
+        return
+    referrers = _index_referrers(matches)
+    waiting: dict[Row, list[tuple[Row, str]]] = defaultdict(list)
+    for draft, releases in dependencies.releases.items():
+        for name, releaser in releases:
+            waiting[releaser.row].append((draft.row, name))
+    while pending:
+        skipped = pending.pop()
+        reasons = []
+        node = matches.get_node(skipped)
+        if node is None or node.ref != skipped.ref:  # Otherwise, others find the node under that name all the same.
+            missing = "which is left out and not at the destination" if node is None else "whose rename is left out"
+            reasons += [(row, f"{name} refers to {skipped.label}, {missing}") for row, name in referrers[skipped.ref]]
+        reasons += [(row, _explain_missing_release(name, skipped.label)) for row, name in waiting[skipped]]
+        for row, reason in reasons:
+            if not problems.is_skipped(row.record):
+                problems.skip(row.record, reason)
+                pending.append(row)
+
+
+def _index_referrers(matches: Matches) -> dict[ObjectRef, list[tuple[Row, str]]]:
+    referrers: dict[ObjectRef, list[tuple[Row, str]]] = defaultdict(list)
+    for row in matches.rows:
+        for name, peers in row.peers.items():
+            for peer in peers:
+                referrers[peer].append((row, name))
+    return referrers
+
+
+def _skip_writes_after_blocked_deletes(
+    drafts: Sequence[Draft], dependencies: Dependencies, pruned: DeletePlan, problems: Problems
+) -> bool:
+    """Skip the writes that wait for a delete which the plan does not make, and return whether there were any."""
+    has_skipped = False
+    for draft in drafts:
+        for node, name in dependencies.awaited_deletes.get(draft, {}).items():
+            if node.id not in pruned.removed:
+                problems.skip(draft.record, _explain_missing_release(name, node.label))
+                has_skipped = True
+    return has_skipped
+
+
+def _explain_missing_release(name: str, holder: str) -> str:
+    return f"{name} must first be released by {holder}, which is left out"
+
+
+def _report_cycle(cycle: Sequence[Draft], dependencies: Dependencies, problems: Problems) -> None:
+    path = " -> ".join(draft.row.label for draft in [*cycle, cycle[0]])
+    has_only_creates = all(draft.node is None for draft in cycle)
+    for draft in cycle:
+        if has_only_creates:
+            message = f"{draft.row.label} is part of a cycle of mandatory references: {path}."
+            advice = "make a reference optional in the schema, or remove one of them"
+        else:
+            names = sorted({name for name, other in dependencies.releases.get(draft, ()) if other in cycle})
+            swapped = f"its {' and '.join(names)}" if names else "a unique value or a peer"
+            message = f"{draft.row.label} swaps {swapped} with another object, and neither can be left empty: {path}."
+            advice = "give one of the objects a temporary value in Infrahub, and plan again"
+        problems.add_error(draft.record, InvalidRowError(message, next_action=advice))

@@ -1,0 +1,237 @@
+"""Ownership: reduce what a source wants to what it may write beside the other sources.
+
+This takes the matches and gives a :class:`Resolution`. For a destination with one source, it changes almost nothing.
+``docs/concepts/several-sources.md`` describes the rules for users, and the writer checks them again.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Set
+from dataclasses import dataclass, replace
+from typing import Any
+
+from ledger.plan.describe import format_object, is_reference
+from ledger.plan.model import NODE_ID
+from ledger.plan.validation.keying import is_usable
+from producers.errors import InvalidRowError
+from producers.extract.records import Node, ObjectRef
+from producers.planner.conflicts import ConflictResolver
+from producers.planner.desired import build_desired_objects
+from producers.planner.model import Context, DesiredObject, End, Matches, ObjectId, Row
+from producers.planner.problems import Problems
+
+
+@dataclass(frozen=True, slots=True)
+class Resolution:
+    """The desired objects, before and after they have yielded to other sources.
+
+    Attributes:
+        matches: The matches, with each row under the name that its object has after the plan.
+        claimed: The objects as the source wants them. A value that loses is still claimed, so that it can take over
+            when its owner lets go.
+        objects: The objects as the plan writes them.
+        forced, lost_links: See ``ConflictResolver``.
+    """
+
+    matches: Matches
+    claimed: Mapping[ObjectId, DesiredObject]
+    objects: Mapping[ObjectId, DesiredObject]
+    forced: Mapping[ObjectId, Set[str]]
+    lost_links: Mapping[tuple[ObjectId, str, ObjectId], Set[End]]
+
+
+def resolve_ownership(context: Context, matches: Matches, problems: Problems) -> Resolution:
+    """Return the desired objects without the values that other sources own, and with the peers that they claim."""
+    matches = keep_owned_keys(context, matches, problems)
+    claimed = build_desired_objects(context, matches)
+
+    resolver = ConflictResolver(context, matches, problems)
+    resolved = [resolver.resolve(item) for item in claimed.values()]
+
+    peer_lists = _PeerLists(context, matches, resolver, problems)
+    objects = {}
+    for item in resolved:
+        unlinked = resolver.unlink_moved_peers(item)
+        objects[item.id] = _add_undeclared_key(peer_lists.complete(unlinked))
+    return Resolution(matches, claimed, objects, resolver.forced, resolver.lost_links)
+
+
+def _add_undeclared_key(item: DesiredObject) -> DesiredObject:
+    """Add the key fields that a document or a revert leaves out. An operation needs them, but they are not claimed."""
+    if not item.record.origin:
+        return item
+    for name, part in item.row.ref.identity.items():
+        if name in item.kind.attributes and name not in item.values:
+            item = item.with_field(name, part)
+        elif name in item.kind.relationships and name not in item.peers:
+            item = item.with_field(name, (ObjectRef.from_json(part),))
+    return item
+
+
+# Keys that lose a conflict
+
+
+def keep_owned_keys(context: Context, matches: Matches, problems: Problems) -> Matches:
+    """Return the matches with the current name of each object whose rename loses a conflict.
+
+    The node keeps its key, so the writer could not find it, or its children, under the name in the source.
+    """
+    lost_fields = _find_lost_key_fields(context, matches, problems)
+    if not lost_fields:
+        return matches
+    final_refs = _FinalRefs(matches, lost_fields)
+    refs = {row: final_refs.get(row) for row in matches.rows if row.has_valid_identity}
+    uses = Counter(refs.values())
+    renamed: dict[ObjectRef, ObjectRef] = {}
+    for row, ref in refs.items():
+        if ref == row.ref:
+            continue
+        if uses[ref] == 1 and all(map(is_usable, ref.identity.values())):
+            renamed[row.ref] = ref
+        else:
+            error = InvalidRowError(
+                f"Another source owns the key of {row.label}, and its key {format_object(ref.kind, ref.identity)} "
+                "is incomplete or belongs to another row.",
+                next_action="give the object the same key in both sources",
+            )
+            problems.add_error(row.record, error)
+    return _rename_rows(matches, renamed)
+
+
+def _find_lost_key_fields(context: Context, matches: Matches, problems: Problems) -> dict[Row, list[str]]:
+    resolver = ConflictResolver(context, matches, problems)
+    lost_fields: dict[Row, list[str]] = {}
+    for row in matches.rows:
+        node = matches.get_node(row)
+        if node is None or node.ref == row.ref or not row.has_valid_identity:
+            continue
+        for name in row.ref.identity:
+            is_set = name in row.record.values or name in row.peers
+            if is_set and name not in node.many and resolver.would_lose(row, node.id, name):
+                lost_fields.setdefault(row, []).append(name)
+    return lost_fields
+
+
+def _rename_rows(matches: Matches, renamed: Mapping[ObjectRef, ObjectRef]) -> Matches:
+    rows = {}
+    for row in matches.rows:
+        peers = {name: tuple(renamed.get(ref, ref) for ref in refs) for name, refs in row.peers.items()}
+        rows[row] = replace(row, ref=renamed.get(row.ref, row.ref), peers=peers)
+    return replace(
+        matches,
+        rows=list(rows.values()),
+        refs=matches.refs | set(renamed.values()),
+        nodes=matches.nodes | {new: matches.nodes[old] for old, new in renamed.items() if old in matches.nodes},
+        rows_by_node={node_id: rows.get(row, row) for node_id, row in matches.rows_by_node.items()},
+    )
+
+
+class _FinalRefs:
+    """The name of each row, with the destination's values in its lost fields and in those of its peers."""
+
+    def __init__(self, matches: Matches, lost_fields: Mapping[Row, list[str]]) -> None:
+        self._matches = matches
+        self._lost_fields = lost_fields
+        self._rows = {row.ref: row for row in matches.rows if row.has_valid_identity}
+        self._refs: dict[Row, ObjectRef] = {}
+
+    def get(self, row: Row) -> ObjectRef:
+        if row not in self._refs:
+            # The parent that a row keeps may be its child in the source. The provisional entry ends that recursion.
+            self._refs[row] = row.ref
+            self._refs[row] = self._build(row)
+        return self._refs[row]
+
+    def _build(self, row: Row) -> ObjectRef:
+        identity = dict(row.ref.identity)
+        if node := self._matches.get_node(row):
+            for name in self._lost_fields.get(row, ()):
+                identity[name] = self._get_current_part(node, name)
+        for name in identity.keys() - row.record.values.keys():
+            identity[name] = self._rename_peers(identity[name])
+        return ObjectRef.build(row.kind, identity)
+
+    def _get_current_part(self, node: Node, name: str) -> Any:
+        pointer = node.one.get(name)
+        peer = None if pointer is None else self._matches.get_final_ref(pointer.id)
+        return node.values.get(name) if peer is None else peer.to_json()
+
+    def _rename_peers(self, part: Any) -> Any:
+        if isinstance(part, list):
+            return sorted(map(self._rename_peers, part), key=ObjectRef.from_json)
+        row = self._rows.get(ObjectRef.from_json(part)) if is_reference(part) else None
+        return part if row is None else self.get(row).to_json()
+
+
+# Lists of peers
+
+
+class _PeerLists:
+    """Completes lists of peers. A write replaces the whole list, so it must name every peer that is to stay."""
+
+    def __init__(self, context: Context, matches: Matches, resolver: ConflictResolver, problems: Problems) -> None:
+        self._context = context
+        self._nodes = context.destination.nodes
+        self._matches = matches
+        self._resolver = resolver
+        self._problems = problems
+
+    def complete(self, item: DesiredObject) -> DesiredObject:
+        """Return an object with the peers that are not this source's to remove."""
+        node = item.node
+        if node is None:
+            return item
+        for name in node.many:
+            if name in item.peers and name not in item.row.ref.identity:
+                kept = self._list_kept_peers(node, name, listed=self._matches.get_ids(item.peers[name]))
+                if kept:
+                    item = item.with_field(name, (*item.peers[name], *map(self._name_peer, kept)))
+        return item
+
+    def _list_kept_peers(self, node: Node, name: str, listed: list[ObjectId]) -> list[Node]:
+        linked = {pointer.id for pointer in node.many[name] if pointer.id in self._nodes}
+        claimed = set(self._context.claims.get_other_peers(node.id, name))
+        kept = []
+        for peer_id in sorted((linked | claimed).difference(listed)):
+            peer = self._nodes[peer_id]
+            if self._is_kept(node, name, peer, is_linked=peer_id in linked, is_claimed=peer_id in claimed):
+                kept.append(peer)
+        return kept
+
+    def _is_kept(self, node: Node, name: str, peer: Node, *, is_linked: bool, is_claimed: bool) -> bool:
+        """Return whether a peer that the row does not list belongs in the list."""
+        reverse = self._context.mapping.get_reverse(node.kind, name, peer.kind)
+        if reverse is not None and reverse.cardinality == "one":
+            # Listing such a peer would pull it back from where it has gone, or is going.
+            if not is_linked or self._resolver.is_moved_away(node.id, (peer.id, reverse.name)):
+                return False
+            is_claimed = is_claimed or self._context.claims.is_held_by_others(peer.id, reverse.name)
+        if is_claimed:
+            return True
+        if peer.kind in self._context.mapping.kinds[node.kind].candidates[name]:
+            return False  # The row could have listed it.
+        # The field cannot list peers of this kind. Only the peer's own row can speak against the link.
+        row = self._matches.get_row(peer.id)
+        if row is None or reverse is None or self._problems.is_skipped(row.record):
+            return True
+        if reverse.name in row.peers:
+            return node.id in self._matches.get_ids(row.peers[reverse.name])
+        return reverse.name not in row.record.null_references
+
+    def _name_peer(self, node: Node) -> ObjectRef:
+        if node.ref is not None and self._has_stable_name(node):
+            return node.ref
+        return ObjectRef.build(node.kind, {NODE_ID: node.id})
+
+    def _has_stable_name(self, node: Node) -> bool:
+        """Return whether the writer finds exactly this node by its identity, at any point of the plan."""
+        ref = node.ref
+        if ref is None or not all(is_usable(part) and not isinstance(part, list) for part in ref.identity.values()):
+            return False
+        is_renamed = self._matches.get_final_ref(node.id) != ref
+        is_shared = len(self._context.destination.find(ref)) > 1 or self._matches.get_id(ref) != node.id
+        if is_renamed or is_shared:
+            return False
+        parents = [pointer.id for name in ref.identity for pointer in node.get_pointers(name)]
+        return all(parent in self._nodes and self._has_stable_name(self._nodes[parent]) for parent in parents)

@@ -1,0 +1,64 @@
+"""The stages of planning, in order. Syncs, documents and reverts all pass through :func:`compute_plan`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from producers.extract.records import SourceRecord
+from producers.planner.checks import check_drafts, check_rows, warn_about_untracked_renames, warn_about_unwritable
+from producers.planner.claims import build_claim_changes
+from producers.planner.coverage import build_coverage
+from producers.planner.declared import Declaration, match_declared_objects
+from producers.planner.diff import compute_diff
+from producers.planner.match import match_rows
+from producers.planner.model import ComputedPlan, Context, Matches
+from producers.planner.order import order_changes
+from producers.planner.ownership import resolve_ownership
+from producers.planner.problems import Problems
+from producers.planner.references import resolve_references
+from producers.planner.rejections import Rejections
+
+
+def compute_plan(
+    context: Context, extracted: Sequence[SourceRecord] | Declaration, rejections: Rejections
+) -> ComputedPlan:
+    """Return the plan that takes the destination to what a source wants. This blocks, so call it in a thread.
+
+    Objects that cannot be planned are left out, with everything that needs them. Check the plan's ``findings``.
+
+    Args:
+        context: The destination, the mapping, the claims and the options.
+        extracted: The records of a sync, or the objects of a document or a revert.
+        rejections: The changes that an approver has rejected, which are left out too.
+
+    Raises:
+        PlanRefusedError: The source seems to have given its row ids to other rows.
+    """
+    problems = Problems()
+
+    matches = _match(context, extracted, problems)  # Which node does each row describe?
+    resolution = resolve_ownership(context, matches, problems)  # Which of its values may this source write?
+    diff = compute_diff(context, resolution, problems)  # Which of those differ from the destination?
+    check_drafts(context, diff.drafts, problems)  # Does the schema accept them?
+    schedule = order_changes(context, diff, rejections, problems)  # In which order, and with which deletes?
+
+    problems.warnings += warn_about_unwritable(resolution.objects.values())
+    problems.warnings += warn_about_untracked_renames(context, matches, schedule.drafts)
+    return ComputedPlan(
+        operations=schedule.operations,
+        coverage=build_coverage(context, diff, schedule, problems),
+        claims=build_claim_changes(context, resolution, schedule.kept, problems),
+        findings=problems.list_errors(),
+        warnings=problems.warnings,
+        matches=resolution.matches,
+        drafts=schedule.drafts,
+        problems=problems,
+    )
+
+
+def _match(context: Context, extracted: Sequence[SourceRecord] | Declaration, problems: Problems) -> Matches:
+    if isinstance(extracted, Declaration):
+        return match_declared_objects(context, extracted)
+    source = resolve_references(context, extracted, problems)
+    check_rows(context, source.rows, problems)
+    return match_rows(context, source, problems)

@@ -1,0 +1,296 @@
+"""The first half of matching: give each source record an identity, and find the peers that it refers to.
+
+This takes the extracted records and gives rows. An identity can contain peers, as that of an interface contains its
+device, so identities are built in rounds, peers first. After that, every reference must mean exactly one object:
+
+* A reference by row id is looked up in the source.
+* A reference by name is looked up in the source and, if nothing there has the name, at the destination.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import cache
+from typing import Any
+
+from producers.errors import InvalidRowError, UnresolvedReferenceError
+from producers.extract.mapping import NAMESPACE_FIELD, FieldMapping, has_namespace
+from producers.extract.records import Node, ObjectRef, SourceRecord
+from producers.extract.references import LocalId, Reference, UniqueId
+from producers.planner.checks import build_identifier_error, check_unidentified_values, list_missing_identifiers
+from producers.planner.model import Context, Row
+from producers.planner.peer_index import NodeIndex, RowIndex, format_unique_id
+from producers.planner.problems import Problems
+
+_MAX_LISTED_KINDS = 10
+
+
+@dataclass(frozen=True, slots=True)
+class SourceRows:
+    """The source with its references resolved. ``Matches`` explains ``unidentified`` and ``referenced``."""
+
+    rows: Sequence[Row]
+    unidentified: Sequence[SourceRecord]
+    referenced: Mapping[str, str]
+
+
+def resolve_references(context: Context, records: Sequence[SourceRecord], problems: Problems) -> SourceRows:
+    """Return a row for each record that has a complete identity, and add the errors of all records to ``problems``."""
+    context.progress("resolving references", 0, len(records))
+    records = [_fill_default_namespace(context, record) for record in records]
+    for record in records:
+        for error in record.errors:
+            problems.add_error(record, error)
+
+    resolver = _Resolver(context, records, problems)
+    resolver.identify(records)
+    rows, unidentified = [], []
+    for record in records:
+        peers = resolver.resolve_peers(record)  # Also without an identity, to report all errors at once (G11).
+        ref = resolver.rows.get_ref(record)
+        if ref is None:
+            check_unidentified_values(context, record, problems)
+            unidentified.append(record)
+        else:
+            unresolved = record.references.keys() - peers.keys()
+            invalid_fields = record.invalid_fields | unresolved if unresolved else record.invalid_fields
+            rows.append(Row(record, ref=ref, source_ref=ref, peers=peers, invalid_fields=invalid_fields))
+
+    for (_, name), node in sorted(resolver.renamed_peers.items()):
+        problems.warnings.append(
+            f"The source refers to {name!r}, which has been renamed to {node.label}. Update the name in the source."
+        )
+    return SourceRows(rows, unidentified, resolver.referenced)
+
+
+def _fill_default_namespace(context: Context, record: SourceRecord) -> SourceRecord:
+    """Put an address or prefix whose namespace is null into the default one, as Infrahub would."""
+    if NAMESPACE_FIELD not in record.null_references or not has_namespace(context.schema.kinds[record.kind]):
+        return record
+    namespace = context.destination.default_namespace
+    if namespace is None or namespace.identity is None:
+        return record
+    reference = UniqueId(format_unique_id(context.mapping, namespace.kind, namespace.identity))
+    return replace(
+        record,
+        references={**record.references, NAMESPACE_FIELD: (reference,)},
+        null_references=record.null_references - {NAMESPACE_FIELD},
+    )
+
+
+class _PeerPendingError(Exception):
+    """A peer in a record's identity may be identified in a later round."""
+
+
+class _PeerSkippedError(Exception):
+    """A peer has no identity. The error to correct is the peer's, so the record is only skipped."""
+
+
+class _Resolver:
+    """Finds the object that each reference means.
+
+    Attributes:
+        referenced: The nodes that references mean or depend on, each with a referring ``Kind.field``.
+        renamed_peers: The nodes that were found by a former name, by kind and that name.
+    """
+
+    def __init__(self, context: Context, records: Sequence[SourceRecord], problems: Problems) -> None:
+        self.rows = RowIndex(context.mapping, records)
+        self.referenced: dict[str, str] = {}
+        self.renamed_peers: dict[tuple[str, str], Node] = {}
+        self._context = context
+        self._problems = problems
+        self._nodes = NodeIndex(context)
+        self._unidentifiable: set[SourceRecord] = set()
+        self._list_concrete_kinds = cache(context.schema.concrete_kinds)
+
+    # Identities
+
+    def identify(self, records: Sequence[SourceRecord]) -> None:
+        """Add every record whose identity is complete to ``rows``."""
+        pending = records
+        while pending:
+            # The source comes first: a name is not looked up at the destination while a row may still get it.
+            waiting = self._run_round(pending, pending_kinds={record.kind for record in pending})
+            if len(waiting) == len(pending):
+                waiting = self._run_round(pending, pending_kinds=set())
+            if len(waiting) == len(pending):
+                waiting = self._fail_stuck_records(waiting)
+            pending = waiting
+
+    def _run_round(self, records: Sequence[SourceRecord], pending_kinds: set[str]) -> list[SourceRecord]:
+        """Identify the records whose peers are known, and return those that must wait."""
+        waiting = []
+        for record in records:
+            try:
+                self._identify_record(record, pending_kinds)
+            except _PeerPendingError:
+                waiting.append(record)
+            except (_PeerSkippedError, UnresolvedReferenceError):
+                self._unidentifiable.add(record)  # ``resolve_peers`` meets the same problem, and reports it.
+        return waiting
+
+    def _identify_record(self, record: SourceRecord, pending_kinds: set[str]) -> None:
+        mapped = self._context.mapping.kinds[record.kind]
+        identity = {}
+        for name in sorted(mapped.identifiers):
+            if name in record.values:
+                identity[name] = record.values[name]
+            elif record.references.get(name):
+                identity[name] = self._build_identity_part(record, name, pending_kinds)
+        missing = list_missing_identifiers(mapped, record)
+        if not missing:
+            self.rows.add(record, ObjectRef.build(record.kind, identity))
+            return
+        self._unidentifiable.add(record)
+        if unreported := [name for name in missing if name not in record.invalid_fields]:
+            self._problems.add_error(record, build_identifier_error(mapped, record, unreported))
+
+    def _build_identity_part(self, record: SourceRecord, name: str, pending_kinds: set[str]) -> Any:
+        field = next(field for field in record.entry.fields if field.name == name)
+        peers = [self._find_identity_peer(record, field, item, pending_kinds) for item in record.references[name]]
+        if field.relationship is not None and field.relationship.cardinality == "many":
+            return [peer.to_json() for peer in sorted(set(peers))]
+        return peers[0].to_json()
+
+    def _find_identity_peer(
+        self, record: SourceRecord, field: FieldMapping, reference: Reference, pending_kinds: set[str]
+    ) -> ObjectRef:
+        """Return the first object that fits. If others do too, ``resolve_peers`` reports that later."""
+        if isinstance(reference, UniqueId):
+            ref = self._find_named_peer(self._get_candidates(record, field), reference, pending_kinds)
+        else:
+            peer = self._find_row(record, field, reference)
+            if peer in self._unidentifiable:
+                raise _PeerSkippedError
+            ref = self.rows.get_ref(peer)
+        if ref is None:
+            raise _PeerPendingError
+        return ref
+
+    def _find_named_peer(self, kinds: Sequence[str], name: UniqueId, pending_kinds: set[str]) -> ObjectRef | None:
+        if refs := self.rows.find_by_unique_id(kinds, name.text):
+            return refs[0]
+        nodes = self._nodes.find(kinds, name.text) if pending_kinds.isdisjoint(kinds) else []
+        return nodes[0].ref if nodes else None
+
+    def _fail_stuck_records(self, records: Sequence[SourceRecord]) -> list[SourceRecord]:
+        """Fail the records that keep the others from being identified, and return those others.
+
+        Records that name an unknown peer fail first. If there are none, the records wait for each other.
+        """
+        failed = [record for record in records if self._names_unknown_peer(record)]
+        if not failed:
+            failed = list(records)
+            for record in failed:
+                error = InvalidRowError(
+                    f"The identity of {record.label} depends on itself.",
+                    next_action="choose identifiers that do not refer back to the object",
+                )
+                self._problems.add_error(record, error)
+        self._unidentifiable.update(failed)
+        return [record for record in records if record not in self._unidentifiable]
+
+    def _names_unknown_peer(self, record: SourceRecord) -> bool:
+        mapped = self._context.mapping.kinds[record.kind]
+        for name in mapped.identifiers:
+            for item in record.references.get(name, ()):
+                if isinstance(item, UniqueId) and self._find_named_peer(mapped.candidates[name], item, set()) is None:
+                    return True
+        return False
+
+    # Peers
+
+    def resolve_peers(self, record: SourceRecord) -> dict[str, tuple[ObjectRef, ...]]:
+        """Return the distinct peers of each relationship in order. One that has a problem is left out."""
+        peers = {}
+        for field in record.entry.fields:
+            if field.name not in record.references:
+                continue
+            try:
+                refs = [self._resolve(record, field, reference) for reference in record.references[field.name]]
+            except UnresolvedReferenceError as exc:
+                self._problems.add_error(record, exc)
+            except _PeerSkippedError as exc:
+                self._problems.skip(record, f"{field.name} refers to {exc}, which cannot be planned")
+            else:
+                peers[field.name] = tuple(sorted(set(refs)) if len(refs) > 1 else refs)
+        return peers
+
+    def _resolve(self, record: SourceRecord, field: FieldMapping, reference: Reference) -> ObjectRef:
+        """Return the only object that fits. Its kind may be any that an entry of the record's kind gives the field."""
+        candidates = self._get_candidates(record, field)
+        if isinstance(reference, LocalId):
+            refs = self._resolve_row_id(record, field, reference)
+        else:
+            refs = self.rows.find_by_unique_id(candidates, reference.text)
+            if not refs:
+                return self._resolve_at_destination(record, field, reference)
+        if len(refs) != 1:
+            raise self._build_error(record, field, reference, [self.rows.describe_ref(ref) for ref in refs])
+        return refs[0]
+
+    def _resolve_row_id(self, record: SourceRecord, field: FieldMapping, reference: LocalId) -> list[ObjectRef]:
+        peer = self._find_row(record, field, reference)
+        ref = self.rows.get_ref(peer)
+        if ref is None:
+            raise _PeerSkippedError(peer.label)
+        candidates = self._get_candidates(record, field)
+        if reference.object_type or candidates == (ref.kind,):
+            return [ref]
+        # Without a type, the reference is ambiguous if a row of another candidate kind has the same identity.
+        namesakes = [replace(ref, kind=kind) for kind in candidates]
+        return [namesake for namesake in namesakes if namesake in self.rows]
+
+    def _find_row(self, record: SourceRecord, field: FieldMapping, reference: LocalId) -> SourceRecord:
+        declared = field.reference or ""
+        records = self.rows.find_by_row_id(self._list_concrete_kinds(declared) or (declared,), reference)
+        if len(records) != 1:
+            raise self._build_error(record, field, reference, [self.rows.describe(found) for found in records])
+        return records[0]
+
+    def _resolve_at_destination(self, record: SourceRecord, field: FieldMapping, name: UniqueId) -> ObjectRef:
+        nodes = self._nodes.find(self._get_candidates(record, field), name.text)
+        if len(nodes) != 1 or nodes[0].ref is None:
+            raise self._build_error(record, field, name, [node.label for node in nodes])
+        if not self._nodes.is_current_name(nodes[0].kind, name.text):
+            self.renamed_peers[nodes[0].kind, name.text] = nodes[0]
+        self._mark_referenced(nodes[0], f"{record.kind}.{field.name}")
+        return nodes[0].ref
+
+    def _mark_referenced(self, node: Node, referrer: str) -> None:
+        """Keep a peer, and the objects in its identity, from being planned as deletes."""
+        self.referenced.setdefault(node.id, referrer)
+        for name in node.identity or ():
+            if pointer := node.one.get(name):
+                self._mark_referenced(self._context.destination.nodes[pointer.id], referrer)
+
+    def _get_candidates(self, record: SourceRecord, field: FieldMapping) -> tuple[str, ...]:
+        return self._context.mapping.kinds[record.kind].candidates[field.name]
+
+    def _build_error(
+        self, record: SourceRecord, field: FieldMapping, reference: Reference, found: Sequence[str]
+    ) -> UnresolvedReferenceError:
+        """Return the error for a reference that fits no object, or the several that ``found`` names."""
+        candidates = self._get_candidates(record, field)
+        kinds = " or ".join(candidates) if len(candidates) <= _MAX_LISTED_KINDS else field.reference
+        target = repr(reference.text)
+        if found:
+            problem = f"is ambiguous among {kinds}: it could be {' or '.join(found)}"
+            advice = "choose identifiers that are unique among the peers"
+        elif isinstance(reference, UniqueId):
+            problem = f"does not exist in the source or at the destination as {kinds}"
+            advice = "add the peer to the source or to Infrahub, or filter this row out"
+        elif reference.object_type:
+            target += f" of type {reference.object_type}"
+            problem = f"is not among the rows mapped to {field.reference}"
+            advice = "map the peer to that kind, or exclude this reference with a filter or a transform"
+        elif any(kind in self._context.mapping.kinds for kind in candidates):
+            problem = f"does not exist in the source as {kinds}, or is left out by a filter"
+            advice = "add the peer to the source, or filter this row out"
+        else:
+            problem = f"does not exist in the source, because no entry of this configuration is for {kinds}"
+            advice = f"add an entry for {kinds}, or map the peer's name instead of its id to find it in Infrahub"
+        message = f"{self.rows.describe(record)} refers to {field.name} {target}, which {problem}."
+        return UnresolvedReferenceError(message, next_action=advice)

@@ -1,0 +1,161 @@
+"""Tiers, which place every vertex of a graph after those that it depends on. This module knows nothing about plans.
+
+A vertex's tier is the length of its longest path. Cycles are broken deterministically, by the weakest means that works:
+
+1. Drop the *soft* edges of the cycle, which are only preferences.
+2. *Defer* an optional field, which removes its edges. The caller must write that field later.
+3. Report the cycle.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from graphlib import CycleError, TopologicalSorter
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class Edge:
+    """A dependency of a vertex's ``field`` on the vertex ``target``. Only an ``optional`` field can be deferred."""
+
+    target: str
+    field: str = ""
+    hard: bool = True
+    optional: bool = False
+
+
+Graph = dict[str, list[Edge]]
+"""The edges that leave each vertex."""
+
+
+@dataclass(slots=True)
+class Tiers:
+    """The tier of each vertex, its deferred fields, and the cycles that could not be broken."""
+
+    tiers: dict[str, int] = field(default_factory=dict)
+    deferred: dict[str, set[str]] = field(default_factory=dict)
+    cycles: list[tuple[str, ...]] = field(default_factory=list)
+
+
+def assign_tiers(edges: Mapping[str, Sequence[Edge]]) -> Tiers:
+    """Return a tier for every vertex.
+
+    Edges to unknown vertices are ignored. The tiers of the vertices in a reported cycle are meaningless.
+    """
+    graph = {vertex: sorted(edge for edge in edges[vertex] if edge.target in edges) for vertex in sorted(edges)}
+    with suppress(CycleError):
+        return Tiers(_compute_depths(graph))
+    result = Tiers()
+    components = _find_cyclic_components(graph, _list_targets(graph))
+    while components:
+        for component in components:
+            if not _drop_soft_edges(graph, component):
+                _break_cycles(graph, component, result)
+        # Removing edges creates no cycles, so only these components need another pass.
+        components = _find_cyclic_components(graph, [vertex for item in components for vertex in sorted(item)])
+    result.tiers = _compute_depths(graph)
+    return result
+
+
+def follow_positions(
+    graph: Graph, tiers: Mapping[str, int], positions: Mapping[str, int], count: int
+) -> dict[str, int]:
+    """Return tiers that equal the given positions, except that tiers are inserted where hard edges need them.
+
+    Args:
+        graph: A graph whose hard edges have no cycle.
+        tiers: The result of :func:`assign_tiers` for it.
+        positions: The earliest position of each vertex. Vertices without one come last.
+        count: The number of positions.
+    """
+    levels: dict[str, tuple[int, int]] = {}  # A position, and the number of tiers inserted after it.
+    for vertex in sorted(graph, key=tiers.__getitem__):
+        level = (positions.get(vertex, count), 0)
+        for edge in graph[vertex]:
+            if edge.hard and edge.target in graph:
+                position, inserted = levels[edge.target]
+                level = max(level, (position, inserted + 1))
+        levels[vertex] = level
+    # A position keeps its tier even if it has no vertex.
+    ordered = sorted({*levels.values(), *((position, 0) for position in range(count))})
+    ranks = {level: rank for rank, level in enumerate(ordered)}
+    return {vertex: ranks[level] for vertex, level in levels.items()}
+
+
+def _compute_depths(graph: Graph) -> dict[str, int]:
+    """Return the length of the longest path from each vertex, or raise ``CycleError``."""
+    targets = {vertex: [edge.target for edge in graph[vertex]] for vertex in _list_targets(graph)}
+    depths = dict.fromkeys(graph, 0)
+    # Only the targets need sorting. Once they have their depths, the other vertices can follow in any order.
+    for vertex in (*TopologicalSorter(targets).static_order(), *graph):
+        depths[vertex] = max((depths[edge.target] + 1 for edge in graph[vertex]), default=0)
+    return depths
+
+
+def _list_targets(graph: Graph) -> list[str]:
+    """Return the vertices that others depend on. The rest, which are most of a large plan, cannot be in a cycle."""
+    return sorted({edge.target for edges in graph.values() for edge in edges})
+
+
+def _find_cyclic_components(graph: Graph, vertices: Collection[str]) -> list[frozenset[str]]:
+    """Return the strongly connected components among some vertices that contain a cycle."""
+    import networkx as nx  # It is slow to import, and most plans have no cycle.
+
+    digraph = nx.DiGraph()
+    digraph.add_edges_from((edge.target, vertex) for vertex in vertices for edge in graph[vertex])
+    loops = set(nx.nodes_with_selfloops(digraph))
+    components = nx.strongly_connected_components(digraph)
+    return [frozenset(component) for component in components if len(component) > 1 or component & loops]
+
+
+def _drop_soft_edges(graph: Graph, component: frozenset[str]) -> bool:
+    """Remove the soft edges inside a component, and return whether there were any."""
+    has_dropped = False
+    for vertex in component:
+        kept = [edge for edge in graph[vertex] if edge.hard or edge.target not in component]
+        has_dropped = has_dropped or len(kept) != len(graph[vertex])
+        graph[vertex] = kept
+    return has_dropped
+
+
+def _break_cycles(graph: Graph, component: frozenset[str], result: Tiers) -> None:
+    """Defer every optional field that closes a cycle in a component. Remove at least one edge in any case."""
+    closing = list(_iter_cycles(graph, component))
+    deferred = [(cycle[-1], edge.field) for cycle, edge in closing if edge.optional]
+    if not deferred:
+        cycle, closing_edge = closing[0]
+        deferred = _find_optional_fields(graph, cycle)[:1]
+        if not deferred:
+            result.cycles.append(tuple(cycle))
+            graph[cycle[-1]] = [edge for edge in graph[cycle[-1]] if edge != closing_edge]
+    for vertex, name in deferred:
+        result.deferred.setdefault(vertex, set()).add(name)
+        graph[vertex] = [edge for edge in graph[vertex] if edge.field != name]
+
+
+def _find_optional_fields(graph: Graph, cycle: Sequence[str]) -> list[tuple[str, str]]:
+    """Return the vertices and fields along a cycle that can be deferred, in order."""
+    fields = []
+    for vertex, successor in zip(cycle, [*cycle[1:], cycle[0]], strict=True):
+        edges = [edge for edge in graph[vertex] if edge.target == successor]
+        if all(edge.optional for edge in edges):  # A mandatory edge beside them would keep the cycle closed.
+            fields += [(vertex, edge.field) for edge in edges]
+    return sorted(fields)
+
+
+def _iter_cycles(graph: Graph, component: frozenset[str]) -> Iterator[tuple[list[str], Edge]]:
+    """Yield the cycles that a depth-first search meets, each with the edge from its last vertex to its first."""
+    start = min(component)
+    seen = {start}
+    path = {start: iter(graph[start])}  # A stack of vertices, each with the edges that are still to be followed.
+    while path:
+        edge = next(path[next(reversed(path))], None)
+        if edge is None:
+            path.popitem()
+        elif edge.target in path:
+            vertices = list(path)
+            yield vertices[vertices.index(edge.target) :], edge
+        elif edge.target in component and edge.target not in seen:
+            seen.add(edge.target)
+            path[edge.target] = iter(graph[edge.target])
