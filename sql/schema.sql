@@ -255,7 +255,8 @@ create unique index event_one_outcome on ledger.event (binding_id, run_id, opera
 create index event_by_run on ledger.event (binding_id, run_id, position);
 create index event_by_kind on ledger.event (binding_id, kind, position);
 -- The state of a run, without reading its operations.
-create index event_run_lifecycle on ledger.event (binding_id, run_id, position) where kind not like 'operation.%';
+create index event_run_lifecycle on ledger.event (binding_id, run_id, position)
+    where kind not in ('operation.applied', 'operation.skipped', 'operation.failed', 'operation.unknown');
 create index event_refusal_by_time on ledger.event (recorded_at, binding_id, position) where kind = 'plan.refused';
 -- The writes to a node. Bodies are canonical JSON, so text functions suffice, and unlike a cast they cannot fail.
 create index event_by_node on ledger.event (left(split_part(split_part(body, '"node_id":"', 2), '"', 1), 200))
@@ -468,7 +469,7 @@ create function ledger.last_lifecycle_event(p_binding_id bigint, p_run_id text) 
 language sql stable
 return (
     select kind from ledger.event
-    where binding_id = p_binding_id and run_id = p_run_id and kind not like 'operation.%'
+    where binding_id = p_binding_id and run_id = p_run_id
       and kind in ('plan.committed', 'plan.refused', 'run.started', 'run.resumed', 'run.stopped', 'run.applied',
                    'run.failed', 'run.interrupted', 'approval.requested', 'plan.approved', 'plan.rejected',
                    'plan.reopened', 'plan.superseded')

@@ -51,15 +51,23 @@ class ObjectHistoryQueries:
         return manifest
 
     async def get_baseline_manifest(self, binding_id: int, source: str) -> bytes | None:
-        """Return the raw manifest of the last applied run that read the source and is not reverted, else the first."""
+        """Return the raw manifest of the last applied run that read the source and has not been reverted.
+
+        If all of them have been reverted, return that of the first. A revert that was itself reverted does not count.
+        """
         baseline: bytes | None = None
-        reverted, offsets = set(), count()
-        while raw := await self._session.fetch_value("last_applied_manifest", binding_id, source, next(offsets)):
+        reverted: set[str] = set()
+        for offset in count():
+            raw = await self._session.fetch_value("last_applied_manifest", binding_id, source, offset)
+            if raw is None:
+                break
             manifest = json.loads(raw)
-            baseline = baseline if "reverts" in manifest else raw
-            if manifest["run_id"] not in reverted:
-                if "reverts" not in manifest:
+            is_reverted = manifest["run_id"] in reverted
+            if "reverts" not in manifest:
+                baseline = raw
+                if not is_reverted:
                     break
+            elif not is_reverted:
                 reverted.add(manifest["reverts"])
         return baseline
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime
-from typing import Any, Literal, NamedTuple, Self
+from typing import Literal, NamedTuple, Self
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
@@ -77,28 +77,35 @@ class SyncQueries(ApprovalQueries):
 
     async def list_syncs(self, name: str | None = None) -> list[SyncStatus]:
         """Return the status of every source, or of those called ``name``, the scheduled one first."""
-        return [await self._build_status(dict(row)) for row in await self._session.fetch_all("sync_states", name)]
+        return [await self._add_runs(SyncStatus(**row)) for row in await self._session.fetch_all("sync_states", name)]
 
-    async def _build_status(self, row: dict[str, Any]) -> SyncStatus:
-        pending = await self.list_pending_approvals(row["binding_id"], row["source"]) if row["last_run"] else []
-        waiting_run = next((approval.run_id for approval in pending if approval.state == "waiting"), None)
-        is_stopped_on_purpose = row["paused"] and row["last_event"] == "run.stopped"
-        if row["last_event"] in _FAILURES and not (row["error"] or row["applying"] or is_stopped_on_purpose):
-            row["error"] = f"Run {row['last_run']} {_FAILURES[row['last_event']]}."
-            if row["refusal"]:
-                with suppress(ValidationError, IndexError):  # A damaged event must not hide the other syncs.
-                    first = PlanRefused.model_validate_json(row["refusal"]).findings[0]
-                    row["error"] += f" {first.message} {format_sentence(first.next_action)}"
-        states: dict[SyncState, object] = {
-            "paused": row["paused"],
-            "failing": row["error"],
-            "syncing": row["applying"],
-            "waiting": waiting_run,
-            "conflicts": row["conflicts"],
-            "pending": not row["last_success"] or row["last_event"] in ("plan.rejected", "plan.reopened"),
-            "in_sync": True,
-        }
-        return SyncStatus(**row, waiting_run=waiting_run, state=next(state for state in states if states[state]))
+    async def _add_runs(self, status: SyncStatus) -> SyncStatus:
+        """Complete the status of a schedule and its last pass with what the log says about the source's runs."""
+        key = (status.binding_id, status.source)
+        latest = await self._session.fetch_one("latest_run", *key)
+        if status.binding_id is None or latest is None:
+            return _set_state(status, last_event=None)
+
+        # A later pass that succeeded without a run makes the result of the last run irrelevant.
+        is_outdated = status.last_success is not None and latest["recorded_at"] < status.last_success
+        last_event = None if is_outdated else latest["kind"]
+        facts = {"last_run": latest["run_id"], "applying": await self._session.fetch_value("has_open_run", *key)}
+
+        change = await self._session.fetch_one("latest_run_with", *key, ["operation.applied"])
+        if change is not None:
+            facts.update(last_change=change["recorded_at"], last_change_run=change["run_id"])
+        success = await self._session.fetch_one("latest_run_with", *key, ["run.applied", "approval.requested"])
+        if success is not None:
+            facts["last_success"] = max(success["received_at"], status.last_success or success["received_at"])
+        for approval in await self.list_pending_approvals(status.binding_id, status.source):
+            if approval.state == "waiting":
+                facts["waiting_run"] = approval.run_id
+                break
+
+        is_stopped_on_purpose = status.paused and last_event == "run.stopped"
+        if last_event in _FAILURES and not (status.error or facts["applying"] or is_stopped_on_purpose):
+            facts["error"] = _describe_failure(latest["run_id"], latest["kind"], latest["body"])
+        return _set_state(SyncStatus(**(status.model_dump() | facts)), last_event=last_event)
 
     async def declare_schedule(self, name: str, target: SyncTarget, cron: str, next_pass: datetime) -> None:
         """Create or update a schedule. ``next_pass`` only counts if ``cron`` is new."""
@@ -156,3 +163,31 @@ class SyncQueries(ApprovalQueries):
     async def find_final_runs(self, run_ids: list[str]) -> dict[str, bool]:
         """Return for each committed run among ``run_ids`` whether it can never start again."""
         return dict(await self._session.fetch_all("final_runs", run_ids))
+
+
+def _describe_failure(run_id: str, kind: str, body: str) -> str:
+    description = f"Run {run_id} {_FAILURES[kind]}."
+    if kind == "plan.refused":
+        with suppress(ValidationError, IndexError):  # A damaged event must not hide the other syncs.
+            first = PlanRefused.model_validate_json(body).findings[0]
+            description += f" {first.message} {format_sentence(first.next_action)}"
+    return description
+
+
+def _set_state(status: SyncStatus, *, last_event: str | None) -> SyncStatus:
+    state: SyncState
+    if status.paused:
+        state = "paused"
+    elif status.error:
+        state = "failing"
+    elif status.applying:
+        state = "syncing"
+    elif status.waiting_run:
+        state = "waiting"
+    elif status.conflicts:
+        state = "conflicts"
+    elif status.last_success is None or last_event in ("plan.rejected", "plan.reopened"):
+        state = "pending"
+    else:
+        state = "in_sync"
+    return status.model_copy(update={"state": state})

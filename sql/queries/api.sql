@@ -41,7 +41,8 @@ where projection = $1 and version = $2 and slot = 'live' and binding_id = $3 and
 -- name: newest_lifecycle_events
 -- A run's lifecycle events, newest first.
 select position, kind, recorded_at, body, writer_epoch from ledger.event
-where binding_id = $1 and run_id = $2 and kind not like 'operation.%'
+where binding_id = $1 and run_id = $2
+  and kind not in ('operation.applied', 'operation.skipped', 'operation.failed', 'operation.unknown')
 order by position desc limit $3;
 
 -- name: succeeded_operations

@@ -22,9 +22,9 @@ where e.binding_id = $1 and e.position > $2 and ($3::bigint is null or e.positio
 order by e.position limit $4;
 
 -- name: events_of_run
--- Like events, for one run. A range instead of "=" forces the run index.
+-- Like events, for one run.
 select b.url, b.branch, e.position, e.event_id, e.kind, e.schema_version, e.run_id, e.operation_id, e.ordinal,
        e.attempt, e.writer_epoch, e.recorded_at, e.body, e.prev_hash, e.hash
 from ledger.event e join ledger.binding b on b.id = e.binding_id
-where e.binding_id = $1 and e.run_id between $5 and $5 and e.position > $2 and ($3::bigint is null or e.position <= $3)
-order by e.run_id, e.position limit $4;
+where e.binding_id = $1 and e.run_id = $5 and e.position > $2 and ($3::bigint is null or e.position <= $3)
+order by e.position limit $4;

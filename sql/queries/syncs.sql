@@ -34,54 +34,54 @@ select ledger.record_pass($1, $2, $3, $4, $5, $6, $7, $8);
 
 -- name: sync_states
 -- Every source that has a schedule, a pass or a commit, unless it was forgotten since. $1 selects a name.
-select coalesce(s.name, source) as name, source, url, branch, b.id as binding_id, s.cron as schedule,
-       case when s.paused_by is null then s.next_pass end as next_pass, s.triggered is true as triggered,
+with committed as (
+    select i.source, b.url, b.branch, max(i.received_at) as committed_at
+    from ledger.inbox i join ledger.binding b on b.id = i.binding_id
+    where i.kind = 'commit' group by i.source, b.url, b.branch
+)
+select coalesce(s.name, source) as name, source, url, branch, b.id as binding_id,
+       s.cron as schedule,
+       case when s.paused_by is null then s.next_pass end as next_pass,
+       s.triggered is true as triggered,
        s.paused_by is not null as paused, s.paused_by, s.pause_reason,
        (s.lease_expires_at > clock_timestamp()) is true as running,
        (s.polled_at > clock_timestamp() - interval '1 minute') is true as served,
        case when not p.forgotten then p.checked_at end as last_check,
-       greatest(p.succeeded_at, success.received_at) as last_success,
-       nullif(p.error, '') as error, coalesce(p.conflicts, 0) as conflicts, coalesce(p.skipped, 0) as skipped,
        case when not p.forgotten then p.warnings else '{}' end as warnings,
-       change.recorded_at as last_change, change.run_id as last_change_run, latest.run_id as last_run,
-       case when (latest.recorded_at < p.succeeded_at) is not true then latest.kind end as last_event, latest.refusal,
-       exists (select from ledger.inbox o where o.binding_id = b.id and o.state = 'open' and o.kind <> 'stop'
-               and o.run_id = any(c.run_ids)) as applying
+       nullif(p.error, '') as error, coalesce(p.conflicts, 0) as conflicts, coalesce(p.skipped, 0) as skipped,
+       p.succeeded_at as last_success
 from ledger.schedule s
 full join ledger.last_pass p using (source, url, branch)
-full join (
-    select i.source, d.url, d.branch, array_agg(i.run_id order by i.inbox_id desc) as run_ids,
-           max(i.received_at) as committed_at
-    from ledger.inbox i join ledger.binding d on d.id = i.binding_id where i.kind = 'commit' group by 1, 2, 3
-) c using (source, url, branch)
+full join committed c using (source, url, branch)
 left join ledger.binding b using (url, branch)
-left join lateral (
-    select r.run_id, e.* from unnest(c.run_ids) with ordinality as r (run_id, place), lateral (
-        select e.kind, e.recorded_at, case when e.kind = 'plan.refused' then e.body end as refusal from ledger.event e
-        where e.binding_id = b.id and e.run_id between r.run_id and r.run_id
-        order by e.run_id desc, e.position desc limit 1) e
-    where e.kind <> 'plan.superseded' order by r.place limit 1
-) latest on true
-left join lateral (
-    select r.run_id, e.* from unnest(c.run_ids) with ordinality as r (run_id, place), lateral (
-        select e.recorded_at from ledger.event e
-        where e.binding_id = b.id and e.run_id between r.run_id and r.run_id and e.kind = 'operation.applied'
-        order by e.run_id desc, e.position desc limit 1) e
-    order by r.place limit 1
-) change on true
-left join lateral (
-    select (select i.received_at from ledger.inbox i
-            where i.binding_id = b.id and i.run_id = r.run_id and i.kind = 'commit')
-    from unnest(c.run_ids) with ordinality as r (run_id, place), lateral (
-        select from ledger.event e
-        where e.binding_id = b.id and e.run_id between r.run_id and r.run_id
-          and e.kind in ('run.applied', 'approval.requested')
-        order by e.run_id desc, e.position desc limit 1) e
-    order by r.place limit 1
-) success on true
 where (s.name is not null or url <> '' and (p.forgotten is not true or c.committed_at > p.checked_at))
   and ($1::text is null or $1 = coalesce(s.name, source))
 order by 1, s.name nulls last, url, branch;
+
+-- name: latest_run
+-- The newest run of source $2 that was not superseded, with its last event.
+select i.run_id, e.kind, e.recorded_at, e.body
+from ledger.inbox i
+cross join lateral (
+    select * from ledger.event where binding_id = $1 and run_id = i.run_id order by position desc limit 1) e
+where i.binding_id = $1 and i.kind = 'commit' and i.source = $2 and e.kind <> 'plan.superseded'
+order by i.inbox_id desc limit 1;
+
+-- name: latest_run_with
+-- The newest run of source $2 that has an event of one of the kinds $3, with the times of its commit and that event.
+select i.run_id, i.received_at, e.recorded_at
+from ledger.inbox i
+cross join lateral (
+    select * from ledger.event where binding_id = $1 and run_id = i.run_id and kind = any($3::text[])
+    order by position desc limit 1) e
+where i.binding_id = $1 and i.kind = 'commit' and i.source = $2
+order by i.inbox_id desc limit 1;
+
+-- name: has_open_run
+-- Whether a run of source $2 is queued or in progress.
+select exists (
+    select from ledger.inbox queued join ledger.inbox c using (binding_id, run_id)
+    where binding_id = $1 and queued.state = 'open' and queued.kind <> 'stop' and c.kind = 'commit' and c.source = $2);
 
 -- name: plan_failures
 -- How often plan $2 has failed among the last commits of sync $1 since a retry was requested, and how many seconds ago.
@@ -90,14 +90,14 @@ from ledger.schedule s join ledger.binding b using (url, branch), lateral (
     select * from ledger.inbox i where i.binding_id = b.id and i.kind = 'commit' and i.source = s.source
     order by i.inbox_id desc limit 10) i
 where s.name = $1 and i.plan_checksum = $2 and (i.received_at < s.retry_requested_at) is not true
-  and (select e.kind from ledger.event e where e.binding_id = b.id and e.run_id between i.run_id and i.run_id
-       order by e.run_id desc, e.position desc limit 1) in ('plan.refused', 'run.failed', 'run.interrupted');
+  and (select e.kind from ledger.event e where e.binding_id = b.id and e.run_id = i.run_id
+       order by e.position desc limit 1) in ('plan.refused', 'run.failed', 'run.interrupted');
 
 -- name: final_runs
 -- Whether each committed run among $1 has ended for good on all its destinations.
 select i.run_id, bool_and(
-    (select e.kind from ledger.event e where e.binding_id = b.id and e.run_id between i.run_id and i.run_id
-     order by e.run_id desc, e.position desc limit 1)
+    (select e.kind from ledger.event e where e.binding_id = b.id and e.run_id = i.run_id
+     order by e.position desc limit 1)
     in ('run.applied', 'plan.rejected', 'plan.reopened', 'plan.superseded'))
 from ledger.binding b join ledger.inbox i on i.binding_id = b.id and i.kind = 'commit' and i.run_id = any($1::text[])
 group by 1;

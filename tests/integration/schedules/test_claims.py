@@ -61,7 +61,7 @@ async def test_triggers_during_a_pass_cause_one_more(ledger: Ledger) -> None:
 
 
 async def test_pass_of_dead_worker_is_repeated(ledger: Ledger) -> None:
-    assert await ledger.claim_pass("tags", "dead", -1, FUTURE)
+    assert await ledger.claim_pass("tags", "dead", 0, FUTURE)
     assert await ledger.claim_pass("tags", "b", 3600, FUTURE)
     assert not await ledger.renew_pass("tags", "dead", 3600)
     await ledger.release_pass("tags", "dead", repeat=False)
