@@ -9,7 +9,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent, OperationApplied, new_event
 from ledger.store.embedded import Dsns
 from ledger.store.ledger import Ledger
-from ledger.store.records import InFlight, Lease
+from ledger.store.log import InFlight, Lease
 from ledger.store.writer import WriterStore
 
 

@@ -22,7 +22,7 @@ from ledger.plan.manifest import artifact_digest, encode_checksum_body, plan_che
 from ledger.plan.model import PlannedOperation
 from ledger.store.embedded import Dsns
 from ledger.store.ledger import Ledger
-from ledger.store.records import AppendResult, Lease
+from ledger.store.log import AppendResult, Lease
 from ledger.store.writer import WriterStore
 
 BINDING = DestinationBinding(url="http://infrahub.example:8000", branch="main")

@@ -17,7 +17,7 @@ from ledger.audit.keys import KeyFolder
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError
 from ledger.store.ledger import Ledger
-from ledger.store.records import BindingRow
+from ledger.store.log import BindingRow
 
 POLL_SECONDS = 5.0
 

@@ -22,8 +22,8 @@ from ledger.kafka.messages import Message, decode_commit, encode_key
 from ledger.kafka.settings import KafkaSettings
 from ledger.kafka.topics import fetch_topic_id
 from ledger.store.errors import LedgerPermissionError, LedgerSetupError, LedgerUnavailableError
+from ledger.store.intake import MessageLocation
 from ledger.store.ledger import Ledger
-from ledger.store.records import MessageLocation
 
 _log = structlog.get_logger(__name__)
 

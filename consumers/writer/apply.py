@@ -40,7 +40,7 @@ from ledger.infrahub.write_surface import PlannedWriteDestination
 from ledger.plan.model import PartialUpdate, PlannedOperation
 from ledger.plan.read import ObservedValues
 from ledger.store.errors import SettlePeriodError, StoreError
-from ledger.store.records import InFlight
+from ledger.store.log import InFlight
 
 _log = structlog.get_logger(__name__)
 

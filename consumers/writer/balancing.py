@@ -22,7 +22,7 @@ from pydantic import BaseModel, ConfigDict, Field
 from ledger.core.binding import DestinationBinding
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.store.errors import StoreError
-from ledger.store.records import BindingRow
+from ledger.store.log import BindingRow
 from ledger.store.workers import OtherWorker
 
 _log = structlog.get_logger(__name__)

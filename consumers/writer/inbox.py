@@ -10,7 +10,7 @@ from consumers.writer.errors import InvalidCommandError
 from consumers.writer.history import RunHistory
 from ledger.approvals.model import Approval
 from ledger.events.commit import PlanCommit, Policy
-from ledger.store.records import RunCommand
+from ledger.store.inbox import RunCommand
 
 
 def select_next_command(commands: Sequence[RunCommand], pending: Sequence[Approval] = ()) -> RunCommand | None:

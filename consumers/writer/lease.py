@@ -25,7 +25,8 @@ from consumers.writer.settings import WriterSettings
 from ledger.core.cancellation import run_shielded
 from ledger.events.catalog import NewEvent
 from ledger.store.errors import FencedError, LedgerUnavailableError, StoreError
-from ledger.store.records import AppendResult, CommandState, InFlight, Lease
+from ledger.store.inbox import CommandState
+from ledger.store.log import AppendResult, InFlight, Lease
 
 Clock = Callable[[], float]
 _T = TypeVar("_T")

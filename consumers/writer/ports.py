@@ -14,8 +14,9 @@ from ledger.events.catalog import NewEvent, PolicyChanged, StoredEvent
 from ledger.events.commit import PlanCommit
 from ledger.ownership.model import Ownership
 from ledger.plan.read import PlanArtifact
+from ledger.store.inbox import CommandState, RunCommand
 from ledger.store.ledger import Ledger
-from ledger.store.records import AppendResult, BindingRow, CommandState, InFlight, Lease, RunCommand
+from ledger.store.log import AppendResult, BindingRow, InFlight, Lease
 from ledger.store.writer import WriterStore
 
 

@@ -26,7 +26,8 @@ from ledger.events.catalog import (
 )
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.model import PlannedOperation
-from ledger.store.records import AppendResult, CommandState, InFlight
+from ledger.store.inbox import CommandState
+from ledger.store.log import AppendResult, InFlight
 
 RECORDED_DELETE = "recorded delete"
 MAX_MESSAGE_CHARACTERS = 4096

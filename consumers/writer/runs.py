@@ -62,7 +62,7 @@ from ledger.infrahub.errors import DestinationUnavailableError
 from ledger.plan.read import RawPlanArtifact
 from ledger.plan.remote import fetch_run
 from ledger.store.errors import StoreError
-from ledger.store.records import RunCommand
+from ledger.store.inbox import RunCommand
 
 _log = structlog.get_logger(__name__)
 _MIN_OPERATIONS_TO_POOL = 50

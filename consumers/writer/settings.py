@@ -7,8 +7,7 @@ from typing import Self
 
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 
-from ledger.events.approval_policy import ApprovalPolicy, ApprovalRules
-from ledger.events.precedence import Precedence
+from ledger.events.policy import ApprovalPolicy, ApprovalRules, Precedence
 from ledger.plan.remote import ObjectStore
 
 MAX_SECONDS = 86_400.0

@@ -18,7 +18,8 @@ from consumers.writer.recorder import RunRecorder
 from ledger.events.commit import PlanCommit
 from ledger.plan.canonical import parse_json
 from ledger.store.errors import IntegrityError
-from ledger.store.records import CommandState, InFlight, RunCommand
+from ledger.store.inbox import CommandState, RunCommand
+from ledger.store.log import InFlight
 
 
 class UnknownMarkerError(IntegrityError):

@@ -28,8 +28,8 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.infrahub.destination import DestinationOpener
 from ledger.store.errors import FencedError, LeaseHeldError, LedgerUnavailableError
+from ledger.store.inbox import RunCommand
 from ledger.store.notifications import CommandListener
-from ledger.store.records import RunCommand
 
 _log = structlog.get_logger(__name__)
 

@@ -24,9 +24,9 @@ from ledger.audit.keys import KeyFolder, PublicKey, load_public_key
 from ledger.audit.verify import VerifyReport, verify_binding
 from ledger.core.errors import ConfigurationError, NotFoundError, TamperingError
 from ledger.events.catalog import Checkpoint
+from ledger.store.log import BindingRow
 from ledger.store.projection_rebuild import rebuild
 from ledger.store.projections import ProjectionStore
-from ledger.store.records import BindingRow
 
 
 @dataclass(frozen=True, slots=True)

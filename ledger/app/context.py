@@ -19,7 +19,7 @@ import structlog
 from ledger.app.settings import Settings, load_settings
 from ledger.core.errors import ConfigurationError
 from ledger.store.embedded import Dsns, EmbeddedPostgres, get_default_data_dir
-from ledger.store.ledger import ApiLedger
+from ledger.store.ledger import Ledger
 
 ProgressCallback = Callable[[str, int, int | None], None]
 """Receives the phase, the number of items done, and the total if it is known."""
@@ -60,7 +60,7 @@ class LogReporter:
 class _Database:
     """The connection state that all copies of a context share."""
 
-    ledger: ApiLedger | None = None
+    ledger: Ledger | None = None
     embedded_dsns: Dsns | None = None
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
@@ -82,7 +82,7 @@ class Context:
         reporter: Reporter | None = None,
         *,
         actor: str | None = None,
-        ledger: ApiLedger | None = None,
+        ledger: Ledger | None = None,
     ) -> None:
         self.settings = settings
         self.reporter = reporter or LogReporter()
@@ -145,15 +145,15 @@ class Context:
             self._database.embedded_dsns = await server.ensure_running()
         return self._database.embedded_dsns
 
-    async def get_ledger(self) -> ApiLedger:
+    async def get_ledger(self) -> Ledger:
         """Return the ledger, connecting on first use. This creates the embedded database if there is none."""
         async with self._database.lock:
             if self._database.ledger is None:
                 dsns = await self.get_dsns()
-                self._database.ledger = await ApiLedger.open(dsns.writer)
+                self._database.ledger = await Ledger.open(dsns.writer)
             return self._database.ledger
 
-    async def get_existing_ledger(self) -> ApiLedger:
+    async def get_existing_ledger(self) -> Ledger:
         """Return the ledger, but raise ``ConfigurationError`` instead of creating one."""
         if self._database.ledger is None:
             require_ledger(self.settings)

@@ -28,7 +28,7 @@ from ledger.plan.canonical import canonical_json_text, same_bytes
 from ledger.plan.describe import format_object
 from ledger.projections.ownership.documents import LastWrite, ObjectWrites
 from ledger.store.ledger import Ledger
-from ledger.store.records import BindingRow
+from ledger.store.log import BindingRow
 
 MIN_REPEATS = 3
 """Two equal writes are normal: the second one reverts a manual edit."""

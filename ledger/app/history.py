@@ -19,7 +19,7 @@ from ledger.audit.history.state import ObjectState, StateChange, list_state_chan
 from ledger.audit.history.window import Bound, resolve_lower_bound, resolve_upper_bound
 from ledger.events.catalog import StoredEvent
 from ledger.plan.canonical import object_key
-from ledger.store.records import BindingRow
+from ledger.store.log import BindingRow
 
 Identity = Mapping[str, Any]
 

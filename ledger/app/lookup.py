@@ -16,8 +16,8 @@ from producers.errors import RunDirectoryError
 from producers.runs.run_directory import read_run_record
 
 if TYPE_CHECKING:
-    from ledger.store.ledger import ApiLedger
-    from ledger.store.records import BindingRow
+    from ledger.store.ledger import Ledger
+    from ledger.store.log import BindingRow
 
 MAX_SUGGESTIONS = 5
 """Number of recent plans that are listed when a plan is not found."""
@@ -119,12 +119,12 @@ def get_replan_command(root: Path, run: str) -> str:
     return format_plan_command(find_plan_origin(root, run))
 
 
-async def find_run_binding(ledger: ApiLedger, run_id: str) -> BindingRow:
+async def find_run_binding(ledger: Ledger, run_id: str) -> BindingRow:
     """Return the binding that a run was last committed to, or raise ``NotFoundError``."""
     return (await find_run_bindings(ledger, run_id))[-1]
 
 
-async def find_run_bindings(ledger: ApiLedger, run_id: str) -> list[BindingRow]:
+async def find_run_bindings(ledger: Ledger, run_id: str) -> list[BindingRow]:
     """Return the bindings of a run in the order of its commits, or raise ``NotFoundError``.
 
     There are several if a plan was committed again with ``allow_destination_change``.
@@ -155,7 +155,7 @@ def parse_url_option(url: str) -> str:
 
 
 async def select_bindings(
-    ledger: ApiLedger, url: str | None, branch: str | None, run_id: str | None = None
+    ledger: Ledger, url: str | None, branch: str | None, run_id: str | None = None
 ) -> list[BindingRow]:
     """Return the bindings that match ``url`` and ``branch`` and, if given, have the run ``run_id``.
 
@@ -175,9 +175,7 @@ async def select_bindings(
     return matches
 
 
-async def select_binding(
-    ledger: ApiLedger, url: str | None, branch: str | None, run_id: str | None = None
-) -> BindingRow:
+async def select_binding(ledger: Ledger, url: str | None, branch: str | None, run_id: str | None = None) -> BindingRow:
     """Return the only result of :func:`select_bindings`, or raise ``UsageError``."""
     rows = await select_bindings(ledger, url, branch, run_id)
     if len(rows) == 1:

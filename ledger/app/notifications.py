@@ -22,7 +22,7 @@ from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.events.catalog import StoredEvent
 from ledger.projections.ownership.fold import FOLDED_KINDS
 from ledger.store.ledger import Ledger
-from ledger.store.records import BindingRow
+from ledger.store.log import BindingRow
 from ledger.store.syncs import SyncStatus
 
 _FAILURES = {"run.failed": "failed", "run.interrupted": "was interrupted", "plan.refused": "was refused"}

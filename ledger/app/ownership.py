@@ -21,9 +21,9 @@ from ledger.events.catalog import NewEvent, OwnershipTransferred, new_event
 from ledger.ownership.model import Ownership
 from ledger.projections.ownership.fold import FOLDED_KINDS
 from ledger.store.errors import LedgerPermissionError, StoreError
-from ledger.store.ledger import ApiLedger, Ledger
+from ledger.store.ledger import Ledger
+from ledger.store.log import BindingRow
 from ledger.store.projections import ProjectionStore
-from ledger.store.records import BindingRow
 
 _log = structlog.get_logger(__name__)
 
@@ -112,7 +112,7 @@ class OwnershipProjector:
             await self._due.wait()
 
 
-async def get_projected_ledger(context: Context) -> ApiLedger:
+async def get_projected_ledger(context: Context) -> Ledger:
     """Return the existing ledger after storing its ownership, so that each read need not fold the same runs again."""
     ledger = await context.get_existing_ledger()
     await update_ownership((await context.get_dsns()).projector)

@@ -25,7 +25,7 @@ from ledger.plan.manifest import PlanManifest, decode_manifest, parse_manifest
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import raise_for_findings
 from ledger.review.listing import CATEGORIES, Category, Change, ChangeList
-from ledger.store.ledger import ApiLedger
+from ledger.store.ledger import Ledger
 
 MAX_SAVED_PLANS = 200
 
@@ -64,7 +64,7 @@ class PlanReview(View):
 class Reviews:
     """A reader of plans for review. It keeps the latest plan in memory, so that paging through it is fast."""
 
-    def __init__(self, ledger: ApiLedger, settings: Settings) -> None:
+    def __init__(self, ledger: Ledger, settings: Settings) -> None:
         self._ledger = ledger
         self._settings = settings
         self._latest: tuple[str, ChangeList] | None = None

@@ -18,8 +18,9 @@ from ledger.app.submit import build_receipt, commit_plan, select_run_binding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, RefusalError, UnavailableError
 from ledger.events.commit import Policy
 from ledger.store.errors import LedgerPermissionError
+from ledger.store.intake import MessageLocation
+from ledger.store.log import BindingRow
 from ledger.store.projections import ProjectionStore
-from ledger.store.records import BindingRow, MessageLocation
 
 _INTAKE_NOTICE_DELAY = 3.0
 _NO_LIMIT = 2**31 - 1

@@ -35,10 +35,9 @@ from ledger.core.errors import ConfigurationError, format_sentence
 from ledger.core.logs import LogLevel
 from ledger.core.secret_files import read_secret_file
 from ledger.core.text import with_close_match
-from ledger.events.approval_policy import ApprovalPolicy, ApprovalRules
 from ledger.events.catalog import DEFAULT_MAX_DELETES
 from ledger.events.commit import SourceName
-from ledger.events.precedence import Precedence
+from ledger.events.policy import ApprovalPolicy, ApprovalRules, Precedence
 from ledger.kafka.settings import KafkaSettings
 from ledger.plan.remote import ObjectStore
 

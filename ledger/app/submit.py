@@ -32,10 +32,10 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, ConflictError, NotFoundError, UsageError
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
 from ledger.plan.errors import DeletesNotAllowedError
-from ledger.store import records
+from ledger.store import inbox
 from ledger.store.errors import DecisionForbiddenError
-from ledger.store.ledger import ApiLedger
-from ledger.store.records import BindingRow
+from ledger.store.ledger import Ledger
+from ledger.store.log import BindingRow
 from producers.config.binding import BRANCH_VARIABLE, DEFAULT_BRANCH
 from producers.runs.commit import build_commit, store_run
 
@@ -252,7 +252,7 @@ async def select_run_binding(context: Context, run_id: str, target: Target) -> B
     raise UsageError(f"{message}.", next_action="name the run's destination with --url and --branch")
 
 
-async def build_receipt(ledger: ApiLedger, row: BindingRow, run_id: str, stored: records.Receipt | None) -> Receipt:
+async def build_receipt(ledger: Ledger, row: BindingRow, run_id: str, stored: inbox.Receipt | None) -> Receipt:
     """Return the receipt of a command in the inbox. Without ``stored``, it only identifies the run."""
     commit = await ledger.get_run_commit(row.id, run_id)
     return Receipt(
@@ -347,7 +347,7 @@ async def _deliver(context: Context, commit: PlanCommit, destination: Destinatio
     return await build_receipt(ledger, row, commit.run_id, stored)
 
 
-async def _repeat_commit(context: Context, row: BindingRow, commit: PlanCommit, earlier: PlanCommit) -> records.Receipt:
+async def _repeat_commit(context: Context, row: BindingRow, commit: PlanCommit, earlier: PlanCommit) -> inbox.Receipt:
     """Submit a commit again. This has no effect, unless it now allows the deletes for which the run was refused."""
     ledger = await context.get_ledger()
     # The first actor stays on record.
@@ -392,14 +392,14 @@ async def _upload(context: Context, commit: PlanCommit) -> None:
         context.reporter.info(f"Run {commit.run_id} is stored at {store}/{commit.artifact}")
 
 
-async def _require_single_binding(ledger: ApiLedger, destination: DestinationSettings) -> None:
+async def _require_single_binding(ledger: Ledger, destination: DestinationSettings) -> None:
     """Check that a destination is not also recorded under an alias, with a second writer (G2)."""
     for alias in destination.alias_bindings:
         if await ledger.get_binding(alias) is not None:
             raise AliasRecordedError(destination.binding, alias)
 
 
-async def _register_binding(ledger: ApiLedger, binding: DestinationBinding) -> BindingRow:
+async def _register_binding(ledger: Ledger, binding: DestinationBinding) -> BindingRow:
     if ledger.is_committer:  # Registering an alias would lock the destination's writer out.
         raise ConfigurationError(
             f"No writer has served {binding} yet, and this login cannot add a destination.",
@@ -408,7 +408,7 @@ async def _register_binding(ledger: ApiLedger, binding: DestinationBinding) -> B
     return await _get_binding(ledger, await ledger.register_binding(binding))
 
 
-async def _get_binding(ledger: ApiLedger, binding_id: int) -> BindingRow:
+async def _get_binding(ledger: Ledger, binding_id: int) -> BindingRow:
     row = await ledger.get_binding_by_id(binding_id)
     if row is None:
         raise NotFoundError(f"There is no binding {binding_id}.", next_action="list them with GET /api/v1/bindings")
@@ -416,7 +416,7 @@ async def _get_binding(ledger: ApiLedger, binding_id: int) -> BindingRow:
 
 
 async def _check_repeat(
-    context: Context, row: BindingRow, stored: records.Receipt, command_id: UUID | None, body: Mapping[str, object]
+    context: Context, row: BindingRow, stored: inbox.Receipt, command_id: UUID | None, body: Mapping[str, object]
 ) -> None:
     """Report a command that was submitted before, and reject a reused idempotency key."""
     ledger = await context.get_ledger()

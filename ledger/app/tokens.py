@@ -20,7 +20,7 @@ from pydantic import SecretStr
 
 from ledger.core.errors import NotFoundError, UsageError
 from ledger.store.errors import LedgerPermissionError
-from ledger.store.ledger import ApiLedger
+from ledger.store.ledger import Ledger
 
 if TYPE_CHECKING:
     from ledger.app.context import Context
@@ -172,7 +172,7 @@ async def create_token(context: Context, name: str, role: Role, *, days: float |
     admin_dsn = (await context.get_dsns()).admin if role is Role.APPROVER else None
     async with AsyncExitStack() as stack:
         if admin_dsn:
-            ledger = await stack.enter_async_context(await ApiLedger.open(admin_dsn))
+            ledger = await stack.enter_async_context(await Ledger.open(admin_dsn))
         else:
             ledger = await context.get_ledger()
         expires_at = await ledger.create_token(

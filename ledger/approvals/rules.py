@@ -8,8 +8,8 @@ from typing import NamedTuple
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count, with_close_match
-from ledger.events.approval_policy import ApprovalPolicy, ApprovalRules
 from ledger.events.commit import Policy
+from ledger.events.policy import ApprovalPolicy, ApprovalRules
 from ledger.plan.claims import ClaimChange
 from ledger.plan.model import PlannedOperation, collect_removed
 from ledger.plan.read import PlanArtifact

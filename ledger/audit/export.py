@@ -32,7 +32,7 @@ from ledger.events.commit import format_utc
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.files import translate_write_errors
 from ledger.store.ledger import Ledger
-from ledger.store.records import BindingRow
+from ledger.store.log import BindingRow
 
 MANIFEST_FILE = "manifest.json"
 EVENTS_FILE = "events.ndjson"

@@ -24,7 +24,6 @@ from ledger.audit.keys import PublicKey
 from ledger.audit.records import is_canonical
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import NotFoundError, SafeText, TamperingError
-from ledger.events.approval_policy import ApprovalPolicy
 from ledger.events.catalog import (
     BODIES,
     OUTCOME_KINDS,
@@ -38,13 +37,14 @@ from ledger.events.catalog import (
 )
 from ledger.events.chain import ChainVerifier
 from ledger.events.commit import PlanCommit
+from ledger.events.policy import ApprovalPolicy
 from ledger.plan.claims import ClaimChange
 from ledger.plan.manifest import artifact_digest
 from ledger.plan.model import PlannedOperation
 from ledger.plan.verify import check_stored_plan
 from ledger.store.errors import UnreadableValueError
 from ledger.store.ledger import Ledger
-from ledger.store.records import BindingRow
+from ledger.store.log import BindingRow
 
 MAX_LISTED_PROBLEMS = 200
 _PROGRESS_INTERVAL = 1000

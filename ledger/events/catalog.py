@@ -16,9 +16,8 @@ from pydantic import AliasChoices, BaseModel, ConfigDict, Field
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding, Remedy
-from ledger.events.approval_policy import ApprovalPolicy
 from ledger.events.commit import NAMESPACE, FreshnessMode, PlanCommit, Policy, SourceName
-from ledger.events.precedence import Precedence
+from ledger.events.policy import ApprovalPolicy, Precedence
 from ledger.plan.canonical import canonical_json_bytes
 
 SCHEMA_VERSION = 1

@@ -8,7 +8,7 @@ from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from ledger.events.precedence import Precedence
+from ledger.events.policy import Precedence
 from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import Claim, OwnedValue, Restoration
 

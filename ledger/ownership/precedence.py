@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import with_close_match
-from ledger.events.precedence import Precedence
+from ledger.events.policy import Precedence
 
 
 def resolve_precedence(precedence: Precedence, schema: DestinationSchema) -> Precedence:

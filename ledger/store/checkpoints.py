@@ -2,31 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
-from ledger.events.catalog import NewEvent, StoredEvent
+from ledger.events.catalog import StoredEvent
 from ledger.store.database import Session
-from ledger.store.log import encode_events, parse_event
-from ledger.store.records import AppendResult
+from ledger.store.log import parse_event
 
 
 class CheckpointQueries:
     """The checkpoint and verification methods of ``Ledger``."""
 
     _session: Session
-
-    async def append_control(
-        self, binding_id: int, events: Sequence[NewEvent], *, expected_head: bytes | None = None
-    ) -> AppendResult:
-        """Append control events without a lease. Retrying with the same content is safe.
-
-        Raises:
-            EventConflictError: An event ID exists with different content.
-            InvalidCallError: An event kind requires a lease, or the head of the chain is not ``expected_head``.
-            LedgerPermissionError: The role is read-only.
-        """
-        row = await self._session.fetch_one("append_control", binding_id, encode_events(events), expected_head)
-        return AppendResult(row["first_position"], row["last_position"], row["head_hash"])
 
     async def list_checkpoint_events(
         self, binding_id: int, *, until: int | None = None, limit: int

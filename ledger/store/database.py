@@ -7,8 +7,9 @@ on release: do not use the pool for session settings, session locks or LISTEN.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
+from inspect import get_annotations
 from typing import Any, Self, TypeVar
 
 import asyncpg
@@ -19,6 +20,8 @@ from ledger.store.errors import DRIVER_ERRORS, is_transient, translate_errors
 from ledger.store.sql_files import describe_query, get_query
 
 T = TypeVar("T")
+PAGE_SIZE = 5000
+"""The number of rows that one statement reads from a long table."""
 _CLOSE_TIMEOUT = 5.0
 
 
@@ -107,13 +110,13 @@ class Session:
         with translate_errors(action):
             return await retry_transient(self._retry_for, self._run_once, func)
 
-    async def fetch_all(self, name: str, *arguments: Any, action: str | None = None) -> list[Any]:
-        """Return all rows of a named query. ``action`` overrides its description in errors."""
-        text, description = get_query(name), action or describe_query(name)
-        return await self.run(lambda connection: connection.fetch(text, *arguments), action=description)
+    async def fetch_all(self, name: str, *arguments: Any) -> list[Any]:
+        """Return all rows of a named query."""
+        text = get_query(name)
+        return await self.run(lambda connection: connection.fetch(text, *arguments), action=describe_query(name))
 
     async def fetch_one(self, name: str, *arguments: Any, action: str | None = None) -> Any:
-        """Return the first row of a named query, or None."""
+        """Return the first row of a named query, or None. ``action`` overrides its description in errors."""
         text, description = get_query(name), action or describe_query(name)
         return await self.run(lambda connection: connection.fetchrow(text, *arguments), action=description)
 
@@ -145,19 +148,16 @@ class PinnedSession(Session):
 
     def __init__(self, connection: Any) -> None:
         self._connection = connection
-        self._lock = asyncio.Lock()
 
     async def run(self, func: Callable[[Any], Awaitable[T]], *, action: str) -> T:  # noqa: ARG002
-        """Call ``func`` with the connection, once any query that reads ahead has finished."""
-        async with self._lock:
-            return await func(self._connection)
+        """Call ``func`` with the connection."""
+        return await func(self._connection)
 
 
 async def _skip_reset(_connection: Any) -> None:
     """Skip the reset of a released connection."""
 
 
-K = TypeVar("K")
-PAGE_SIZE = 5000
-_CHUNK_SIZE = 500
-"""Rows per chunk. The event loop drains the socket between chunks, so that the server keeps sending."""
+def build_record(record_type: type[T], row: Mapping[str, Any], **converted: Any) -> T:
+    """Build a record from the columns that are named like its fields. ``converted`` gives the other values."""
+    return record_type(**{name: row[name] for name in get_annotations(record_type).keys() - converted}, **converted)

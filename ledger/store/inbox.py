@@ -1,71 +1,90 @@
-"""Queries for the inbox, which holds the commit, resume and stop commands for a binding's writer."""
+"""The inbox, which holds the commit, resume and stop commands for a binding's writer."""
 
 from __future__ import annotations
 
-import hashlib
 import json
 import uuid
-from collections.abc import Sequence
-from typing import Any
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, Literal
 
 from pydantic import ValidationError
 
-from ledger.core.errors import Finding
-from ledger.events.catalog import PlanCommitted, PlanRefused, new_event
+from ledger.events.catalog import event_id
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, Policy
-from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.canonical import canonical_json_text
+from ledger.store.database import build_record
 from ledger.store.errors import CommandRefusedError, StoreError, UnreadableValueError
 from ledger.store.log import BindingQueries
-from ledger.store.records import BindingRow, CommandKind, MessageLocation, Receipt, RunCommand, build_record
 
-_AUDIT_PAGE_SIZE = 20_000
-"""Commands per audit page. It is large because each page scans all inbox IDs of the binding."""
+CommandKind = Literal["commit", "resume", "stop"]
+CommandState = Literal["done", "refused"]
+"""The final state of a command."""
+
+
+@dataclass(frozen=True, slots=True)
+class Receipt:
+    """Confirmation that a command is stored. ``first`` is False for a duplicate."""
+
+    command_id: uuid.UUID
+    inbox_id: int
+    first: bool
+    position: int
+
+
+@dataclass(frozen=True, slots=True)
+class RunCommand:
+    """A commit, resume or stop command in the inbox."""
+
+    inbox_id: int
+    command_id: uuid.UUID
+    kind: CommandKind
+    run_id: str
+    state: Literal["open"] | CommandState
+    body: Mapping[str, Any]
+    position: int
+    received_at: datetime
 
 
 class InboxQueries(BindingQueries):
     """The command methods of ``Ledger``."""
 
     is_committer = False
-    """Whether the login has ``ledger_committer`` and cannot be a writer."""
+    """Whether the login has ``ledger_committer`` and cannot be a writer. The database then checks every field."""
 
     async def submit_commit(self, binding_id: int, commit: PlanCommit) -> Receipt:
         """Add a commit to the inbox and append ``plan.committed``, in one transaction.
 
-        A duplicate returns the original row, even if its timestamp, actor, reason or trace differs.
+        A duplicate gets the first receipt, even if its time, actor, reason or trace differs (G7).
 
         Raises:
-            CommitConflictError: The commit exists with a different artifact, or is open with different content.
-            RunChecksumConflictError: The run was committed with a different plan.
-            PolicyConflictError: The run is open under a different policy.
-            StoreError: The commit is for another binding.
-            CommandRefusedError: The plan's ledger position is beyond the head.
-            CommandRefusedError: The commit, its reason or its actor is too large.
+            CommandRefusedError: The commit is too large, or the run was committed with different content.
+            StoreError: ``binding_id`` is not the commit's binding.
         """
-        row = await self._validate_commits(binding_id, [commit])
+        row = await self.get_binding(commit.binding)
+        if row is None or row.id != binding_id:
+            raise StoreError(
+                f"Run {commit.run_id} targets {commit.binding}, but was submitted to another binding.",
+                next_action="submit it to its own binding",
+            )
+        _check_text_sizes(commit.actor, commit.reason)
+        _check_position(commit, row.head_position)
         if self.is_committer:
             return await self._submit(binding_id, None, "commit", commit.run_id, commit.model_dump(mode="json"))
-        receipt = await self._session.fetch_one(
-            "submit_commit", *_build_commit_arguments(row, commit), action=f"commit run {commit.run_id}"
-        )
-        return build_record(Receipt, receipt)
 
-    async def _validate_commits(self, binding_id: int, commits: Sequence[PlanCommit]) -> BindingRow:
-        """Validate commits against their binding and return its row."""
-        row = await self.get_binding(commits[0].binding)
-        if row is None or row.id != binding_id:
-            row = await self._require_binding(binding_id)
-        for commit in commits:
-            _check_text_sizes(commit.actor, commit.reason)
-            if not commit.binding.same_as(row.binding):
-                raise StoreError(
-                    f"Run {commit.run_id} targets {commit.binding}, but was submitted to {row.binding}.",
-                    checked="the binding of a commit",
-                    expected=str(row.binding),
-                    found=str(commit.binding),
-                    next_action="submit it to its own binding",
-                )
-            _check_position(commit, row.head_position)
-        return row
+        committed_id = event_id(
+            "plan.committed",
+            url=row.url,
+            branch=row.branch,
+            run_id=commit.run_id,
+            operation_id=None,
+            n=commit.commit_id,
+        )
+        arguments = (binding_id, uuid.uuid4(), committed_id, commit.canonical_bytes().decode())
+        return Receipt(
+            **await self._session.fetch_one("submit_commit", *arguments, action=f"commit run {commit.run_id}")
+        )
 
     async def submit_resume(
         self,
@@ -90,8 +109,7 @@ class InboxQueries(BindingQueries):
             command_id: An idempotency key. Generated if omitted.
 
         Raises:
-            UnknownRunError, RunFinishedError, RunStillOpenError: The run cannot be resumed.
-            CommandConflictError: An open resume command has a different policy.
+            CommandRefusedError: The run cannot be resumed, or an open resume command has a different policy.
         """
         body = {"actor": by, "policy": policy.model_dump(mode="json"), "reason": reason}
         return await self._submit(binding_id, command_id, "resume", run_id, body)
@@ -102,50 +120,9 @@ class InboxQueries(BindingQueries):
         """Submit a command to stop a run after its current operation.
 
         Raises:
-            UnknownRunError, RunFinishedError: The run is not open.
+            CommandRefusedError: The run is not open.
         """
         return await self._submit(binding_id, command_id, "stop", run_id, {"actor": by, "reason": reason})
-
-    async def refuse_message(
-        self, location: MessageLocation, *, digest: bytes, findings: Sequence[Finding], binding: BindingRow | None
-    ) -> bool:
-        """Record an invalid Kafka message and return whether the record is new (G10).
-
-        Args:
-            location: The message's topic, partition and offset.
-            digest: The SHA-256 of its body. The body is not stored.
-            findings: The reasons for refusing it.
-            binding: Its binding, if registered, which gets a ``plan.refused`` event. The event has no run ID, so that
-                an untrusted message cannot end a run.
-        """
-        event: tuple[Any, ...] = (None, None, None)
-        if binding is not None:
-            # A re-created topic re-uses offsets, and each refused message needs its own event ID.
-            is_reused = await self.get_message_refusal(location) is not None
-            refusal = new_event(
-                "plan.refused",
-                PlanRefused(findings=list(findings)),
-                url=binding.url,
-                branch=binding.branch,
-                n=f"{location}/{digest.hex()}" if is_reused else str(location),
-            )
-            event = (binding.id, refusal.event_id, refusal.body.decode())
-        reason = "\n".join(str(finding) for finding in findings)
-        first = await self._session.fetch_value(
-            "refuse_message", location.topic, location.partition, location.offset, digest, reason, *event
-        )
-        return bool(first)
-
-    async def get_message_refusal(self, location: MessageLocation, body: bytes | None = None) -> str | None:
-        """Return the reasons why a message was refused, one per line, or None.
-
-        Pass the message's ``body`` to ignore other messages that had this location before the topic was re-created.
-        """
-        digest = None if body is None else hashlib.sha256(body).digest()
-        reason = await self._session.fetch_value(
-            "message_refusal", location.topic, location.partition, location.offset, digest
-        )
-        return None if reason is None else str(reason)
 
     async def list_open_commands(self, binding_id: int) -> list[RunCommand]:
         """Return the open commands of a binding, oldest first."""
@@ -170,18 +147,14 @@ class InboxQueries(BindingQueries):
         self, binding_id: int, command_id: uuid.UUID | None, kind: CommandKind, run_id: str, body: dict[str, Any]
     ) -> Receipt:
         _check_text_sizes(body["actor"], body["reason"])
-        text = canonical_json_bytes(body).decode()
-        receipt = await self._session.fetch_one(
-            "submit_checked" if self.is_committer else "submit_command",
-            *(binding_id, command_id or uuid.uuid4(), kind, run_id, text),
-            action=f"{kind} run {run_id}",
-        )
-        return build_record(Receipt, receipt)
+        query = "submit_checked" if self.is_committer else "submit_command"
+        arguments = (binding_id, command_id or uuid.uuid4(), kind, run_id, canonical_json_text(body))
+        return Receipt(**await self._session.fetch_one(query, *arguments, action=f"{kind} run {run_id}"))
 
 
-def _check_text_sizes(by: str, reason: str) -> None:
+def _check_text_sizes(actor: str, reason: str) -> None:
     """Limit the actor and reason, so that later events that include them fit the body limit."""
-    for name, text, limit in (("actor", by, MAX_ACTOR_BYTES), ("reason", reason, MAX_REASON_BYTES)):
+    for name, text, limit in (("actor", actor, MAX_ACTOR_BYTES), ("reason", reason, MAX_REASON_BYTES)):
         size = len(text.encode("utf-8", "surrogatepass"))
         if size > limit:
             raise CommandRefusedError(
@@ -191,21 +164,6 @@ def _check_text_sizes(by: str, reason: str) -> None:
                 found=f"{size} bytes",
                 next_action=f"shorten the {name}",
             )
-
-
-def parse_commit(body: str, run_id: str) -> PlanCommit:
-    """Parse a commit from the inbox. Raise ``UnreadableValueError`` if it is malformed."""
-    try:
-        return PlanCommit.model_validate_json(body)
-    except ValidationError as exc:
-        fields = sorted({".".join(map(str, error["loc"])) for error in exc.errors()})
-        raise UnreadableValueError(
-            f"The stored commit of run {run_id} is malformed.",
-            checked=f"the commit of run {run_id} in the inbox",
-            expected="a valid commit",
-            found=f"invalid fields: {', '.join(fields)}",
-            next_action="run 'apply-ledger verify', and find out who changed it",
-        ) from None  # The validation error would quote stored values.
 
 
 def _check_position(commit: PlanCommit, head: int) -> None:
@@ -220,18 +178,15 @@ def _check_position(commit: PlanCommit, head: int) -> None:
         )
 
 
-def _build_commit_arguments(row: BindingRow, commit: PlanCommit) -> tuple[Any, ...]:
-    """Return the arguments of ``submit_commit``."""
-    event = new_event(
-        "plan.committed",
-        PlanCommitted(commit=commit),
-        url=row.url,
-        branch=row.branch,
-        run_id=commit.run_id,
-        n=commit.commit_id,
-    )
-    body = commit.canonical_bytes().decode()
-    return (row.id, uuid.uuid4(), event.event_id, body)
+def parse_commit(body: str, run_id: str) -> PlanCommit:
+    """Parse a commit from the inbox. Raise ``UnreadableValueError`` if it is malformed."""
+    try:
+        return PlanCommit.model_validate_json(body)
+    except ValidationError:
+        raise UnreadableValueError(
+            f"The stored commit of run {run_id} is malformed.",
+            next_action="run `apply-ledger verify`, and find out who changed it",
+        ) from None  # The validation error would quote stored values.
 
 
 def parse_command(row: Any) -> RunCommand:

@@ -9,6 +9,7 @@ from ledger.store.checkpoints import CheckpointQueries
 from ledger.store.connection import Timeouts
 from ledger.store.database import Session
 from ledger.store.inbox import InboxQueries
+from ledger.store.intake import IntakeQueries
 from ledger.store.metrics import MetricQueries
 from ledger.store.objects import ObjectHistoryQueries
 from ledger.store.ownership import OwnershipQueries
@@ -39,11 +40,14 @@ class Ledger(
     RelayQueries,
     MetricQueries,
     WorkerQueries,
+    IntakeQueries,
+    PageQueries,
+    TokenQueries,
 ):
     """A pooled connection to the ledger. Use it as an async context manager, or call :meth:`close`.
 
-    Any method can raise ``TransientStoreError`` once its retries are exhausted. A command may then have been recorded,
-    but it is safe to submit it again.
+    Any method can raise ``LedgerUnavailableError`` once its retries are exhausted. A command may then have been
+    recorded, but it is safe to submit it again.
     """
 
     def __init__(self, session: Session) -> None:
@@ -72,8 +76,7 @@ class Ledger(
 
         Raises:
             LedgerUnavailableError, LedgerPermissionError: The connection failed.
-            UnsafeServerError: The server could lose committed events.
-            NotMigratedError, NewerDatabaseError: The schema does not match this version.
+            LedgerSetupError: The server could lose committed events, or its schema does not match this version.
         """
         session = await Session.open(
             dsn,
@@ -105,7 +108,3 @@ class Ledger(
 
     async def __aexit__(self, *exc_info: object) -> None:
         await self.close()
-
-
-class ApiLedger(Ledger, PageQueries, TokenQueries):
-    """A ledger with the pagination and token queries of the HTTP API and the dashboard."""

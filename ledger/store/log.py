@@ -1,17 +1,87 @@
-"""Queries for bindings and their events."""
+"""Bindings and their logs of events. Durations are in seconds, measured by the database clock."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import AsyncIterator, Collection, Sequence
+from dataclasses import dataclass
 from datetime import datetime
-from typing import Any
+from typing import Any, NamedTuple
 
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent, StoredEvent
-from ledger.store.database import PAGE_SIZE, Session
-from ledger.store.errors import StoreError
-from ledger.store.records import BindingRow, InFlight, OutcomeRow, build_record
+from ledger.store.database import PAGE_SIZE, Session, build_record
+
+
+@dataclass(frozen=True, slots=True)
+class InFlight:
+    """The marker of an operation whose request may be in progress. Ordinals start at 0 and attempts at 1."""
+
+    run_id: str
+    ordinal: int
+    attempt: int
+
+
+@dataclass(frozen=True, slots=True)
+class BindingRow:
+    """The state of a binding. ``lease_expires_in`` is negative for an expired lease and None for a free one."""
+
+    id: int
+    url: str
+    branch: str
+    head_position: int
+    head_hash: bytes
+    writer_epoch: int
+    lease_owner: str | None
+    lease_host: str | None
+    lease_taken_at: datetime | None
+    lease_expires_in: float | None
+    in_flight: InFlight | None
+    settle_for: float
+
+    @property
+    def binding(self) -> DestinationBinding:
+        """The destination's URL and branch."""
+        return DestinationBinding(url=self.url, branch=self.branch)
+
+    @property
+    def has_live_lease(self) -> bool:
+        """Whether a process holds the lease now."""
+        return self.lease_expires_in is not None and self.lease_expires_in > 0
+
+
+@dataclass(frozen=True, slots=True)
+class Lease:
+    """Exclusive write access to a binding for one epoch. Each claim or renewal lasts ``ttl`` seconds."""
+
+    binding_id: int
+    url: str
+    branch: str
+    epoch: int
+    owner: str
+    ttl: float
+    in_flight: InFlight | None
+    settle_for: float
+
+
+@dataclass(frozen=True, slots=True)
+class AppendResult:
+    """The positions of appended events. For an empty append, ``first_position`` is ``last_position + 1``."""
+
+    first_position: int
+    last_position: int
+    head_hash: bytes
+
+
+class OutcomeRow(NamedTuple):
+    """The event columns needed to reconstruct object state."""
+
+    position: int
+    kind: str
+    run_id: str | None
+    ordinal: int | None
+    recorded_at: datetime
+    body: str
 
 
 class BindingQueries:
@@ -39,6 +109,18 @@ class BindingQueries:
         """Return all bindings, oldest first."""
         return [_parse_binding(row) for row in await self._session.fetch_all("bindings", None, None, None)]
 
+    async def append_control(
+        self, binding_id: int, events: Sequence[NewEvent], *, expected_head: bytes | None = None
+    ) -> AppendResult:
+        """Append events that need no lease, such as checkpoints. Retrying with the same content is safe.
+
+        Raises:
+            IntegrityError: An event ID exists with different content.
+            StoreError: An event needs a lease, or the head's hash is not ``expected_head`` (SQLSTATE ``HEAD_MOVED``).
+        """
+        row = await self._session.fetch_one("append_control", binding_id, encode_events(events), expected_head)
+        return AppendResult(**row)
+
     async def iter_events(
         self,
         binding_id: int,
@@ -46,7 +128,7 @@ class BindingQueries:
         after: int = 0,
         until: int | None = None,
         run_id: str | None = None,
-        page_size: int = 5000,
+        page_size: int = PAGE_SIZE,
     ) -> AsyncIterator[StoredEvent]:
         """Yield stored events in order. Each page is read by a separate statement.
 
@@ -57,9 +139,11 @@ class BindingQueries:
             run_id: Yield only the events of this run.
             page_size: The number of events per round trip.
         """
-        name, run = ("events", ()) if run_id is None else ("events_of_run", (run_id,))
         while True:
-            rows = await self._session.fetch_all(name, binding_id, after, until, page_size, *run)
+            if run_id is None:
+                rows = await self._session.fetch_all("events", binding_id, after, until, page_size)
+            else:
+                rows = await self._session.fetch_all("events_of_run", binding_id, after, until, page_size, run_id)
             for row in rows:
                 yield parse_event(row)
             if len(rows) < page_size:
@@ -69,7 +153,7 @@ class BindingQueries:
     async def list_events_of_kinds(
         self, binding_id: int, after: int, until: int, kinds: Collection[str], limit: int | None = PAGE_SIZE
     ) -> list[StoredEvent]:
-        """Return the events of these kinds in ``(after, until]``. Applied and skipped operations are never included."""
+        """Return the events of these kinds in ``(after, until]``."""
         rows = await self._session.fetch_all("events_of_kinds", binding_id, after, until, sorted(kinds), limit)
         return [parse_event(row) for row in rows]
 
@@ -79,7 +163,7 @@ class BindingQueries:
         return timestamp
 
     async def iter_outcome_pages(
-        self, binding_id: int, *, until: int, page_size: int = 5000
+        self, binding_id: int, *, until: int, page_size: int = PAGE_SIZE
     ) -> AsyncIterator[list[OutcomeRow]]:
         """Yield pages of events up to ``until``, with the columns needed to reconstruct object state."""
         after = 0
@@ -89,18 +173,6 @@ class BindingQueries:
                 return
             yield [OutcomeRow._make(row) for row in rows]
             after = rows[-1]["position"]
-
-    async def _require_binding(self, binding_id: int) -> BindingRow:
-        row = await self.get_binding_by_id(binding_id)
-        if row is not None:
-            return row
-        raise StoreError(
-            f"Binding {binding_id} does not exist.",
-            checked="the binding ID",
-            expected="a registered binding",
-            found=str(binding_id),
-            next_action="register the binding first",
-        )
 
 
 def _parse_binding(row: Any) -> BindingRow:

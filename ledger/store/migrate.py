@@ -21,7 +21,6 @@ from ledger.store.database import transaction
 from ledger.store.errors import translate_errors
 from ledger.store.sql_files import get_query, load_migrations
 
-LOGIN_ROLES = ("ledger_writer", "ledger_projector", "ledger_reader", "ledger_committer")
 _TIMEOUTS = Timeouts(lock=60.0, statement=600.0)
 _SCRAM_ITERATIONS = 4096
 

@@ -3,18 +3,61 @@
 from __future__ import annotations
 
 import json
+import uuid
 from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import datetime
 from itertools import count
 
 from ledger.events.catalog import PolicyChanged
-from ledger.events.precedence import Precedence
+from ledger.events.policy import Precedence
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.manifest import PlanManifest, decode_manifest, parse_manifest
-from ledger.store.database import Session
-from ledger.store.records import ObjectOutcome, RecentOutcome, Resumption, build_record
+from ledger.store.database import Session, build_record
 
 _SEARCH_SCAN_LIMIT = 200_000
 """The number of plan lines that a search reads, starting with the newest plan."""
+
+
+@dataclass(frozen=True, slots=True)
+class ObjectOutcome:
+    """An outcome event with its plan line and its run's commit."""
+
+    position: int
+    event_id: uuid.UUID
+    kind: str
+    recorded_at: datetime
+    run_id: str
+    operation_id: str
+    ordinal: int
+    attempt: int
+    writer_epoch: int | None
+    body: bytes
+    plan_checksum: str
+    line: bytes
+    commit: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class RecentOutcome:
+    """A summary of an outcome event with its plan line."""
+
+    position: int
+    kind: str
+    recorded_at: datetime
+    run_id: str
+    object_key: bytes
+    line: bytes
+    body: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class Resumption:
+    """A ``run.started`` or ``run.resumed`` event. After a resume command, ``body`` has the actor and reason."""
+
+    position: int
+    recorded_at: datetime
+    body: bytes
 
 
 class ObjectHistoryQueries:

@@ -13,10 +13,9 @@ from ledger.projections.fold import Key
 from ledger.projections.registry import PROJECTIONS
 from ledger.projections.run_lines import RUN_LINES, RunLine
 from ledger.projections.runs import RUNS, OperationState, RunState
-from ledger.store.database import Session
-from ledger.store.inbox import parse_command, parse_commit
+from ledger.store.database import Session, build_record
+from ledger.store.inbox import RunCommand, parse_command, parse_commit
 from ledger.store.log import parse_event
-from ledger.store.records import RunCommand, build_record
 
 MAX_BIGINT = 2**63 - 1
 
@@ -152,7 +151,7 @@ class WriterOpenedEvent:
 
 
 class PageQueries:
-    """The pagination methods of ``ApiLedger``."""
+    """The pagination methods of ``Ledger``."""
 
     _session: Session
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 from ledger.plan.canonical import object_key
@@ -14,7 +15,25 @@ from ledger.plan.manifest import encode_checksum_body
 from ledger.plan.read import PlanArtifact
 from ledger.store.database import PAGE_SIZE, Session
 from ledger.store.errors import StoreError
-from ledger.store.records import StoredArtifact, StoredPlan
+
+
+@dataclass(frozen=True, slots=True)
+class StoredPlan:
+    """The header of a stored plan. ``body`` is the checksummed part of its manifest."""
+
+    checksum: str
+    body: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class StoredArtifact:
+    """The verified manifest of a run."""
+
+    run_id: str
+    checksum: str
+    source: str
+    manifest: bytes
+    digest: str
 
 
 class PlanQueries:

@@ -28,8 +28,8 @@ class RelayQueries(BindingQueries):
         ``owner`` is a random ID for this claim. Retrying with the same ID is safe.
 
         Raises:
-            RelayHeldError: Another process holds the relay.
-            UnknownBindingError: The binding does not exist.
+            LeaseHeldError: Another process holds the relay.
+            StoreError: The binding does not exist.
         """
         row = await self._session.fetch_one("claim_relay", binding_id, topic, owner, ttl)
         return RelayClaim(binding_id, topic, owner, row["epoch"], row["position"], row["hash"])
@@ -38,8 +38,8 @@ class RelayQueries(BindingQueries):
         """Record that events up to ``position`` were delivered, and renew the claim.
 
         Raises:
-            RelayFencedError: Another process has taken over. The cursor is unchanged.
-            AlarmError: The cursor would move backwards or to an event that is not in this log.
+            FencedError: Another process has taken over. The cursor is unchanged.
+            IntegrityError: The cursor would move backwards or to an event that is not in this log.
         """
         await self._session.fetch_value(
             "advance_relay", claim.binding_id, claim.topic, claim.owner, claim.epoch, position, hash_, ttl
@@ -49,7 +49,7 @@ class RelayQueries(BindingQueries):
         """Record the topic's id and return the cursor's position and hash, which are reset if the id has changed.
 
         Raises:
-            RelayFencedError: Another process has taken over.
+            FencedError: Another process has taken over.
         """
         row = await self._session.fetch_one(
             "set_relay_topic", claim.binding_id, claim.topic, claim.owner, claim.epoch, topic_id

@@ -28,7 +28,7 @@ class StoredToken:
 
 
 class TokenQueries:
-    """The token methods of ``ApiLedger``."""
+    """The token methods of ``Ledger``."""
 
     _session: Session
 
@@ -45,8 +45,8 @@ class TokenQueries:
             seconds: A lifetime of at most ten years, or None.
 
         Raises:
-            TokenNameTakenError: An active token has this name.
-            InvalidCallError: The lifetime is invalid.
+            CommandRefusedError: An active token has this name.
+            StoreError: The lifetime is invalid.
         """
         expires_at: datetime | None = await self._session.fetch_value(
             "create_api_token", token_id, name, role, digest, seconds

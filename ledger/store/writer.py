@@ -23,8 +23,8 @@ from ledger.events.catalog import NewEvent, WriterOpened, new_event
 from ledger.store.connection import Timeouts, check_server, open_connection
 from ledger.store.database import retry_transient
 from ledger.store.errors import EPOCH_MOVED, LeaseHeldError, StoreError, translate_errors
-from ledger.store.log import encode_events, parse_in_flight
-from ledger.store.records import AppendResult, CommandState, InFlight, Lease
+from ledger.store.inbox import CommandState
+from ledger.store.log import AppendResult, InFlight, Lease, encode_events, parse_in_flight
 from ledger.store.sql_files import describe_query, get_query
 
 T = TypeVar("T")

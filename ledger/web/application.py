@@ -28,7 +28,7 @@ from ledger.app.reviews import Reviews
 from ledger.app.settings import ApiSettings, Settings
 from ledger.app.tokens import TokenVerifier, redact_tokens
 from ledger.core.errors import ApplyLedgerError
-from ledger.store.ledger import ApiLedger
+from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore
 from ledger.web import api, dashboard
 from ledger.web.auth import Authenticator, get_authenticator, reject_cross_site_writes
@@ -82,7 +82,7 @@ async def open_app(
         local: Disable authentication. The caller must listen on a loopback address.
     """
     open_ledger = partial(
-        ApiLedger.open,
+        Ledger.open,
         application_name="apply-ledger serve",
         retry_for=RETRY_SECONDS,
         allow_unsafe_fsync=connections.allow_unsafe_fsync,

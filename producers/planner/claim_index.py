@@ -11,7 +11,7 @@ from collections.abc import Collection, Sequence
 from functools import cached_property, lru_cache
 from typing import Any
 
-from ledger.events.precedence import Precedence
+from ledger.events.policy import Precedence
 from ledger.ownership.model import ObjectOwnership, Ownership
 from ledger.ownership.precedence import resolve_precedence
 from ledger.plan.canonical import Identity

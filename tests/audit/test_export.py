@@ -22,7 +22,7 @@ from ledger.audit.keys import KeyFolder, PublicKey
 from ledger.audit.verify import Check
 from ledger.core.errors import ApplyLedgerError, ConflictError
 from ledger.store.ledger import Ledger
-from ledger.store.records import BindingRow
+from ledger.store.log import BindingRow
 from scripts.paths import ROOT
 from tests.support.ledgers.audit_scenario import CREATED, commit, create_audit_database, make_covered_plan, tag
 from tests.support.ledgers.recorded_runs import Recorder

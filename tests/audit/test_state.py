@@ -11,7 +11,7 @@ from ledger.audit.history.state import list_state_changes, list_states
 from ledger.audit.history.window import parse_bound, resolve_lower_bound, resolve_upper_bound
 from ledger.core.errors import TamperingError, UsageError
 from ledger.store.ledger import Ledger
-from ledger.store.records import BindingRow
+from ledger.store.log import BindingRow
 from tests.support.ledgers.tampering import edit
 
 

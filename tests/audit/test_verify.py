@@ -31,11 +31,10 @@ from ledger.audit.verify import (
 )
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import NotFoundError, TamperingError
-from ledger.events.approval_policy import ApprovalPolicy, ApprovalRules
 from ledger.events.catalog import ApprovalRequested, Body, Checkpoint, PlanDecided, PolicyChanged, StoredEvent
 from ledger.events.chain import GENESIS, event_hash
 from ledger.events.commit import Policy
-from ledger.events.precedence import Precedence
+from ledger.events.policy import ApprovalPolicy, ApprovalRules, Precedence
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.audit_scenario import CREATED, SCENARIO_PLANS, TAG

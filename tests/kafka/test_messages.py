@@ -16,8 +16,8 @@ from ledger.core.errors import RefusalError
 from ledger.events.commit import MAX_REASON_BYTES
 from ledger.kafka.messages import Message, decode_commit, encode_commit
 from ledger.kafka.settings import KafkaSettings
+from ledger.store.intake import MessageLocation
 from ledger.store.ledger import Ledger
-from ledger.store.records import MessageLocation
 from tests.support.ledgers.store import BINDING, make_commit
 
 SECRET = "canary-in-a-message"

@@ -12,7 +12,7 @@ import pytest
 from ledger.app import ownership as projector
 from ledger.core.errors import TamperingError
 from ledger.events.catalog import OwnershipTransferred, PolicyChanged, new_event
-from ledger.events.precedence import Precedence
+from ledger.events.policy import Precedence
 from ledger.ownership.model import Conflict, ObjectOwnership
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.model import PlannedOperation

@@ -13,7 +13,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import TamperingError, UnavailableError
 from ledger.projections.registry import PROJECTIONS
 from ledger.store import projections
-from ledger.store.ledger import ApiLedger
+from ledger.store.ledger import Ledger
 from ledger.store.projection_rebuild import rebuild
 from ledger.store.projections import ProjectionCollisionError, ProjectionSlot, ProjectionStore
 from tests.support.ledgers.recorded_runs import Recorder, make_commit, make_plan
@@ -90,7 +90,7 @@ async def test_run_list_counts_match_summaries(
     await recording.outcome(retried, 2, "failed")
     await store.catch_up()
 
-    async with await ApiLedger.open(private_dsns["reader"], allow_unsafe_fsync=True) as ledger:
+    async with await Ledger.open(private_dsns["reader"], allow_unsafe_fsync=True) as ledger:
         lines = [row.line for row in await ledger.list_runs(before=None, limit=10) if row.line]
 
     assert [line.run_id for line in lines] == ["run-4", "run-3", "run-2", "run-1"]

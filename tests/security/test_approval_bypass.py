@@ -27,7 +27,7 @@ from ledger.infrahub.destination import InfrahubOpener
 from ledger.plan import read_saved_plan
 from ledger.review.changes import get_field_changes
 from ledger.store import errors
-from ledger.store.ledger import ApiLedger
+from ledger.store.ledger import Ledger
 from tests.integration.producers.test_later_days import open_branch
 from tests.support.harness.lab import SCHEMA, Lab
 from tests.support.harness.pipeline import Pipeline
@@ -48,8 +48,8 @@ class Site:
 
     pipeline: Pipeline
     dsns: dict[str, str]
-    admin: ApiLedger
-    ledger: ApiLedger
+    admin: Ledger
+    ledger: Ledger
     token: str = ""
 
     async def create_token(self, name: str, role: Any = "approver", seconds: float | None = None) -> str:
@@ -99,8 +99,8 @@ def sandbox() -> Iterator[RunningSandbox]:
 @pytest.fixture
 async def site(sandbox: RunningSandbox, tmp_path: Path, private_dsns: dict[str, str]) -> AsyncIterator[Site]:
     async with (
-        await ApiLedger.open(private_dsns["admin"], allow_unsafe_fsync=True) as admin,
-        await ApiLedger.open(private_dsns["committer"], allow_unsafe_fsync=True) as committer,
+        await Ledger.open(private_dsns["admin"], allow_unsafe_fsync=True) as admin,
+        await Ledger.open(private_dsns["committer"], allow_unsafe_fsync=True) as committer,
     ):
         site = Site(open_branch(sandbox, tmp_path), private_dsns, admin, committer)
         await admin.register_binding(site.pipeline.binding)

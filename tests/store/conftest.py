@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from ledger.core.binding import DestinationBinding
-from ledger.store.ledger import ApiLedger
+from ledger.store.ledger import Ledger
+from ledger.store.log import Lease
 from ledger.store.migrate import migrate
-from ledger.store.records import Lease
 from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import claim, connection_to, open_writer
 from tests.support.servers.postgres import PostgresServer, run_in_thread
@@ -36,8 +36,8 @@ def dsns(server: PostgresServer) -> dict[str, str]:
 
 
 @pytest.fixture
-async def ledger(dsns: dict[str, str]) -> AsyncIterator[ApiLedger]:
-    async with await ApiLedger.open(dsns["writer"], allow_unsafe_fsync=True) as ledger:
+async def ledger(dsns: dict[str, str]) -> AsyncIterator[Ledger]:
+    async with await Ledger.open(dsns["writer"], allow_unsafe_fsync=True) as ledger:
         yield ledger
 
 
@@ -48,7 +48,7 @@ async def admin(dsns: dict[str, str]) -> AsyncIterator[Any]:
 
 
 @pytest.fixture
-async def binding_id(ledger: ApiLedger, binding: DestinationBinding) -> int:
+async def binding_id(ledger: Ledger, binding: DestinationBinding) -> int:
     return await ledger.register_binding(binding)
 
 

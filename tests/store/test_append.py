@@ -14,8 +14,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent
 from ledger.store.errors import HEAD_MOVED, CommandRefusedError, IntegrityError, StoreError
 from ledger.store.ledger import Ledger
-from ledger.store.log import encode_events
-from ledger.store.records import InFlight, Lease
+from ledger.store.log import InFlight, Lease, encode_events
 from ledger.store.writer import WriterStore
 from tests.store.sql import rolled_back
 from tests.support.ledgers.store import RUN, applied, assert_chain_intact, claim, make_commit, open_writer, unknown

@@ -24,7 +24,7 @@ from ledger.store.errors import (
     translate_errors,
 )
 from ledger.store.ledger import Ledger
-from ledger.store.records import InFlight, Lease
+from ledger.store.log import InFlight, Lease
 from ledger.store.sql_files import get_sql_dir
 from tests.store.sql import rolled_back
 from tests.support.ledgers.store import (

@@ -12,7 +12,7 @@ import pytest
 
 from ledger.store.errors import FencedError, IntegrityError, LeaseHeldError, SettlePeriodError, StoreError
 from ledger.store.ledger import Ledger
-from ledger.store.records import InFlight, Lease
+from ledger.store.log import InFlight, Lease
 from ledger.store.writer import WriterStore
 from tests.store.sql import try_statement
 from tests.support.ledgers.store import (

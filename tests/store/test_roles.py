@@ -11,10 +11,9 @@ import pytest
 
 from ledger.core.binding import DestinationBinding
 from ledger.store.errors import LedgerPermissionError
-from ledger.store.ledger import ApiLedger, Ledger
-from ledger.store.log import encode_events
+from ledger.store.ledger import Ledger
+from ledger.store.log import Lease, encode_events
 from ledger.store.migrate import migrate
-from ledger.store.records import Lease
 from tests.store.sql import DENIED, SUCCESS, rolled_back, try_statement
 from tests.support.ledgers.store import applied, assert_chain_intact, connection_to, make_commit
 from tests.support.servers.postgres import ROLES, PostgresServer
@@ -167,7 +166,7 @@ async def test_hostile_session_cannot_change_what_is_recorded(admin: Any, lease:
 
 
 async def test_triggers_block_a_superuser_in_replica_mode(
-    admin: Any, ledger: ApiLedger, lease: Lease, binding: DestinationBinding
+    admin: Any, ledger: Ledger, lease: Lease, binding: DestinationBinding
 ) -> None:
     await ledger.submit_commit(lease.binding_id, make_commit(binding=binding))
     await ledger.claim_relay(lease.binding_id, "events", owner="relay", ttl=60)
@@ -199,7 +198,7 @@ async def test_every_table_of_records_is_protected(admin: Any) -> None:
         assert await try_statement(admin, "truncate ledger.event") == "LG011"
 
 
-async def test_only_an_administrator_creates_an_approver(ledger: ApiLedger) -> None:
+async def test_only_an_administrator_creates_an_approver(ledger: Ledger) -> None:
     with pytest.raises(LedgerPermissionError, match="administrator"):
         await ledger.create_token("1" * 16, name="me", role="approver", digest=bytes(32), seconds=None)
 

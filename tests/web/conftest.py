@@ -11,8 +11,8 @@ import pytest_asyncio
 
 from ledger.app.context import Context
 from ledger.app.settings import DestinationSettings, Settings
-from ledger.store.ledger import ApiLedger
-from ledger.store.records import RunCommand
+from ledger.store.inbox import RunCommand
+from ledger.store.ledger import Ledger
 from tests.support.ledgers.recorded_runs import BINDING, Recorder, make_plan, recorder
 from tests.support.ledgers.store import connection_to, expire_lease
 from tests.support.servers.postgres import PostgresServer
@@ -74,7 +74,7 @@ async def writable(postgres: PostgresServer, tmp_path_factory: pytest.TempPathFa
     with copy_database(postgres) as dsns:
         async with connection_to(dsns["admin"]) as admin:
             await expire_lease(admin, 1)
-        async with recorder(dsns) as recording, await ApiLedger.open(dsns["writer"], allow_unsafe_fsync=True) as ledger:
+        async with recorder(dsns) as recording, await Ledger.open(dsns["writer"], allow_unsafe_fsync=True) as ledger:
             commands = Context(settings, ledger=ledger)
             async with served(dsns, commands=commands, settings=settings) as server:
                 yield WritableSite(server, recording, dsns)

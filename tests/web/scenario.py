@@ -19,7 +19,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
 from ledger.events.catalog import OperationFailed, OperationUnknown, PlanRefused, Truncation, new_event
 from ledger.plan.canonical import canonical_json_bytes, object_key
-from ledger.store.records import MessageLocation
+from ledger.store.intake import MessageLocation
 from tests.support.ledgers.audit_scenario import TAG, changed_tag, commit, make_covered_plan, record_audit_scenario, tag
 from tests.support.ledgers.events import BRANCH, URL
 from tests.support.ledgers.recorded_runs import RecordedPlan, Recorder, copy_scenario, make_commit, make_plan

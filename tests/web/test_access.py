@@ -12,7 +12,7 @@ from fastapi.routing import APIRoute
 from ledger.app.queries.reader import LedgerReader
 from ledger.app.settings import ApiSettings, Settings
 from ledger.app.tokens import Caller, Role, generate_token
-from ledger.store.ledger import ApiLedger
+from ledger.store.ledger import Ledger
 from ledger.web.application import MAX_BODY_BYTES, SECURITY_HEADERS
 from ledger.web.auth import MAX_SESSIONS_PER_TOKEN, Sessions
 from ledger.web.dashboard import audit, commands, objects, overview, reviews, runs
@@ -48,7 +48,7 @@ def _fill(path: str) -> str:
 
 async def _create_token(dsns: dict[str, str], name: str, seconds: float | None = None) -> tuple[str, str]:
     token = generate_token()
-    async with await ApiLedger.open(dsns["admin"], allow_unsafe_fsync=True) as ledger:
+    async with await Ledger.open(dsns["admin"], allow_unsafe_fsync=True) as ledger:
         await ledger.create_token(token.token_id, name=name, role="reader", digest=token.digest, seconds=seconds)
     return token.token_id, token.text
 
@@ -96,7 +96,7 @@ async def test_revoking_a_token_ends_its_requests_and_sessions(site: Served, sce
         await user.log_in(token)
         assert (await user.get("/runs")).status_code == 200
         assert (await user.get(f"{BASE}/runs", headers=headers)).status_code == 200
-        async with await ApiLedger.open(scenario_dsns["admin"], allow_unsafe_fsync=True) as ledger:
+        async with await Ledger.open(scenario_dsns["admin"], allow_unsafe_fsync=True) as ledger:
             await ledger.revoke_token(token_id)
         assert (await user.get("/runs")).status_code == 303
         assert (await user.get(f"{BASE}/runs", headers=headers)).status_code == 401

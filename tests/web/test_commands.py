@@ -18,7 +18,7 @@ from ledger.app.settings import DestinationSettings, Settings
 from ledger.app.tokens import Role
 from ledger.core.errors import UnavailableError
 from ledger.events.commit import Policy
-from ledger.store.ledger import ApiLedger
+from ledger.store.ledger import Ledger
 from tests.support.harness.cli import CommandLine
 from tests.support.ledgers.recorded_runs import make_plan
 from tests.support.web.api import BASE, Served, served
@@ -43,7 +43,7 @@ async def saved(cli: CommandLine, private_dsns: dict[str, str]) -> AsyncIterator
     planned = cli.plan()
     destination = DestinationSettings(url=cli.sandbox.url, branch=cli.branch)
     settings = Settings(destination=(destination,), cache_dir=cli.folder / "runs")
-    async with await ApiLedger.open(private_dsns["writer"], allow_unsafe_fsync=True) as ledger:
+    async with await Ledger.open(private_dsns["writer"], allow_unsafe_fsync=True) as ledger:
         commands = Context(settings, ledger=ledger)
         async with served(private_dsns, commands=commands, settings=settings) as server:
             yield SavedPlan(server, planned["run"], planned["plan_checksum"])
@@ -161,7 +161,7 @@ async def test_form_can_be_sent_again_after_a_lost_response(
     writable: WritableSite, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = await writable.record_interrupted_run("run-retried") + "/resume"
-    submit_resume = ApiLedger.submit_resume
+    submit_resume = Ledger.submit_resume
 
     async def fail(*_: Any, **__: Any) -> NoReturn:
         raise UnavailableError("The database is down.", next_action="start it")
@@ -173,7 +173,7 @@ async def test_form_can_be_sent_again_after_a_lost_response(
     async with visitor(writable.server, Role.OPERATOR) as user:
         form = await user.form(path)
         with monkeypatch.context() as outage:
-            outage.setattr(ApiLedger, "submit_resume", store_and_fail)
+            outage.setattr(Ledger, "submit_resume", store_and_fail)
             outage.setattr(LedgerReader, "get_run_detail", fail)
             lost = await user.send(path, form)
         assert (lost.status_code, hidden_fields(lost.text)) == (503, form)

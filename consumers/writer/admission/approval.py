@@ -18,9 +18,9 @@ from ledger.approvals.rules import has_changes, list_approval_reasons
 from ledger.core.errors import Finding
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import shorten_text
-from ledger.events.approval_policy import ApprovalPolicy
 from ledger.events.catalog import ApprovalRequested, PlanSuperseded
 from ledger.events.commit import PlanCommit, Policy
+from ledger.events.policy import ApprovalPolicy
 from ledger.infrahub.objects import NodeReader
 from ledger.plan.describe import SecretFields, format_object
 from ledger.plan.read import PlanArtifact

@@ -22,8 +22,8 @@ from ledger.plan.model import RemovedObject
 from ledger.plan.records import parse_cascade
 from ledger.projections.binding_status import BindingStatus, LifecycleEvent
 from ledger.projections.runs import Attempt
+from ledger.store.log import BindingRow
 from ledger.store.pages import CommandBacklog, CommandRow, OperationRow, RefusedMessage, WriterOpenedEvent
-from ledger.store.records import BindingRow
 
 Sha256 = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$", examples=["c0ffee" * 10 + "c0ff"])]
 Position = Annotated[int, Field(ge=0, description="A position in the log of one binding.", examples=[42])]

@@ -20,7 +20,8 @@ from ledger.core.errors import NotFoundError
 from ledger.events.commit import format_utc
 from ledger.plan.canonical import object_key
 from ledger.plan.records import parse_cascade
-from ledger.store.records import BindingRow, ObjectOutcome, RecentOutcome
+from ledger.store.log import BindingRow
+from ledger.store.objects import ObjectOutcome, RecentOutcome
 
 MAX_ITEMS = 20
 """Maximum number of entries in each list of a blame."""

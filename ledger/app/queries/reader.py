@@ -31,10 +31,10 @@ from ledger.core.errors import NotFoundError
 from ledger.events.catalog import StoredEvent
 from ledger.events.chain import event_hash
 from ledger.plan.records import observed_values
-from ledger.store.ledger import ApiLedger
+from ledger.store.ledger import Ledger
+from ledger.store.log import BindingRow
 from ledger.store.pages import CommittedRun, OperationRow, PageKey, RefusalEvent, RunRow
 from ledger.store.projections import ProjectionStore
-from ledger.store.records import BindingRow
 
 SCAN = 1000
 
@@ -122,7 +122,7 @@ class LedgerReader:
     cursor, and ``UnavailableError`` if the database fails.
     """
 
-    def __init__(self, ledger: ApiLedger, projections: ProjectionStore, follower: ProjectionFollower) -> None:
+    def __init__(self, ledger: Ledger, projections: ProjectionStore, follower: ProjectionFollower) -> None:
         self.ledger = ledger
         self.follower = follower
         self._projections = projections

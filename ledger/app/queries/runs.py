@@ -26,9 +26,10 @@ from ledger.events.catalog import Freshness
 from ledger.events.commit import Policy, format_utc
 from ledger.projections.run_lines import RUN_LINE_FOLD, RunLine
 from ledger.projections.runs import SUCCESSES, Attempt, OperationState, RunState, replay_run
-from ledger.store.ledger import ApiLedger
+from ledger.store.inbox import RunCommand
+from ledger.store.ledger import Ledger
+from ledger.store.log import BindingRow
 from ledger.store.pages import CommittedRun, LifecycleEvent, OperationRow, RunRow
-from ledger.store.records import BindingRow, RunCommand
 
 RunStateName = Literal[
     "open", "applied", "stopped", "failed", "interrupted", "refused", "waiting", "rejected", "superseded"
@@ -283,7 +284,7 @@ class PlanRefusalView(View):
     run: RunView | None
 
 
-async def is_served(ledger: ApiLedger, binding: BindingRow) -> bool:
+async def is_served(ledger: Ledger, binding: BindingRow) -> bool:
     """Return whether a process holds the binding's lease or has named the binding in a recent heartbeat."""
     name = str(binding.binding)
     return binding.has_live_lease or any(name in worker.serves for worker in await ledger.list_live_workers())
@@ -352,7 +353,7 @@ def get_status(state: str, *, running: bool, has_writer: bool) -> str:
     return state
 
 
-async def load_run_views(ledger: ApiLedger, rows: Sequence[RunRow]) -> list[RunView]:
+async def load_run_views(ledger: Ledger, rows: Sequence[RunRow]) -> list[RunView]:
     """Return the list entries for runs of any bindings."""
     bindings = {binding.id: binding for binding in await ledger.list_bindings()}
     busy = {row.binding_id for row in rows}.intersection(await ledger.get_command_backlogs())
@@ -361,7 +362,7 @@ async def load_run_views(ledger: ApiLedger, rows: Sequence[RunRow]) -> list[RunV
 
 
 async def load_run_detail(
-    ledger: ApiLedger, binding: BindingRow, run: CommittedRun, *, from_log: bool = False, messages: bool = True
+    ledger: Ledger, binding: BindingRow, run: CommittedRun, *, from_log: bool = False, messages: bool = True
 ) -> RunDetail:
     """Return the details of a run.
 
@@ -407,7 +408,7 @@ async def load_run_detail(
     )
 
 
-async def add_operation_ids(ledger: ApiLedger, detail: RunDetail) -> Run:
+async def add_operation_ids(ledger: Ledger, detail: RunDetail) -> Run:
     """Complete a run with the IDs of its applied and skipped operations."""
     applied, skipped = await ledger.list_succeeded_operations(detail.binding_id, detail.run_id)
     # A writer may have recorded more outcomes since the counts were read.
@@ -420,7 +421,7 @@ async def add_operation_ids(ledger: ApiLedger, detail: RunDetail) -> Run:
 
 
 async def list_attempted_operations(
-    ledger: ApiLedger, run: CommittedRun, outcome: str, *, after: int = -1, limit: int = MAX_HISTORY
+    ledger: Ledger, run: CommittedRun, outcome: str, *, after: int = -1, limit: int = MAX_HISTORY
 ) -> list[OperationRow]:
     """Return the operations with a ``failed`` or ``unknown`` attempt, even if a later attempt succeeded."""
     row, line = run.row, run.row.line
@@ -469,7 +470,7 @@ def _measure_rate(
     return sent / seconds if sent > 0 and seconds > min_seconds else None
 
 
-async def _read_projections(ledger: ApiLedger, run: CommittedRun) -> tuple[RunRow, RunState, list[OperationState]]:
+async def _read_projections(ledger: Ledger, run: CommittedRun) -> tuple[RunRow, RunState, list[OperationState]]:
     """Return the run's counts, its state and the operations whose first attempt did not succeed."""
     state = await ledger.get_run_document(run.row.binding_id, run.row.run_id)
     operations = {}
@@ -481,7 +482,7 @@ async def _read_projections(ledger: ApiLedger, run: CommittedRun) -> tuple[RunRo
     return run.row, state or RunState(run_id=run.row.run_id, position=0), in_order
 
 
-async def _replay_run(ledger: ApiLedger, run: CommittedRun) -> tuple[RunRow, RunState, list[OperationState]]:
+async def _replay_run(ledger: Ledger, run: CommittedRun) -> tuple[RunRow, RunState, list[OperationState]]:
     """Compute the result of ``_read_projections`` from the run's events."""
     events = [event async for event in ledger.iter_events(run.row.binding_id, run_id=run.row.run_id)]
     line: RunLine | None = None
@@ -492,7 +493,7 @@ async def _replay_run(ledger: ApiLedger, run: CommittedRun) -> tuple[RunRow, Run
     return replace(run.row, line=line), state, operations
 
 
-async def _load_failure(ledger: ApiLedger, binding_id: int, operation: UnsettledView, *, messages: bool) -> Failure:
+async def _load_failure(ledger: Ledger, binding_id: int, operation: UnsettledView, *, messages: bool) -> Failure:
     position = operation.position
     events = await ledger.list_events(binding_id, after=position - 1, until=position, limit=1)
     try:

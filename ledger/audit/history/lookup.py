@@ -14,7 +14,7 @@ from ledger.core.text import with_close_match
 from ledger.plan.canonical import object_key
 from ledger.plan.describe import format_identity, format_object, is_reference
 from ledger.store.ledger import Ledger
-from ledger.store.records import BindingRow
+from ledger.store.log import BindingRow
 
 # Suggestions search only the most recent plans, because a ledger can contain millions of lines.
 _MAX_LINES_FOR_KINDS = 100_000

@@ -18,7 +18,7 @@ from ledger.ownership.model import ObjectOwnership
 from ledger.plan.canonical import object_key
 from ledger.plan.records import parse_cascade
 from ledger.store.ledger import Ledger
-from ledger.store.records import ObjectOutcome
+from ledger.store.objects import ObjectOutcome
 
 
 @dataclass(frozen=True, slots=True)

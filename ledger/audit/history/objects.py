@@ -25,7 +25,8 @@ from ledger.plan.describe import format_object, format_value
 from ledger.plan.model import RemovedObject
 from ledger.plan.records import get_removed_fields, observed_values, parse_cascade
 from ledger.store.ledger import Ledger
-from ledger.store.records import BindingRow, ObjectOutcome, Resumption
+from ledger.store.log import BindingRow
+from ledger.store.objects import ObjectOutcome, Resumption
 
 T = TypeVar("T")
 

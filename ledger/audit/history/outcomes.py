@@ -12,7 +12,7 @@ from ledger.core.errors import TamperingError
 from ledger.events.commit import format_utc
 from ledger.plan.records import asserted_fields
 from ledger.store.ledger import Ledger
-from ledger.store.records import BindingRow, OutcomeRow
+from ledger.store.log import BindingRow, OutcomeRow
 
 _STATE_KINDS = frozenset({"operation.applied", "operation.unknown", "operation.skipped"})
 """The outcomes that affect an object's state. A failed operation is proven to have written nothing."""

@@ -22,7 +22,7 @@ from ledger.plan import canonical
 from ledger.plan.canonical import same_bytes
 from ledger.plan.records import parse_cascade
 from ledger.store.ledger import Ledger
-from ledger.store.records import BindingRow
+from ledger.store.log import BindingRow
 
 _Entry = tuple[OperationOutcome, dict[str, Any]]
 """An outcome and its parsed plan line."""

@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 
 from ledger.core.errors import UsageError
 from ledger.store.ledger import Ledger
-from ledger.store.records import BindingRow
+from ledger.store.log import BindingRow
 
 _WHOLE_SECONDS = re.compile(r"[T ]\d\d:\d\d:\d\d(?![.,\d])")
 

@@ -9,7 +9,7 @@ from typing import Any, Generic, Protocol, TypeVar
 from pydantic import BaseModel, Field, ValidationError
 
 from ledger.core.errors import TamperingError
-from ledger.events.precedence import Precedence
+from ledger.events.policy import Precedence
 from ledger.ownership.model import ObjectOwnership
 from ledger.plan.canonical import canonical_json_text
 

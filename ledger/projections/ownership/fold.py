@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from pydantic import BaseModel, Field
 
 from ledger.events.catalog import OwnershipTransferred, PolicyChanged, StoredEvent
-from ledger.events.precedence import Precedence
+from ledger.events.policy import Precedence
 from ledger.ownership.model import ObjectOwnership
 from ledger.plan.canonical import canonical_json_bytes, same_bytes
 from ledger.plan.claims import Claim, ClaimChange

@@ -19,7 +19,7 @@ import pytest
 from consumers.writer.errors import StoppedBeforeStartError
 from consumers.writer.runs import RunOutcome
 from ledger.core.exit_codes import ExitCode
-from ledger.events.precedence import Precedence
+from ledger.events.policy import Precedence
 from ledger.projections.ownership.documents import MemoryStore
 from ledger.projections.ownership.fold import fold_event
 from producers.planner.run import PlannedRun

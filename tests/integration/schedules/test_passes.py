@@ -31,7 +31,7 @@ from ledger.app.schedules import (
 from ledger.app.settings import DestinationSettings
 from ledger.app.submit import decide_plan
 from ledger.app.tokens import Role, create_token
-from ledger.events.approval_policy import ApprovalRules
+from ledger.events.policy import ApprovalRules
 from scripts.paths import ROOT
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.cli import TOKEN, CommandLine, _check_server

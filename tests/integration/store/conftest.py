@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from ledger.store.ledger import Ledger
-from ledger.store.records import Lease
+from ledger.store.log import Lease
 from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import BINDING, claim, connection_to, open_writer
 

@@ -13,9 +13,8 @@ from consumers.freshness.errors import FieldChangedError
 from consumers.freshness.monitor import FreshnessMonitor
 from consumers.writer.errors import WriterConfigurationError
 from ledger.core.exit_codes import ExitCode
-from ledger.events.approval_policy import ApprovalRules
 from ledger.events.commit import Policy
-from ledger.events.precedence import Precedence
+from ledger.events.policy import ApprovalRules, Precedence
 from ledger.projections.runs import replay_run
 from ledger.store.errors import LedgerUnavailableError
 from producers.planner.run import PlannedRun

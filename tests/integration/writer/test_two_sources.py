@@ -12,7 +12,7 @@ from consumers.writer.errors import WriterConfigurationError
 from consumers.writer.runs import RunOutcome
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.events.precedence import Precedence
+from ledger.events.policy import Precedence
 from ledger.ownership.model import Ownership
 from ledger.plan.model import PlannedOperation, RelationshipReference
 from producers.planner.run import PlannedRun

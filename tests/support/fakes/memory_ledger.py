@@ -28,7 +28,7 @@ from ledger.events.catalog import (
     new_event,
 )
 from ledger.events.commit import PlanCommit, Policy
-from ledger.events.precedence import Precedence
+from ledger.events.policy import Precedence
 from ledger.ownership.model import Ownership
 from ledger.plan.coverage import select_changed_lines
 from ledger.plan.manifest import encode_checksum_body
@@ -37,17 +37,9 @@ from ledger.projections.ownership.documents import IDENTITIES, OBJECTS, MemorySt
 from ledger.projections.ownership.fold import fold_event
 from ledger.store.approvals import ApprovalQueries
 from ledger.store.errors import FencedError, IntegrityError, LeaseHeldError, SettlePeriodError, StoreError
-from ledger.store.records import (
-    AppendResult,
-    BindingRow,
-    CommandKind,
-    CommandState,
-    InFlight,
-    Lease,
-    RunCommand,
-    StoredArtifact,
-    StoredPlan,
-)
+from ledger.store.inbox import CommandKind, CommandState, RunCommand
+from ledger.store.log import AppendResult, BindingRow, InFlight, Lease
+from ledger.store.plans import StoredArtifact, StoredPlan
 
 _EPOCH = datetime(2026, 11, 29, tzinfo=UTC)
 

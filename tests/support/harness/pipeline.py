@@ -18,9 +18,8 @@ from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
-from ledger.events.approval_policy import ApprovalPolicy
 from ledger.events.commit import PlanCommit, Policy, commit_id
-from ledger.events.precedence import Precedence
+from ledger.events.policy import ApprovalPolicy, Precedence
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.infrahub.peers import InfrahubPeerResolver
 from ledger.infrahub.reader import open_reader

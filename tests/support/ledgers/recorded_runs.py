@@ -32,8 +32,9 @@ from ledger.plan.canonical import canonical_json_bytes, object_key, operation_id
 from ledger.plan.coverage import summarise_coverage
 from ledger.plan.manifest import artifact_digest, encode_checksum_body, plan_checksum
 from ledger.plan.model import PlannedOperation
+from ledger.store.inbox import CommandState
 from ledger.store.ledger import Ledger
-from ledger.store.records import AppendResult, CommandState, Lease
+from ledger.store.log import AppendResult, Lease
 from ledger.store.writer import WriterStore
 from tests.support.ledgers.events import BRANCH, RUN, URL
 from tests.support.servers.postgres import ROLES, PostgresServer, migrate_fully

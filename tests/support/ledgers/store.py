@@ -26,7 +26,7 @@ from ledger.events.chain import event_hash
 from ledger.events.commit import PlanCommit, Policy, commit_id
 from ledger.plan.canonical import canonical_json_bytes, object_key, operation_id
 from ledger.store.ledger import Ledger
-from ledger.store.records import Lease
+from ledger.store.log import Lease
 from ledger.store.writer import WriterStore
 
 BINDING = DestinationBinding(url="http://infrahub.example:8000", branch="main")

@@ -15,7 +15,7 @@ from ledger.app.context import Context
 from ledger.app.settings import Settings
 from ledger.app.tokens import Role, generate_token
 from ledger.core.http_server import get_listener_url, listen, serve_until
-from ledger.store.ledger import ApiLedger
+from ledger.store.ledger import Ledger
 from ledger.web.application import Connections, open_app
 from ledger.web.service import WebService
 
@@ -41,7 +41,7 @@ class Served:
 async def make_tokens(dsns: Mapping[str, str]) -> dict[Role, str]:
     """Create a token for each role."""
     tokens = {}
-    async with await ApiLedger.open(dsns["admin"], allow_unsafe_fsync=True) as ledger:
+    async with await Ledger.open(dsns["admin"], allow_unsafe_fsync=True) as ledger:
         for role in Role:
             token = generate_token()
             await ledger.create_token(

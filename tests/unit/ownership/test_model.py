@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.events.precedence import Precedence
+from ledger.events.policy import Precedence
 from ledger.ownership.model import Conflict, ObjectOwnership
 from ledger.plan.claims import Claim, Restoration
 

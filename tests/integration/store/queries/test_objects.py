@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ledger.store.ledger import Ledger
-from ledger.store.records import Lease
+from ledger.store.log import Lease
 from ledger.store.sql_files import get_query
 from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import (

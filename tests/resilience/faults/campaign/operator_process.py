@@ -16,8 +16,8 @@ import structlog
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit, Policy
 from ledger.store.errors import CommandRefusedError, LedgerUnavailableError, StoreError
+from ledger.store.inbox import Receipt
 from ledger.store.ledger import Ledger
-from ledger.store.records import Receipt
 from tests.resilience.faults.campaign.script import ScheduledAction
 from tests.resilience.faults.campaign.trail import Trail
 

@@ -32,7 +32,8 @@ from ledger.events.catalog import NewEvent
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.infrahub.transport import KEEPALIVE_SECONDS
-from ledger.store.records import AppendResult, CommandState, InFlight, Lease
+from ledger.store.inbox import CommandState
+from ledger.store.log import AppendResult, InFlight, Lease
 from scripts.servers.sandbox.journal import SENDER_HEADER
 from tests.resilience.faults.campaign.trail import SelfFault, Trail
 from tests.support.harness.real_writer import TOKEN

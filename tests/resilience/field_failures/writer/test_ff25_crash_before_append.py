@@ -17,7 +17,7 @@ from ledger.events.commit import Policy
 from ledger.plan.model import PlannedOperation
 from ledger.store.errors import StoreError
 from ledger.store.ledger import Ledger
-from ledger.store.records import InFlight
+from ledger.store.log import InFlight
 from scripts.servers.sandbox import FaultRule
 from tests.resilience.faults.writer_process import WAITING, Action, Task, run
 from tests.support.harness.memory_writer import ScriptedFailpoints

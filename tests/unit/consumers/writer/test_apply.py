@@ -22,7 +22,7 @@ from ledger.events.commit import Policy
 from ledger.infrahub.errors import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.plan.model import PlannedOperation
 from ledger.store.errors import LedgerUnavailableError
-from ledger.store.records import InFlight
+from ledger.store.log import InFlight
 from tests.support.fakes.scripted_destination import refused, unknown
 from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import changed_tag, deleted_tag, tag

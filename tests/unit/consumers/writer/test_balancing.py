@@ -11,7 +11,7 @@ import pytest
 from consumers.writer.balancing import BalancerSettings, LoadBalancer
 from ledger.core.binding import DestinationBinding
 from ledger.store.errors import LedgerUnavailableError
-from ledger.store.records import BindingRow
+from ledger.store.log import BindingRow
 from ledger.store.workers import OtherWorker
 from tests.support.waiting import until
 

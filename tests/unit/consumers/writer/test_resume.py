@@ -10,7 +10,7 @@ import pytest
 from consumers.writer.failpoints import Failpoint
 from ledger.events.commit import Policy
 from ledger.plan.model import PlannedOperation
-from ledger.store.records import RunCommand
+from ledger.store.inbox import RunCommand
 from tests.support.fakes.scripted_destination import refused
 from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import tag

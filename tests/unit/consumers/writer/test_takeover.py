@@ -13,7 +13,7 @@ from consumers.writer.takeover import UnknownMarkerError
 from ledger.events.commit import Policy
 from ledger.plan.model import PlannedOperation
 from ledger.store.errors import FencedError, LeaseHeldError, LedgerUnavailableError
-from ledger.store.records import InFlight
+from ledger.store.log import InFlight
 from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import tag
 from tests.support.plans.operations import step

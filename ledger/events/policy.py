@@ -1,10 +1,10 @@
-"""The precedence of sources at a destination."""
+"""The parts of a destination's policy, which ``policy.changed`` records: precedence and required approvals."""
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Annotated, Any, Literal, Self
 
-from pydantic import BaseModel, ConfigDict, Field, field_validator
+from pydantic import BaseModel, ConfigDict, Discriminator, Field, Tag, field_validator, model_validator
 
 from ledger.events.commit import SourceName
 
@@ -34,7 +34,10 @@ class Precedence(BaseModel):
             return fields
         joined: dict[str, Any] = {}
         for name, value in fields.items():
-            joined |= {f"{name}.{key}": value[key] for key in value} if isinstance(value, dict) else {name: value}
+            if isinstance(value, dict):
+                joined |= {f"{name}.{field}": order for field, order in value.items()}
+            else:
+                joined[name] = value
         return joined
 
     @property
@@ -55,3 +58,34 @@ class Precedence(BaseModel):
     def outranks(self, source: str, other: str, kind: str, field: str) -> bool:
         """Return whether ``source`` has precedence over ``other`` for a field."""
         return self.rank(source, kind, field) < self.rank(other, kind, field)
+
+
+class ApprovalRules(BaseModel):
+    """The plans that need an approval. One matching rule is enough.
+
+    Attributes:
+        deletes: Plans that execute a delete.
+        forced_conflicts: Plans that take a field from its owner with ``--force-conflicts``.
+        more_than: Plans that change more objects than this, cascades included.
+        kinds: Plans that change an object of these kinds. A generic stands for all of its kinds.
+    """
+
+    model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
+
+    deletes: bool = False
+    forced_conflicts: bool = False
+    more_than: int | None = Field(default=None, ge=0, lt=2**31)
+    kinds: list[str] = Field(default_factory=list)
+
+    @model_validator(mode="after")
+    def _require_rule(self) -> Self:
+        if not (self.deletes or self.forced_conflicts or self.kinds) and self.more_than is None:
+            raise ValueError('set at least one rule, or use "never"')
+        return self
+
+
+ApprovalPolicy = Annotated[
+    Annotated[Literal["never", "always"], Tag("value")] | Annotated[ApprovalRules, Tag("rules")],
+    Discriminator(lambda value: "rules" if isinstance(value, dict | ApprovalRules) else "value"),
+]
+"""The ``require_approval`` setting. The discriminator keeps a validation error to the alternative that was meant."""
