@@ -1,0 +1,77 @@
+"""What the ledger knows about the earlier runs of a source."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+
+import pytest
+
+from ledger.core.binding import DestinationBinding
+from ledger.store.ledger import Ledger
+from ledger.store.log import Lease
+from ledger.store.writer import WriterStore
+from tests.support.ledgers.store import TinyPlan, applied_operation, make_commit, run_applied, run_stopped
+
+
+@dataclass
+class Recorder:
+    """Records runs of one operation on a binding."""
+
+    ledger: Ledger
+    writer: WriterStore
+    lease: Lease
+    binding: DestinationBinding
+
+    async def run(self, run_id: str, source: str = "one", *, ended: bool = True, **manifest: str) -> int:
+        """Record a run and return the position of its write."""
+        plan, binding_id = TinyPlan.of([run_id]), self.lease.binding_id
+        await plan.store(self.ledger)
+        await self.ledger.submit_commit(
+            binding_id, make_commit(run_id, plan.checksum, source=source, binding=self.binding)
+        )
+        await self.ledger.store_artifact(
+            binding_id=binding_id,
+            run_id=run_id,
+            checksum=plan.checksum,
+            source=source,
+            manifest=json.dumps({"run_id": run_id, **manifest}).encode(),
+            digest="d" * 64,
+        )
+        write = applied_operation(self.lease, plan.operation_ids[0], 0, run_id=run_id)
+        end = run_applied if ended else run_stopped
+        return (await self.writer.append(self.lease, [write, end(self.lease, run_id=run_id)])).first_position
+
+    async def get_baseline(self) -> str | None:
+        manifest = await self.ledger.get_baseline_manifest(self.lease.binding_id, "one")
+        return None if manifest is None else str(json.loads(manifest)["run_id"])
+
+
+@pytest.fixture
+def recorder(ledger: Ledger, writer: WriterStore, lease: Lease, binding: DestinationBinding) -> Recorder:
+    return Recorder(ledger, writer, lease, binding)
+
+
+async def test_only_another_run_of_the_same_source_is_newer(recorder: Recorder, ledger: Ledger, lease: Lease) -> None:
+    position = await recorder.run("run-1")
+
+    async def find_newer(source: str, run_id: str, after: int) -> int | None:
+        return await ledger.find_newer_apply(lease.binding_id, source=source, run_id=run_id, after_position=after)
+
+    assert await find_newer("one", "run-0", 0) == position
+    assert await find_newer("one", "run-0", position) is None
+    assert await find_newer("one", "run-1", 0) is None
+    assert await find_newer("two", "run-0", 0) is None
+
+
+async def test_baseline_is_the_last_complete_run_that_was_not_reverted(recorder: Recorder) -> None:
+    assert await recorder.get_baseline() is None
+    await recorder.run("first")
+    await recorder.run("second")
+    await recorder.run("stopped", ended=False)
+    await recorder.run("foreign", "two")
+    assert await recorder.get_baseline() == "second"
+    await recorder.run("undo", reverts="second")
+    assert await recorder.get_baseline() == "first"
+    await recorder.run("redo", reverts="undo")
+    assert await recorder.get_baseline() == "second"
