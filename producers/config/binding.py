@@ -7,7 +7,8 @@ error, because it would be ignored (A64).
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
+from typing import Any
 
 from pydantic import SecretStr
 
@@ -37,24 +38,26 @@ def resolve_binding(
         ConfigurationError: The address is missing or invalid.
         UsageError: ``branch_flag`` contradicts the file.
     """
-    settings = expand_variables(
-        {name: value for name, value in config.destination.settings.items() if name in ("url", "branch")}, environ
-    )
-    if default and "url" not in settings and not any(map(environ.get, ADDRESS_VARIABLES)):
-        environ = {ADDRESS_VARIABLES[0]: default.url, BRANCH_VARIABLE: environ.get(BRANCH_VARIABLE) or default.branch}
-    return DestinationBinding(
-        url=_resolve_address(settings.get("url"), environ),
-        branch=_resolve_branch(settings.get("branch"), branch_flag, environ),
-    )
+    settings = _expand_settings(config, ("url", "branch"), environ)
+    has_address = "url" in settings or any(environ.get(variable) for variable in ADDRESS_VARIABLES)
+    if default is not None and not has_address:
+        url, default_branch = default.url, default.branch
+    else:
+        url, default_branch = _resolve_address(settings.get("url"), environ), DEFAULT_BRANCH
+    branch = _resolve_branch(settings.get("branch"), branch_flag) or environ.get(BRANCH_VARIABLE) or default_branch
+    return DestinationBinding(url=url, branch=branch)
 
 
 def resolve_file_token(config: SyncConfiguration, *, environ: Mapping[str, str]) -> SecretStr | None:
     """Return the token in the file, or None. ``INFRAHUB_API_TOKEN`` is no fallback: it may be for another server."""
-    settings = expand_variables(
-        {name: value for name, value in config.destination.settings.items() if name == "token"}, environ
-    )
-    token = settings.get("token")
+    token = _expand_settings(config, ("token",), environ).get("token")
     return token if isinstance(token, SecretStr) else None
+
+
+def _expand_settings(config: SyncConfiguration, names: Collection[str], environ: Mapping[str, str]) -> dict[str, Any]:
+    """Return some settings of the destination. The others may refer to variables that are not set."""
+    settings = {name: value for name, value in config.destination.settings.items() if name in names}
+    return expand_variables(settings, environ)
 
 
 def _resolve_address(from_file: object, environ: Mapping[str, str]) -> str:
@@ -65,30 +68,21 @@ def _resolve_address(from_file: object, environ: Mapping[str, str]) -> str:
         return normalise_url(from_file)
     raise ConfigurationError(
         "No Infrahub address is configured.",
-        checked="the destination's address",
-        expected=f"a url in destination.settings, or {' or '.join(ADDRESS_VARIABLES)} in the environment",
-        found="none of them" if from_file is None else f"a {type(from_file).__name__} in destination.settings.url",
         next_action=f"set {ADDRESS_VARIABLES[0]} or destination.settings.url in the sync's file",
     )
 
 
-def _resolve_branch(from_file: object, flag: str | None, environ: Mapping[str, str]) -> str:
+def _resolve_branch(from_file: object, flag: str | None) -> str | None:
     if from_file is None:
-        return flag or environ.get(BRANCH_VARIABLE) or DEFAULT_BRANCH
+        return flag
     if not isinstance(from_file, str) or not from_file.strip():
         raise ConfigurationError(
             "The setting destination.settings.branch is not a branch name.",
-            checked="destination.settings.branch",
-            expected="the name of a branch",
-            found="a blank string" if isinstance(from_file, str) else f"a {type(from_file).__name__}",
             next_action="correct the branch in the file or leave it out",
         )
     if flag is not None and flag != from_file:
         raise UsageError(
             f"--branch is {flag!r}, but the configuration file sets the branch to {from_file!r}.",
-            checked="the branch to plan for",
-            expected=f"{from_file!r}, from the configuration file",
-            found=f"{flag!r} on the command line",
             next_action="omit --branch, or remove the branch from the file",
         )
     return from_file

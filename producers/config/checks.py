@@ -9,7 +9,7 @@ from typing import Any
 from diffsync.enum import DiffSyncFlags
 from pydantic import BaseModel
 
-from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding
+from ledger.core.errors import ConfigurationError, Finding
 from ledger.core.text import sanitize_message, with_close_match
 from producers.config.binding import TOKEN_VARIABLE
 from producers.config.filters import compile_filter
@@ -25,7 +25,14 @@ from producers.config.model import (
 )
 from producers.config.settings import find_secret_settings, has_literal_secret
 from producers.config.transforms import compile_transform
-from producers.errors import UnsupportedConfigurationKeyError
+
+DESTINATION = "infrahub"
+LOCAL_STORE = "local"
+KNOWN_DESTINATION_SETTINGS = frozenset({"url", "token", "branch", "verify_ssl", "source", "owner"})
+INEFFECTIVE_FLAGS = {
+    "CONTINUE_ON_FAILURE": "an apply always stops at the first operation that fails",
+    "LOG_UNCHANGED_RECORDS": "unchanged objects are always recorded in the plan's coverage",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,15 +84,6 @@ def _as_list(value: object) -> list[Any]:
     return value if isinstance(value, list) else []
 
 
-DESTINATION = "infrahub"
-LOCAL_STORE = "local"
-KNOWN_DESTINATION_SETTINGS = frozenset({"url", "token", "branch", "verify_ssl", "source", "owner"})
-INEFFECTIVE_FLAGS = {
-    "CONTINUE_ON_FAILURE": "an apply always stops at the first operation that fails",
-    "LOG_UNCHANGED_RECORDS": "unchanged objects are always recorded in the plan's coverage",
-}
-
-
 def check_configuration(document: Mapping[str, Any], config: SyncConfiguration) -> list[Finding]:
     """Return every error in a configuration, in file order."""
     unknown = find_unknown_keys(document)
@@ -95,7 +93,7 @@ def check_configuration(document: Mapping[str, Any], config: SyncConfiguration) 
     return [finding for error in errors for finding in error.findings]
 
 
-def _check_supported_keys(config: SyncConfiguration) -> Iterator[ApplyLedgerError]:
+def _check_supported_keys(config: SyncConfiguration) -> Iterator[ConfigurationError]:
     if config.adapters_path:
         yield _unsupported_key_error("adapters_path", "source plug-ins are found through Python entry points")
     if config.store is not None and config.store.type != LOCAL_STORE:
@@ -104,78 +102,50 @@ def _check_supported_keys(config: SyncConfiguration) -> Iterator[ApplyLedgerErro
         if side.adapter is not None and side.adapter != side.name:
             yield _unsupported_key_error(f"{name}.adapter", "the plug-in is chosen by name")
     if config.destination.name != DESTINATION:
-        yield UnsupportedConfigurationKeyError(
+        yield ConfigurationError(
             f"The destination {config.destination.name!r} is not supported: apply-ledger writes only to Infrahub.",
-            checked="configuration key destination.name",
-            expected=repr(DESTINATION),
-            found=repr(config.destination.name),
             next_action="keep using infrahub-sync for this configuration",
         )
 
 
-def _unsupported_key_error(key: str, reason: str) -> UnsupportedConfigurationKeyError:
-    return UnsupportedConfigurationKeyError(
+def _unsupported_key_error(key: str, reason: str) -> ConfigurationError:
+    return ConfigurationError(
         f"The configuration key {key} is not supported: {reason}.",
-        checked=f"configuration key {key}",
-        expected="a supported key",
-        found=reason,
         next_action="remove the key from the file",
     )
 
 
-def _check_flags(config: SyncConfiguration) -> Iterator[ApplyLedgerError]:
+def _check_flags(config: SyncConfiguration) -> Iterator[ConfigurationError]:
+    known = DiffSyncFlags.__members__
     for name in config.diffsync_flags:
-        if name not in DiffSyncFlags.__members__:
-            yield _key_error(
-                "diffsync_flags",
-                f"has the unknown flag {name!r}",
-                f"one of {', '.join(DiffSyncFlags.__members__)}",
-                repr(name),
-            )
+        if name not in known:
+            yield _key_error("diffsync_flags", f"has the unknown flag {name!r}", f"use one of {', '.join(known)}")
 
 
-def _check_order(config: SyncConfiguration) -> Iterator[ApplyLedgerError]:
+def _check_order(config: SyncConfiguration) -> Iterator[ConfigurationError]:
     if not config.order:
         return
     repeated = sorted({kind for kind in config.order if config.order.count(kind) > 1})
     if repeated:
-        yield _key_error(
-            "order", f"repeats {', '.join(repeated)}", "each kind once", f"{', '.join(repeated)} several times"
-        )
+        yield _key_error("order", f"repeats {', '.join(repeated)}", "list each kind once")
     missing = [kind for kind in config.kinds if kind not in config.order]
     if missing:
         # infrahub-sync silently skips these kinds.
-        yield _key_error(
-            "order", f"does not list {', '.join(missing)}", "every mapped kind", f"no {', '.join(missing)}"
-        )
+        yield _key_error("order", f"does not list {', '.join(missing)}", "list every mapped kind, or remove order")
 
 
-def _check_entry(index: int, entry: EntryTable, unknown: list[UnknownKey]) -> Iterator[ApplyLedgerError]:
+def _check_entry(index: int, entry: EntryTable, unknown: list[UnknownKey]) -> Iterator[ConfigurationError]:
     table = f"schema_mapping.{index}"
     location = f"{table} ({entry.name})"
+    hint = format_unknown_keys(unknown, table)  # A key that is missing is often misspelt.
     if entry.mapping is None:
-        yield _key_error(
-            f"{location}.mapping",
-            "is missing",
-            "a source endpoint: without one every object would be a delete",
-            f"none{format_unknown_keys(unknown, table)}",
-        )
+        yield _key_error(f"{location}.mapping", f"is missing{hint}", "name a source endpoint")
     if not entry.fields:
-        yield _key_error(
-            f"{location}.fields",
-            "is missing or empty",
-            "at least one field",
-            f"none{format_unknown_keys(unknown, table)}",
-        )
+        yield _key_error(f"{location}.fields", f"is missing or empty{hint}", "map at least one field")
     for position, field in enumerate(entry.fields):
         if field.mapping is None and not field.has_static:
-            misspelt = format_unknown_keys(unknown, f"{table}.fields.{position}")
-            yield _key_error(
-                f"{location}.fields.{field.name}",
-                "needs 'mapping' or 'static'",
-                "mapping or static",
-                f"neither{misspelt}",
-            )
+            hint = format_unknown_keys(unknown, f"{table}.fields.{position}")
+            yield _key_error(f"{location}.fields.{field.name}", f"needs 'mapping' or 'static'{hint}", "add one of them")
     for condition in entry.filters:
         try:
             compile_filter(condition)
@@ -188,14 +158,8 @@ def _check_entry(index: int, entry: EntryTable, unknown: list[UnknownKey]) -> It
             yield exc
 
 
-def _key_error(key: str, problem: str, expected: str, found: str) -> ConfigurationError:
-    return ConfigurationError(
-        f"The configuration key {key} {problem}.",
-        checked=f"configuration key {key}",
-        expected=expected,
-        found=found,
-        next_action="correct this key",
-    )
+def _key_error(key: str, problem: str, next_action: str) -> ConfigurationError:
+    return ConfigurationError(f"The configuration key {key} {problem}.", next_action=next_action)
 
 
 def collect_warnings(document: Mapping[str, Any], config: SyncConfiguration) -> list[str]:
@@ -236,13 +200,16 @@ def _warn_about_mapping(config: SyncConfiguration) -> Iterator[str]:
     for kind in config.order:
         if kind not in config.kinds:
             yield f"order names {kind}, which is not mapped"
-    first: dict[str, list[str]] = {}
+    first_identifiers: dict[str, list[str]] = {}
     for index, entry in enumerate(config.schema_mapping):
         names = [field.name for field in entry.fields]
         for name in sorted({name for name in names if names.count(name) > 1}):
             yield f"schema_mapping.{index} ({entry.name}) lists the field {name!r} more than once: the last one is used"
-        if entry.identifiers and first.setdefault(entry.name, entry.identifiers) != entry.identifiers:
+        if not entry.identifiers:
+            continue
+        used = first_identifiers.setdefault(entry.name, entry.identifiers)
+        if used != entry.identifiers:
             yield (
                 f"schema_mapping.{index} ({entry.name}).identifiers differ from those of the kind's first entry, "
-                f"which are used: {', '.join(first[entry.name])}"
+                f"which are used: {', '.join(used)}"
             )

@@ -45,9 +45,6 @@ class CompiledFilter:
         except (TypeError, ValueError, OverflowError) as exc:
             raise InvalidRowError(
                 f"The filter {self.text!r} cannot be applied to a value of type {type(value).__name__}.",
-                checked=f"the filter {self.text!r}",
-                expected="a value that the operation supports",
-                found=f"a value of type {type(value).__name__}",
                 next_action="exclude such rows with an earlier filter, or correct the source",
             ) from exc
 
@@ -62,9 +59,6 @@ def compile_filter(condition: FilterTable) -> CompiledFilter:
     if requirement is not None:
         raise ConfigurationError(
             f"The filter {str(condition)!r} needs {requirement} as its value.",
-            checked=f"the filter {str(condition)!r}",
-            expected=requirement,
-            found=f"a value of type {type(condition.value).__name__}",
             next_action="correct the filter's value",
         )
     return CompiledFilter(

@@ -41,16 +41,19 @@ class _StrictLoader(yaml.SafeLoader):
             raise yaml.constructor.ConstructorError(None, None, problem, node.start_mark) from None
 
     def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Hashable, Any]:
-        seen: set[str] = set()
-        for key, _ in node.value if isinstance(node, yaml.MappingNode) else ():
-            name = str(key.value)
-            # ``<<`` merges other mappings in and may be repeated
-            if name in seen and key.tag != "tag:yaml.org,2002:merge":
-                raise yaml.constructor.ConstructorError(
-                    None, None, f"the key {name!r} is written twice", key.start_mark
-                )
-            seen.add(name)
+        if isinstance(node, yaml.MappingNode):  # A tag such as !!map can put any node here. PyYAML reports that.
+            _require_distinct_keys(node)
         return super().construct_mapping(node, deep=deep)
+
+
+def _require_distinct_keys(node: yaml.MappingNode) -> None:
+    seen: set[str] = set()
+    for key, _ in node.value:
+        name = str(key.value)
+        is_merge = key.tag == "tag:yaml.org,2002:merge"  # "<<" may be repeated.
+        if name in seen and not is_merge:
+            raise yaml.constructor.ConstructorError(None, None, f"the key {name!r} is written twice", key.start_mark)
+        seen.add(name)
 
 
 def read_yaml_document(path: Path) -> dict[str, Any]:
@@ -61,32 +64,25 @@ def read_yaml_document(path: Path) -> dict[str, Any]:
     """
     try:
         text = path.read_text(encoding="utf-8")
-        # a subclass of SafeLoader: it builds plain values only
-        document = yaml.load(text, Loader=_StrictLoader)  # noqa: S506
+        document = yaml.load(text, Loader=_StrictLoader)  # noqa: S506  It is a SafeLoader.
     except OSError as exc:
-        raise _unreadable_error(path, "a readable file", exc.strerror or type(exc).__name__) from exc
+        raise _build_unreadable_error(path, exc.strerror or type(exc).__name__) from exc
     except UnicodeDecodeError as exc:
-        raise _unreadable_error(path, "UTF-8 text", str(exc)) from exc
+        raise _build_unreadable_error(path, "it is not UTF-8 text") from exc
     except yaml.MarkedYAMLError as exc:
         # The exception quotes the file, which may contain a credential, so report only the line and the problem.
         where = f" in line {exc.problem_mark.line + 1}" if exc.problem_mark is not None else ""
-        raise _unreadable_error(path, "YAML", f"{exc.problem}{where}") from None
-    except (yaml.YAMLError, RecursionError, ValueError, OverflowError) as exc:
-        raise _unreadable_error(path, "YAML", type(exc).__name__) from None
+        raise _build_unreadable_error(path, f"{exc.problem}{where}") from None
+    except (yaml.YAMLError, RecursionError, ValueError, OverflowError):
+        raise _build_unreadable_error(path, "it is not valid YAML") from None
     if not isinstance(document, dict) or not all(isinstance(key, str) for key in document):
-        raise _unreadable_error(
-            path, "a mapping with text keys", f"its top level ({type(document).__name__}) is not a mapping"
-        )
+        raise _build_unreadable_error(path, "its top level is not a mapping with text keys")
     return document
 
 
-def _unreadable_error(path: Path, expected: str, found: str) -> ConfigurationError:
+def _build_unreadable_error(path: Path, reason: str) -> ConfigurationError:
     return ConfigurationError(
-        f"Cannot read the configuration file {path}: {found}.",
-        checked=f"the configuration file {path}",
-        expected=expected,
-        found=found,
-        next_action="check the path and the file",
+        f"Cannot read the configuration file {path}: {reason}.", next_action="check the path and the file"
     )
 
 
@@ -137,7 +133,7 @@ def load_configuration(path: Path, *, source_settings: Mapping[str, str] | None 
         from producers.sources import require_source  # The sources are slow to import.
 
         require_source(config.source.name)  # A missing plug-in explains other errors, such as an unknown filter.
-        raise _invalid_error(path, findings)
+        raise _build_invalid_error(path, findings)
     return LoadedConfiguration(
         config=config,
         path=path.resolve(),
@@ -155,14 +151,12 @@ def find_configuration(directory: Path, name: str) -> Path:
         UsageError: No file has that name, or several do.
     """
     paths = [path for path, document in _read_documents(directory) if document.get("name") == name]
-    if len(paths) != 1:
-        raise UsageError(
-            f"Found {len(paths) or 'no'} configurations named {name!r} in {directory.absolute()}.",
-            checked=f"the configuration files below {directory}",
-            expected=f"exactly one config.yml with name {name!r}",
-            found=", ".join(str(path) for path in paths) or "none",
-            next_action="pass the file with --config-file",
-        )
+    next_action = "pass the file with --config-file"
+    if not paths:
+        raise UsageError(f"Found no configurations named {name!r} in {directory.absolute()}.", next_action=next_action)
+    if len(paths) > 1:
+        listed = ", ".join(map(str, paths))
+        raise UsageError(f"Found {len(paths)} configurations named {name!r}: {listed}.", next_action=next_action)
     return paths[0]
 
 
@@ -179,10 +173,7 @@ def _require_no_secret_override(overrides: Mapping[str, str]) -> None:
     secrets = sorted(find_secret_settings(overrides) | urls)
     if secrets:
         raise ConfigurationError(
-            f"The credential {', '.join(secrets)} cannot be passed with --source-setting.",
-            checked="the overrides of source settings",
-            expected="no credential, because overrides are recorded in run.json",
-            found=f"a value for {', '.join(secrets)}",
+            f"The credential {', '.join(secrets)} cannot be passed with --source-setting, which run.json records.",
             next_action="pass credentials through the environment",
         )
 
@@ -207,13 +198,12 @@ def _validate(document: Mapping[str, Any], path: Path) -> SyncConfiguration:
     except ValidationError as exc:
         unknown = find_unknown_keys(document)
         findings = [_build_finding(error["loc"], error["msg"], unknown) for error in exc.errors(include_input=False)]
-    raise _invalid_error(path, findings)
+    raise _build_invalid_error(path, findings)
 
 
-def _invalid_error(path: Path, findings: Sequence[Finding]) -> PlanRefusedError:
+def _build_invalid_error(path: Path, findings: Sequence[Finding]) -> PlanRefusedError:
     return PlanRefusedError(
         f"The configuration {path.name} is invalid.",
-        checked=f"the configuration {path.name}",
         findings=findings,
         next_action="correct the file and plan again",
     )
@@ -224,9 +214,6 @@ def _build_finding(location: Sequence[int | str], message: str, unknown: Sequenc
     key = ".".join(map(str, location))
     return Finding(
         code=ConfigurationError.code,
-        message=f"The configuration key {key} is invalid: {message}.",
-        checked=f"configuration key {key}",
-        expected="a value of the infrahub-sync 2.0 format",
-        found=f"{message}{format_unknown_keys(unknown, table)}",
+        message=f"The configuration key {key} is invalid: {message}{format_unknown_keys(unknown, table)}.",
         next_action="correct this key",
     )

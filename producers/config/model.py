@@ -145,9 +145,9 @@ class SyncConfiguration(Table):
     @property
     def is_tracking_renames(self) -> bool:
         """Whether row ids identify objects. By default only those of servers do: a file's may be line numbers."""
-        return (
-            self.source.name in ("netbox", "nautobot", "infrahub") if self.track_renames is None else self.track_renames
-        )
+        if self.track_renames is not None:
+            return self.track_renames
+        return self.source.name in ("netbox", "nautobot", "infrahub")
 
     @property
     def kinds(self) -> tuple[str, ...]:

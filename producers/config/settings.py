@@ -52,8 +52,10 @@ def has_literal_secret(value: Any) -> bool:
 def _reveal_secrets(value: Any) -> Iterator[str]:
     if isinstance(value, SecretStr):
         yield value.get_secret_value()
-    elif isinstance(value, Mapping | list):
-        for item in value.values() if isinstance(value, Mapping) else value:
+    elif isinstance(value, Mapping):
+        yield from _reveal_secrets(list(value.values()))
+    elif isinstance(value, list):
+        for item in value:
             yield from _reveal_secrets(item)
 
 
@@ -81,9 +83,6 @@ def _expand(name: str, value: Any, environ: Mapping[str, str]) -> Any:
         if variable not in environ:
             raise ConfigurationError(
                 f"The setting {name!r} refers to the environment variable {variable}, which is not set.",
-                checked=f"the setting {name!r}",
-                expected=f"the environment variable {variable} that it refers to",
-                found="it is not set",
                 next_action=f"set {variable} or write the value into the file",
             )
         return environ[variable]

@@ -73,8 +73,5 @@ def write_starter(path: Path, source: StarterSource) -> None:
         problem = f"{exc.filename} already exists" if isinstance(exc, FileExistsError) else f"{path}: {exc.strerror}"
         raise ConfigurationError(
             f"Cannot create the configuration file: {problem}.",
-            checked=f"the path {path}",
-            expected="a new file in a writable folder",
-            found=problem,
             next_action="choose another path with --config-file",
         ) from exc

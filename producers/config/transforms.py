@@ -40,9 +40,6 @@ def _load_environment() -> _SandboxedNativeEnvironment:
         except Exception as exc:  # Importing a plug-in can raise anything.
             raise ConfigurationError(
                 f"Cannot load the Jinja filter {point.name!r} from {point.value}: {exc}.",
-                checked=f"the entry-point group {FILTER_ENTRY_POINT_GROUP}",
-                expected="an importable filter with a unique name",
-                found=f"{type(exc).__name__}: {exc}",
                 next_action="repair or uninstall the package that provides it",
             ) from exc
     return environment
@@ -53,7 +50,6 @@ class CompiledTransform:
     """A compiled transform expression."""
 
     field: str
-    text: str
     _template: Template
 
     def apply(self, row: dict[str, Any]) -> None:
@@ -63,19 +59,16 @@ class CompiledTransform:
         cleared when its input goes away.
 
         Raises:
-            InvalidRowError: the expression failed for this row.
+            InvalidRowError: The expression failed for this row.
         """
         try:
-            # a result may be any object, whatever Template.render declares
+            # A native environment returns any object, although render() is declared to return text.
             result: Any = self._template.render(row)
             if isinstance(result, Undefined):
                 result._fail_with_undefined_error()
         except Exception as exc:  # A user's expression can raise anything.
             raise InvalidRowError(
                 f"The transform of {self.field!r} failed: {exc}.",
-                checked=f"the transform {self.field} = {self.text!r}",
-                expected="a result",
-                found=f"{type(exc).__name__}: {exc}",
                 next_action="correct the expression, or filter out the rows that it cannot handle",
             ) from exc
         if result is not None or self.field not in row:
@@ -92,13 +85,10 @@ def compile_transform(transform: TransformTable) -> CompiledTransform:
         template = _load_environment().from_string(transform.expression)
     except TemplateError as exc:
         raise ConfigurationError(
-            f"The transform of {transform.field!r} is not a valid Jinja2 expression.",
-            checked=f"the transform {transform.field} = {transform.expression!r}",
-            expected="a Jinja2 expression",
-            found=f"{type(exc).__name__}: {exc}",
+            f"The transform of {transform.field!r} is not a valid Jinja2 expression: {str(exc).rstrip('.')}.",
             next_action="correct the expression",
         ) from exc
-    return CompiledTransform(field=transform.field, text=transform.expression, _template=template)
+    return CompiledTransform(field=transform.field, _template=template)
 
 
 def find_transform_paths(transform: TransformTable) -> set[tuple[str, ...]] | None:
@@ -110,7 +100,8 @@ def find_transform_paths(transform: TransformTable) -> set[tuple[str, ...]] | No
     tree = environment.parse(transform.expression)
     methods = [call.node for call in tree.find_all(nodes.Call)]
     lookups = tree.find_all((nodes.Name, nodes.Getattr, nodes.Getitem))
-    return {path for node in lookups if node not in methods and (path := _get_path(node))}
+    paths = {_get_path(node) for node in lookups if node not in methods}
+    return paths - {()}
 
 
 def _get_path(node: nodes.Node) -> tuple[str, ...]:

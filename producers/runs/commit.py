@@ -10,6 +10,7 @@ from pathlib import Path
 from pydantic import ValidationError
 
 from ledger.core.binding import DestinationBinding
+from ledger.core.errors import RefusalError, Remedy
 from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
 from ledger.plan.describe import short_repr
 from ledger.plan.errors import REPLAN, DeletesNotAllowedError, InvalidPlanError
@@ -26,7 +27,7 @@ from ledger.plan.read import PlanArtifact, parse_artifact, read_raw_artifact, re
 from ledger.plan.remote import ObjectStore
 from producers.config.loader import load_configuration
 from producers.documents.reader import compute_digest, read_files
-from producers.errors import AlteredPlanError, ConfigurationChangedError, UnexpectedChecksumError
+from producers.errors import UnexpectedChecksumError
 from producers.runs.run_directory import RUN_FILE, RunRecord, read_run_record
 
 
@@ -59,9 +60,9 @@ def build_commit(
 
     Raises:
         PlanArtifactError: The plan is incomplete, cannot be applied, or has deletes that the policy does not allow.
-        AlteredPlanError, UnexpectedChecksumError: The plan is not the one that was saved, or reviewed.
+        InvalidPlanError, UnexpectedChecksumError: The plan is not the one that was saved, or reviewed.
         RunDirectoryError: ``run.json`` is missing or damaged.
-        ConfigurationError, ConfigurationChangedError: The configuration is unreadable or has changed.
+        ConfigurationError, RefusalError: The configuration is unreadable or has changed.
     """
     raw = read_raw_artifact(run_dir)
     artifact = parse_artifact(raw)
@@ -114,7 +115,7 @@ def _require_unaltered(artifact: PlanArtifact) -> None:
     require_canonical_manifest(artifact.raw.manifest_bytes, artifact.manifest_document)
     computed = plan_checksum(artifact.manifest_document, artifact.raw.operations_bytes)
     if computed != artifact.manifest.plan_checksum:
-        raise AlteredPlanError(
+        raise InvalidPlanError(
             f"The plan of run {artifact.manifest.run_id} was modified after it was saved.",
             checked=f"the checksum over manifest and operations of run {artifact.manifest.run_id}",
             expected=artifact.manifest.plan_checksum,
@@ -124,7 +125,7 @@ def _require_unaltered(artifact: PlanArtifact) -> None:
     # The checksum excludes the run id, so compare it with the directory (A58).
     run_id = artifact.raw.run_dir.name
     if artifact.manifest.run_id != run_id:
-        raise AlteredPlanError(
+        raise InvalidPlanError(
             f"The plan in run {run_id} belongs to run {short_repr(artifact.manifest.run_id)}.",
             checked="the run id in the manifest",
             expected=run_id,
@@ -146,7 +147,7 @@ def _report_invalid_fields(manifest: PlanManifest) -> Iterator[None]:
             expected="names of letters, digits, '.', '_' and '-', and valid UTF-8 text",
             found=f"unusable: {', '.join(fields)}",
             next_action="correct these values and plan again",
-        ) from None  # the cause would show the values
+        ) from None  # The cause would show the values.
 
 
 def _is_planned_for(manifest: PlanManifest, binding: DestinationBinding | None) -> bool:
@@ -177,7 +178,7 @@ def _verify_config_version(record: RunRecord, manifest: PlanManifest, path: Path
     if manifest.reverts:  # It was planned from the ledger.
         return manifest.config_version
     if path is None:
-        raise ConfigurationChangedError(
+        raise RefusalError(
             f"Run {manifest.run_id} does not record the path of its configuration file.",
             checked=f"the configuration of run {manifest.run_id}",
             expected="its path in run.json, or on the command line",
@@ -189,12 +190,13 @@ def _verify_config_version(record: RunRecord, manifest: PlanManifest, path: Path
     else:
         noun, current = "configuration", load_configuration(path, source_settings=record.source_settings).config_version
     if current != manifest.config_version:
-        raise ConfigurationChangedError(
+        raise RefusalError(
             f"The {noun} {path} has changed since run {manifest.run_id} was planned.",
             checked=f"the {noun} {path}",
             expected=f"version {manifest.config_version}, from which run {manifest.run_id} was planned",
             found=f"version {current}",
             next_action=f"make a new plan with the current {noun}",
+            remedy=Remedy.REPLAN,
         )
     return current
 
@@ -203,13 +205,13 @@ def store_run(store: ObjectStore, root: Path, commit: PlanCommit) -> bool:
     """Upload a committed plan and its source snapshots from ``root``. Return False if they are already stored.
 
     Raises:
-        AlteredPlanError: The local plan differs from the committed one.
+        InvalidPlanError: The local plan differs from the committed one.
         ApplyLedgerError: The files are unreadable, or the store is unavailable or holds a different plan.
     """
     run_dir = resolve_inside(root, commit.artifact)
     raw = read_raw_artifact(run_dir)
     if raw.artifact_digest != commit.artifact_digest:
-        raise AlteredPlanError(
+        raise InvalidPlanError(
             f"The plan of run {commit.run_id} was modified while it was being committed.",
             checked=f"the plan of run {commit.run_id}, as it is stored for writers",
             expected=f"the bytes that are committed, digest {commit.artifact_digest}",

@@ -47,7 +47,6 @@ def require_no_rowcount_drop(
     if findings:
         raise PlanRefusedError(
             f"The source has far fewer rows than at the last {since}.",
-            checked="the row counts of the source against the last applied plan",
             findings=findings,
             next_action=_NEXT_ACTION,
         )

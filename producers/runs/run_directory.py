@@ -6,7 +6,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import secrets
 from collections.abc import Iterator, Mapping, Sequence
@@ -19,22 +18,21 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 from filelock import FileLock, Timeout
-from pydantic import BaseModel, ConfigDict, Field, ValidationError
+from pydantic import BaseModel, ConfigDict, TypeAdapter, ValidationError
 
 from ledger.core.errors import ConfigurationError, Finding
 from ledger.events.commit import LedgerPosition
 from ledger.plan.canonical import canonical_json_bytes
-from ledger.plan.errors import PlanArtifactUnreadableError
-from ledger.plan.files import read_regular, write_durably
+from ledger.plan.files import write_durably
 from producers.errors import RunDirectoryError, SyncBusyError
 
 CACHE_VARIABLE = "INFRAHUB_SYNC_CACHE_DIR"
 DEFAULT_ROOT = Path(".infrahub-sync-cache")
+ERRORS_FILE = "errors.parquet"
 LOCK_FILE = ".lock"
 ROWCOUNTS_FILE = "last-successful-rowcounts.json"
 RUN_FILE = "run.json"
 STDIN_COPY = "stdin"
-_MAX_RECORD_BYTES = 16 * 1024 * 1024
 
 
 class EndpointRows(BaseModel):
@@ -68,15 +66,15 @@ class RunRecord(BaseModel):
 
     status: str
     mode: str = "full"
-    destination_read: str | None = Field(default=None, exclude_if=lambda text: text is None)
+    destination_read: str | None = None
     summary: dict[str, Any] = {}
     finished_at: str | None = None
     configuration: str | None = None
-    document: str | None = Field(default=None, exclude_if=lambda path: path is None)
-    reverts: str | None = Field(default=None, exclude_if=lambda run_id: run_id is None)
-    prune: str | None = Field(default=None, exclude_if=lambda mode: mode is None)
-    approve_deletes: bool = Field(default=False, exclude_if=lambda value: not value)
-    disposable: bool = Field(default=False, exclude_if=lambda value: not value)
+    document: str | None = None
+    reverts: str | None = None
+    prune: str | None = None
+    approve_deletes: bool = False
+    disposable: bool = False
     source_settings: dict[str, str] = {}
     source_location: str | None = None
     ledger_position: LedgerPosition | None = None
@@ -87,7 +85,9 @@ class RunRecord(BaseModel):
     def find_input(self, run_dir: Path) -> Path | None:
         """Return the configuration or document that the run was planned from. Standard input is kept with the run."""
         path = self.document or self.configuration
-        return run_dir / STDIN_COPY if path == "-" else Path(path) if path else None
+        if path == "-":
+            return run_dir / STDIN_COPY
+        return Path(path) if path else None
 
 
 def get_cache_root(environ: Mapping[str, str]) -> Path:
@@ -103,9 +103,6 @@ def get_cache_root(environ: Mapping[str, str]) -> Path:
     if ".." in path.parts:
         raise ConfigurationError(
             f"{CACHE_VARIABLE} must not contain '..'.",
-            checked=CACHE_VARIABLE,
-            expected="a path without '..'",
-            found=str(path),
             next_action="use an absolute path",
         )
     return path
@@ -128,30 +125,19 @@ def lock_sync_directory(sync_directory: Path) -> Iterator[None]:
         sync_directory.mkdir(parents=True, exist_ok=True)
         lock = FileLock(sync_directory / LOCK_FILE, timeout=0)
         lock.acquire()
+    except Timeout:
+        raise SyncBusyError(
+            f"Another process is already planning {sync_directory.name}.", next_action="wait until that run has ended"
+        ) from None
     except OSError as exc:
-        if isinstance(exc, Timeout):
-            raise _busy_error(sync_directory) from None
         raise RunDirectoryError(
-            f"Cannot write to the directory {sync_directory}.",
-            checked=f"the folder of all runs of this sync, {sync_directory}",
-            expected="a folder that can be made and written",
-            found=exc.strerror or type(exc).__name__,
+            f"Cannot write to the directory {sync_directory}: {exc.strerror}.",
             next_action=f"set {CACHE_VARIABLE} to a writable directory",
         ) from exc
     try:
         yield
     finally:
         lock.release()
-
-
-def _busy_error(sync_directory: Path) -> SyncBusyError:
-    return SyncBusyError(
-        f"Another process is already planning {sync_directory.name}.",
-        checked=f"the lock of {sync_directory.name}",
-        expected="no other run of this sync",
-        found=f"{sync_directory / LOCK_FILE} is held by another process",
-        next_action="wait until that run has ended",
-    )
 
 
 def create_run_directory(sync_directory: Path, now: datetime) -> Path:
@@ -165,10 +151,7 @@ def create_run_directory(sync_directory: Path, now: datetime) -> Path:
         path.mkdir()
     except OSError as exc:
         raise RunDirectoryError(
-            f"Cannot create the run directory {path}.",
-            checked=f"the run directory {path}",
-            expected="a new folder",
-            found=exc.strerror or type(exc).__name__,
+            f"Cannot create the run directory {path}: {exc.strerror}.",
             next_action="check the folder's permissions and free space",
         ) from exc
     return path
@@ -191,22 +174,13 @@ def read_run_record(run_dir: Path) -> RunRecord:
         RunDirectoryError: The file is missing or invalid.
     """
     path = run_dir / RUN_FILE
+    next_action = "if this run directory is damaged, make a new plan"
     try:
-        data = read_regular(path, max_size=_MAX_RECORD_BYTES)
-        if data is not None:
-            return RunRecord.model_validate_json(data)
-        found = "no such file"
-    except PlanArtifactUnreadableError as exc:
-        found = exc.found
+        return RunRecord.model_validate_json(path.read_bytes())
+    except OSError as exc:
+        raise RunDirectoryError(f"Cannot read {path}: {exc.strerror}.", next_action=next_action) from exc
     except ValidationError as exc:
-        found = f"{exc.error_count()} invalid value(s)"
-    raise RunDirectoryError(
-        f"Cannot read {path}: {found}.",
-        checked=str(path),
-        expected="the record of a run made by this program",
-        found=found,
-        next_action="if this run directory is damaged, make a new plan",
-    )
+        raise RunDirectoryError(f"{path} is not a valid record of a run.", next_action=next_action) from exc
 
 
 def finish_run(run_dir: Path, *, status: str, summary: Mapping[str, Any], finished_at: datetime) -> None:
@@ -229,28 +203,14 @@ def read_rowcounts(sync_directory: Path) -> dict[str, int] | None:
     """
     path = sync_directory / ROWCOUNTS_FILE
     try:
-        document = json.loads(path.read_bytes())
+        return TypeAdapter(dict[str, int]).validate_json(path.read_bytes(), strict=True)
     except FileNotFoundError:
         return None
-    except (OSError, ValueError) as exc:
-        raise _invalid_rowcounts_error(path, type(exc).__name__) from exc
-    if not isinstance(document, dict) or not all(type(count) is int for count in document.values()):
-        raise _invalid_rowcounts_error(path, "another shape")
-    return document
-
-
-def _invalid_rowcounts_error(path: Path, found: str) -> RunDirectoryError:
-    return RunDirectoryError(
-        f"The row counts in {path} cannot be read.",
-        checked=str(path),
-        expected="row counts by kind",
-        found=found,
-        next_action="remove the file, or plan with --allow-rowcount-drop",
-    )
-
-
-ERRORS_FILE = "errors.parquet"
-_SCHEMA = pa.schema([pa.field(name, pa.string()) for name in Finding.model_fields])
+    except (OSError, ValidationError) as exc:
+        raise RunDirectoryError(
+            f"The row counts in {path} cannot be read.",
+            next_action="remove the file, or plan with --allow-rowcount-drop",
+        ) from exc
 
 
 def write_error_table(run_dir: Path, findings: Sequence[Finding]) -> Path | None:
@@ -259,7 +219,8 @@ def write_error_table(run_dir: Path, findings: Sequence[Finding]) -> Path | None
         return None
     columns = {name: [getattr(finding, name) for finding in findings] for name in Finding.model_fields}
     buffer = BytesIO()
-    pq.write_table(pa.table(columns, schema=_SCHEMA), buffer)
+    schema = pa.schema([pa.field(name, pa.string()) for name in columns])
+    pq.write_table(pa.table(columns, schema=schema), buffer)
     path = run_dir / ERRORS_FILE
     write_durably(path, buffer.getvalue())
     return path

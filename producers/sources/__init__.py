@@ -21,11 +21,10 @@ from typing import Any, Protocol
 
 from ledger.core.errors import ConfigurationError
 from ledger.core.text import with_close_match
-from producers.errors import UnsupportedConfigurationKeyError
+from producers.errors import PlanningError
 from producers.sources.context import SourceContext
-from producers.sources.csv import CsvSource
+from producers.sources.files import CsvSource, JsonLinesSource
 from producers.sources.infrahub import InfrahubSource
-from producers.sources.jsonl import JsonLinesSource
 from producers.sources.rest import NautobotSource, NetBoxSource, PeeringManagerSource, RestSource
 
 ENTRY_POINT_GROUP = "apply_ledger.sources"
@@ -93,7 +92,8 @@ def open_source(
         context: Passed, like ``overridden``, to a source that has a parameter of that name.
 
     Raises:
-        ConfigurationError: The plug-in is missing or ambiguous, or a setting is unknown or invalid.
+        ConfigurationError: The plug-in is missing or ambiguous, or a setting is invalid.
+        PlanningError: A setting is unknown.
     """
     factory: Callable[..., Source] = BUILT_IN_SOURCES.get(name) or _load_factory(name)
     known: Collection[str] | None = getattr(factory, "KNOWN_SETTINGS", None)
@@ -127,15 +127,17 @@ def get_location(source: Source) -> str | None:
 
 def _load_factory(name: str) -> SourceFactory:
     matches: list[EntryPoint] = [point for point in entry_points(group=ENTRY_POINT_GROUP) if point.name == name]
-    # one distribution may be seen twice on the path; two different targets are a real conflict
+    # One distribution may be on the path twice. Only different targets are a conflict.
     targets = {point.value for point in matches}
-    if len(targets) != 1:
+    if len(targets) > 1:
+        raise ConfigurationError(
+            f"More than one source named {name!r} is installed: {', '.join(sorted(targets))}.",
+            next_action="uninstall all but one of them",
+        )
+    if not targets:
         installed = sorted({point.name for point in entry_points(group=ENTRY_POINT_GROUP)}.union(BUILT_IN_SOURCES))
         raise ConfigurationError(
-            f"{'More than one' if targets else 'No'} source named {name!r} is installed.",
-            checked="source.name",
-            expected=f"exactly one installed source plug-in of that name (there are: {', '.join(installed)})",
-            found=f"{name!r}, provided by {', '.join(sorted(targets)) or 'nothing'}",
+            f"No source named {name!r} is installed.",
             next_action=f"use one of {', '.join(installed)}, or install a package that provides {name!r} "
             f"in the entry-point group {ENTRY_POINT_GROUP}",
         )
@@ -152,10 +154,7 @@ def _require_known(
     labels = [
         with_close_match(name, known) + (" in --source-setting" if name in overridden else "") for name in unknown
     ]
-    raise UnsupportedConfigurationKeyError(
+    raise PlanningError(
         f"The source {source} has no setting {', '.join(labels)}.",
-        checked=f"the settings of the source {source}",
-        expected=f"only settings that it knows: {', '.join(sorted(known)) or 'none'}",
-        found=", ".join(labels),
-        next_action="correct or remove the setting",
+        next_action=f"correct or remove it; the known settings are: {', '.join(sorted(known)) or 'none'}",
     )

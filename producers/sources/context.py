@@ -109,8 +109,5 @@ def build_setting_error(
     """Return the error for a source setting. ``problem`` continues the sentence, as in "is missing"."""
     return ConfigurationError(
         f"The source setting {name!r} {problem}.",
-        checked=f"source.settings.{name}",
-        expected="a valid setting",
-        found=f"a setting that {problem}",
         next_action=next_action,
     )

@@ -1,13 +1,18 @@
-"""The base class of sources that read one file per endpoint."""
+"""The sources that read one file per endpoint: ``<directory>/<endpoint>.jsonl`` or ``.csv``."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import csv
+import json
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, ClassVar
 
-from ledger.core.errors import ConfigurationError
+from pydantic import Field
+
+from ledger.core.errors import MAX_LISTED_FINDINGS, ConfigurationError
 from producers.errors import SourceUnreadableError
+from producers.sources.context import SourceSettings, build_setting_error
 
 
 class FileSource:
@@ -21,18 +26,12 @@ class FileSource:
         if not isinstance(directory, str) or not directory:
             raise ConfigurationError(
                 "The source needs the setting 'directory'.",
-                checked="source.settings.directory",
-                expected=f"the path of a directory of {self.SUFFIX} files",
-                found="none" if directory is None else f"a {type(directory).__name__}",
                 next_action="set it in the file or with --source-setting directory=...",
             )
         self._directory = (base_directory / directory).resolve()
         if not self._directory.is_dir():
             raise ConfigurationError(
                 f"The source directory {self._directory} does not exist.",
-                checked="source.settings.directory",
-                expected=f"a directory, relative to {base_directory}",
-                found=f"none at {self._directory}",
                 next_action="correct the path",
             )
 
@@ -46,27 +45,171 @@ class FileSource:
         if not path.is_relative_to(self._directory):
             raise ConfigurationError(
                 f"The endpoint {endpoint!r} points outside the source directory.",
-                checked=f"the endpoint {endpoint!r}",
-                expected="a file below the source directory",
-                found="a path that leads out of it",
                 next_action="correct the mapping",
             )
         if not path.is_file():
             raise SourceUnreadableError(
                 f"The source file {path} does not exist.",
-                checked=f"the endpoint {endpoint!r} of the source",
-                expected=f"a file {path.name} in {self._directory}",
-                found=f"no such file: {path.name}",
                 next_action="restore the file, or correct the mapping or the directory",
             )
         return path
 
-    @staticmethod
-    def _unreadable_error(endpoint: str, exc: OSError) -> SourceUnreadableError:
-        return SourceUnreadableError(
-            f"Cannot read the source file of endpoint {endpoint!r}.",
-            checked=f"the endpoint {endpoint!r} of the source",
-            expected="a readable file",
-            found=exc.strerror or type(exc).__name__,
-            next_action="check the file's permissions",
-        )
+
+def _build_os_error(path: Path, error: OSError) -> SourceUnreadableError:
+    return SourceUnreadableError(
+        f"Cannot read the source file {path}: {error.strerror}.", next_action="check the file's permissions"
+    )
+
+
+class JsonLinesSource(FileSource):
+    """Rows from JSON Lines files.
+
+    Only a line feed ends a line. Byte order marks, blank lines, duplicate keys and invalid UTF-8 are errors. NaN and
+    infinities are passed on, so that the planner can report their kind and field.
+    """
+
+    SUFFIX = ".jsonl"
+
+    def count(self, endpoint: str) -> int:
+        """Return the number of lines in the endpoint's file."""
+        return sum(1 for _ in _read_lines(self._resolve_path(endpoint)))
+
+    def rows(self, endpoint: str) -> Iterator[Mapping[str, Any]]:
+        """Yield the rows of the endpoint's file, up to the first invalid line.
+
+        Raises:
+            SourceUnreadableError: Some lines are invalid. It is raised at the end of the file, to list them together.
+        """
+        path = self._resolve_path(endpoint)
+        errors: list[SourceUnreadableError] = []
+        invalid_lines = 0
+        for number, line in enumerate(_read_lines(path), start=1):
+            try:
+                row = _parse_json_line(line, f"{path.name} line {number}")
+            except SourceUnreadableError as exc:
+                invalid_lines += 1
+                if invalid_lines <= MAX_LISTED_FINDINGS:
+                    errors.append(exc)
+                continue
+            if not errors:
+                yield row
+        if invalid_lines == 1:
+            raise errors[0]
+        if invalid_lines:
+            raise SourceUnreadableError(
+                f"{path.name} has {invalid_lines:,} invalid lines. {errors[0].message}",
+                next_action="correct these lines of the source",
+                findings=[error.findings[0] for error in errors],
+            )
+
+
+def _read_lines(path: Path) -> Iterator[bytes]:
+    try:
+        with path.open("rb") as file:
+            yield from file
+    except OSError as exc:
+        raise _build_os_error(path, exc) from exc
+
+
+def _parse_json_line(line: bytes, position: str) -> Mapping[str, Any]:
+    """Return the object on a line. Errors never quote the line, which may hold a secret (G12)."""
+    try:
+        value = json.loads(line.decode("utf-8"), object_pairs_hook=_build_object)
+    except json.JSONDecodeError as exc:
+        found = f"invalid JSON at column {exc.colno}" if line.strip() else "a blank line"
+    except UnicodeDecodeError:
+        found = "bytes that are not UTF-8"
+    except RecursionError:
+        found = "too many levels of nesting"
+    except ValueError:
+        found = "a repeated key or a number with too many digits"
+    else:
+        if isinstance(value, dict):
+            return value
+        found = f"a {type(value).__name__}"
+    raise SourceUnreadableError(
+        f"{position} is not a valid JSON object: found {found}.", next_action="correct this line of the source"
+    )
+
+
+def _build_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    row = dict(pairs)
+    if len(row) != len(pairs):
+        raise ValueError("repeated key")
+    return row
+
+
+class _CsvSettings(SourceSettings):
+    delimiter: str = Field(default=",", pattern=r'^[^"\r\n]$')
+    encoding: str = "utf-8"
+
+
+class CsvSource(FileSource):
+    """Rows of text from files with a header line. A column such as ``site.id`` becomes a nested object."""
+
+    KNOWN_SETTINGS = FileSource.KNOWN_SETTINGS.union(_CsvSettings.model_fields)
+    SUFFIX = ".csv"
+    YIELDS_TEXT: ClassVar[bool] = True
+
+    def __init__(self, *, settings: Mapping[str, Any], base_directory: Path) -> None:
+        super().__init__(settings=settings, base_directory=base_directory)
+        self._settings = _CsvSettings.parse(settings)
+
+    def count(self, endpoint: str) -> int:
+        """Return the number of rows in the endpoint's file."""
+        return sum(1 for _ in self.rows(endpoint))
+
+    def rows(self, endpoint: str) -> Iterator[Mapping[str, Any]]:
+        """Yield the rows of the endpoint's file, skipping blank ones.
+
+        Raises:
+            SourceUnreadableError: The file is not valid CSV, or a row does not fit the header.
+        """
+        path = self._resolve_path(endpoint.removesuffix(self.SUFFIX))
+        encoding = self._settings.encoding
+        try:
+            with path.open(encoding=encoding, newline="") as file:
+                if file.read(1) != "\ufeff":  # Excel writes a byte order mark.
+                    file.seek(0)
+                reader = csv.reader(file, delimiter=self._settings.delimiter, strict=True)
+                header = _parse_header(next(reader, []))
+                yield from (_build_row(header, cells) for cells in reader if any(cells))
+        except csv.Error as exc:
+            raise SourceUnreadableError(
+                f"Cannot read {path.name} line {reader.line_num or 1}: {exc}.",
+                next_action="correct the file, or set the source's delimiter",
+            ) from exc
+        except UnicodeError as exc:
+            raise SourceUnreadableError(
+                f"Cannot read {path.name}: the text is not {encoding}.", next_action="set the source's encoding"
+            ) from exc
+        except LookupError as exc:
+            raise build_setting_error("encoding", f"names the unknown encoding {encoding!r}") from exc
+        except OSError as exc:
+            raise _build_os_error(path, exc) from exc
+
+
+def _parse_header(cells: Sequence[str]) -> list[str]:
+    names = [cell.strip() for cell in cells]
+    if not any(names):
+        raise csv.Error("the header is missing")
+    if len(names) == 1 and any(delimiter in names[0] for delimiter in ",;\t"):
+        raise csv.Error("the header uses another delimiter")
+    for name in filter(None, names):
+        if names.count(name) > 1 or any(other.startswith(f"{name}.") for other in names):
+            raise csv.Error(f"the column {name!r} is defined more than once")
+    return names
+
+
+def _build_row(header: Sequence[str], cells: Sequence[str]) -> dict[str, Any]:
+    if len(cells) != len(header):
+        raise csv.Error(f"the header has {len(header)} columns, but this row has {len(cells)}")
+    row: dict[str, Any] = {}
+    for name, cell in zip(header, cells, strict=True):
+        *parents, key = name.split(".")
+        target = row
+        for parent in parents:
+            target = target.setdefault(parent, {})
+        target[key] = cell
+    # A nested object whose cells are all empty is itself an empty cell.
+    return {name: "" if isinstance(value, dict) and not any(value.values()) else value for name, value in row.items()}

@@ -21,6 +21,8 @@ _TRANSIENT_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
 _MAX_RETRY_WAIT = 60
 _MAX_REDIRECTS = 3
 _MAX_DETAIL_LENGTH = 200
+_X509_EXPIRED = 10  # OpenSSL's codes for a failed verification.
+_X509_NAME_MISMATCHES = (62, 64)  # Of a host name, and of an IP address.
 _BACKOFF = wait_exponential(multiplier=0.5, max=10)
 _ADVICE = {
     400: "check the source's params",
@@ -51,8 +53,10 @@ class RestSettings(ServerSettings):
         defaults = cls.parse({**settings, "url": None})  # The file may hold a placeholder.
         merged = dict(settings)
         for name in {"url", "token", "username", "password"}.difference(overridden):
-            values = map(environ.get, getattr(defaults, f"{name}_env_vars"))
-            merged[name] = next(filter(None, values), settings.get(name))
+            for variable in getattr(defaults, f"{name}_env_vars"):
+                if environ.get(variable):
+                    merged[name] = environ[variable]
+                    break
         return cls.parse(merged)
 
     def require(self, name: Literal["url", "token", "username", "password"]) -> str:
@@ -120,9 +124,6 @@ class RestClient:
         url = f"{self.base_url}/{path.partition('?')[0]}"
         return SourceUnreadableError(
             f"Cannot read {url}: {reason.rstrip('.')}.",
-            checked=url,
-            expected="rows in JSON",
-            found=reason,
             next_action=next_action,
         )
 
@@ -200,21 +201,27 @@ def _build_tls_context(settings: RestSettings, base_directory: Path) -> ssl.SSLC
 
 
 def _get_connection_advice(error: BaseException) -> str:
-    if not _is_untrusted(error):
+    certificate_error = _find_certificate_error(error)
+    if certificate_error is None:
         return "check the source's url and the network"
-    if "mismatch" in str(error):
+    if certificate_error.verify_code in _X509_NAME_MISMATCHES:
         return "set the source's url to a host that the certificate names"
-    return "renew the server's certificate" if "expired" in str(error) else "set the source's ca_file"
+    if certificate_error.verify_code == _X509_EXPIRED:
+        return "renew the server's certificate"
+    return "set the source's ca_file"
 
 
-def _is_untrusted(error: BaseException) -> bool:
-    return "CERTIFICATE_VERIFY_FAILED" in str(error)
+def _find_certificate_error(error: BaseException | None) -> ssl.SSLCertVerificationError | None:
+    """Return the failed certificate check behind an error of httpx, if there is one."""
+    while error is not None and not isinstance(error, ssl.SSLCertVerificationError):
+        error = error.__cause__ or error.__context__
+    return error
 
 
 def _is_transient(error: BaseException) -> bool:
     if isinstance(error, httpx.HTTPStatusError):
         return error.response.status_code in _TRANSIENT_STATUSES
-    return isinstance(error, httpx.TransportError) and not _is_untrusted(error)
+    return isinstance(error, httpx.TransportError) and _find_certificate_error(error) is None
 
 
 def _compute_wait(state: RetryCallState) -> float:

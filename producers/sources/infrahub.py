@@ -55,12 +55,16 @@ class InfrahubSource:
         return self._wait(self._connect(self._settings))
 
     def _read(self, kind: Kind, paths: _Paths) -> Iterator[dict[str, Any]]:
-        nested = {name: frozenset(path[1:] for path in paths if path[0] == name and path[1:]) for name, *_ in paths}
-        objects = self._reader.read(kind.kind, _select_fields(kind, nested))
+        """Yield the objects of a kind with the given paths, such as ``("name",)`` and ``("site", "name")``."""
+        peer_paths = _group_by_field(paths)
+        objects = self._reader.read(kind.kind, _select_fields(kind, peer_paths))
         while (node := self._wait(anext(objects, None))) is not None:
-            one = {name: peer and self._expand(peer, nested[name]) for name, peer in node.one.items()}
-            many = {name: [self._expand(peer, nested[name]) for peer in peers] for name, peers in node.many.items()}
-            yield {"id": node.id, "__typename": node.kind, **node.attributes, **one, **many}
+            row = {"id": node.id, "__typename": node.kind, **node.attributes}
+            for name, peer in node.one.items():
+                row[name] = None if peer is None else self._expand(peer, peer_paths[name])
+            for name, peers in node.many.items():
+                row[name] = [self._expand(peer, peer_paths[name]) for peer in peers]
+            yield row
 
     def _expand(self, peer: PeerPointer, paths: _Paths) -> dict[str, Any]:
         """Return a peer with the given paths, reading its kind once if they need more than its id and kind."""
@@ -87,16 +91,22 @@ class InfrahubSource:
             return asyncio.run_coroutine_threadsafe(asyncio.wait_for(awaitable, None), self._loop).result()
         except ApplyLedgerError as exc:
             advice = "check url, branch and token in source.settings, and plan again when the source is idle"
-            raise self._build_error(exc.found, advice) from exc
+            raise self._build_error(exc.message, advice) from exc
 
     def _build_error(self, reason: str, next_action: str) -> SourceUnreadableError:
         return SourceUnreadableError(
             f"Cannot read the source Infrahub at {self.location}: {reason.rstrip('.')}.",
-            checked=self.location,
-            expected="all objects of the mapped kinds",
-            found=reason,
             next_action=next_action,
         )
+
+
+def _group_by_field(paths: _Paths) -> dict[str, _Paths]:
+    """Return the first step of each path, with the paths that continue below it."""
+    groups: dict[str, _Paths] = {path[0]: frozenset() for path in paths}
+    for path in paths:
+        if len(path) > 1:
+            groups[path[0]] |= {path[1:]}
+    return groups
 
 
 def _select_fields(kind: Kind, names: Collection[str]) -> FieldSelection:

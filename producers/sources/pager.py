@@ -71,17 +71,19 @@ class Pager:
             content = "HTML instead of JSON" if response.text.lstrip().startswith("<") else "invalid JSON"
             advice = "check the source's url, and that no login page or proxy responds in its place"
             raise self._client.build_error(self._path, f"the server sent {content}", advice) from None
-        rows, metadata = self._extract_rows(body), _extract_metadata(body)
-        totals = (*(str(metadata.get(key)) for key in _TOTAL_KEYS), response.headers.get("x-total-count", ""))
-        total = next((int(text) for text in totals if text.isdecimal()), None)
-        link, offset = response.links.get("next", {}).get("url") or _find_link(metadata), metadata.get("offset")
-        if isinstance(link, str) and (target := self._parse_link(link, response.url.path)):
+        rows = self._extract_rows(body)
+        metadata = _extract_metadata(body)
+        total = _find_total(metadata, response.headers)
+
+        link = response.links.get("next", {}).get("url") or _find_link(metadata)
+        target = self._parse_link(link, response.url.path) if isinstance(link, str) else None
+        if target is not None:
             return SourcePage(rows, total, *target)
+        offset = metadata.get("offset")
         if isinstance(offset, int) and total is not None and offset + len(rows) < total:
             return SourcePage(rows, total, {"offset": offset + len(rows)})
-        page_counts = map(metadata.get, _PAGE_COUNT_KEYS)
-        is_first_of_several = not query and any(isinstance(count, int) and count > 1 for count in page_counts)
-        if link or is_first_of_several or any(metadata.get(key) for key in _CONTINUATION_KEYS):
+        # Taking this for the last page would make the remaining rows look deleted.
+        if link or _announces_more(metadata, is_first_page=not query):
             advice = "ask for all rows at once with the source's params, or write a source plug-in"
             raise self._client.build_error(self._path, "the server uses an unsupported kind of paging", advice)
         return SourcePage(rows, total, None)
@@ -144,8 +146,12 @@ class Pager:
         return (query, None) if query else None
 
     def _scan_offsets(self) -> Generator[Row, None, int]:
-        """Yield the unseen rows of one scan, and return the lowest total that the server reported."""
-        offset = step = progress = steps_back = 0
+        """Yield the unseen rows of one scan, and return the lowest total that the server reported.
+
+        Each page starts with the last row of the one before. A page without a known row shows that deletions have
+        moved unread rows in front of it, so the scan steps back.
+        """
+        offset = step = steps_back = 0
         scanned: set[str | int] = set()
         totals = []
         while steps_back <= _MAX_STEPS_BACK:
@@ -153,18 +159,19 @@ class Pager:
             totals.append(page.total or 0)
             ids = {row["id"] for row in page.rows}
             if offset and scanned.isdisjoint(ids):
-                # Deletions have moved unread rows in front of this page.
-                offset, steps_back = max(offset - step, 0), steps_back + 1
+                offset = max(offset - step, 0)
+                steps_back += 1
                 continue
+            has_new_rows = not ids <= scanned
             scanned |= ids
             yield from self._take_unseen(page)
             if page.next_query is None:
                 return min(totals)
             step = len(page.rows) - 1
             offset += step
-            if len(scanned) > progress:
-                progress, steps_back = len(scanned), 0
-            elif not step or offset >= totals[-1]:
+            if has_new_rows:
+                steps_back = 0
+            elif step == 0 or offset >= totals[-1]:  # The server ignores the offset.
                 break
         raise self._build_incomplete_error("its pages do not continue each other")
 
@@ -186,7 +193,9 @@ class Pager:
         return rows
 
     def _extract_rows(self, body: Any) -> list[Row]:
-        rows = next((body[key] for key in self._keys if key in body), None) if isinstance(body, dict) else body
+        rows = body
+        if isinstance(body, dict):
+            rows = next((body[key] for key in self._keys if key in body), None)
         if isinstance(rows, dict):  # Observium, for example, keys its rows by id.
             rows = list(rows.values())
         if isinstance(rows, list) and all(isinstance(row, dict) for row in rows):
@@ -200,22 +209,40 @@ class Pager:
         endpoint = self._path.partition("?")[0]
         return IncompleteExtractionError(
             f"The source endpoint {endpoint} could not be read completely: {reason}.",
-            checked=f"the source side, endpoint {endpoint}",
-            expected="every row",
-            found=reason,
             next_action="plan again; if the error persists, check the server and any proxy in front of it",
         )
-
-
-def _find_link(metadata: Mapping[str, Any]) -> Any:
-    """Return the reference to the next page, unwrapping a link object such as ``{"href": ...}``."""
-    link = next(filter(None, map(metadata.get, _LINK_KEYS)), None)
-    return next((link[key] for key in ("href", "url", "link") if key in link), link) if isinstance(link, dict) else link
 
 
 def _extract_metadata(body: Any) -> dict[str, Any]:
     """Return the top-level keys of a response together with those of its paging sections."""
     if not isinstance(body, dict):
         return {}
-    sections = (body, *map(body.get, _SECTION_KEYS))
-    return {key: value for section in sections if isinstance(section, dict) for key, value in section.items()}
+    metadata = dict(body)
+    for key in _SECTION_KEYS:
+        if isinstance(body.get(key), dict):
+            metadata.update(body[key])
+    return metadata
+
+
+def _find_total(metadata: Mapping[str, Any], headers: Mapping[str, str]) -> int | None:
+    candidates = [str(metadata.get(key)) for key in _TOTAL_KEYS]
+    candidates.append(headers.get("x-total-count", ""))
+    return next((int(text) for text in candidates if text.isdecimal()), None)
+
+
+def _find_link(metadata: Mapping[str, Any]) -> Any:
+    """Return the reference to the next page, unwrapping a link object such as ``{"href": ...}``."""
+    link = next((metadata[key] for key in _LINK_KEYS if metadata.get(key)), None)
+    if isinstance(link, dict):
+        for key in ("href", "url", "link"):
+            if key in link:
+                return link[key]
+    return link
+
+
+def _announces_more(metadata: Mapping[str, Any], *, is_first_page: bool) -> bool:
+    """Return whether a response has a cursor or a page count that promises more rows."""
+    if any(metadata.get(key) for key in _CONTINUATION_KEYS):
+        return True
+    page_counts = [metadata.get(key) for key in _PAGE_COUNT_KEYS]
+    return is_first_page and any(isinstance(count, int) and count > 1 for count in page_counts)

@@ -105,7 +105,7 @@ class NetBoxSource(_DjangoSource):
     PRESET = _build_preset("NETBOX")
 
     def count(self, endpoint: str) -> int | None:
-        """Return the current number of rows. Asking for ids alone spares NetBox the queries for related objects."""
+        """Return the current number of rows. Asking for ids alone saves NetBox the queries for related objects."""
         return self._create_pager(endpoint, {"ordering": "id", "fields": "id"}).fetch({"limit": 1}).total
 
     def rows(self, endpoint: str) -> Iterator[Row]:
@@ -131,11 +131,11 @@ class NautobotSource(_DjangoSource):
         # Nautobot rejects parameters that its version does not know.
         version = self._fetch_major_version(endpoint)
         if version >= 2:
-            # A peer has its id even where it is not expanded.
-            depths = (len(path) - (2 if path[-1] == "id" else 1) for path in paths if path[0] not in self._JSON_FIELDS)
+            depths = [_count_expansions(path) for path in paths if path[0] not in self._JSON_FIELDS]
             params |= {"sort": "id", "depth": max([1, *depths])}
         if version >= 3:
             params["exclude_m2m"] = "false"
+        # The user's own parameters win, except for the order, on which paging depends.
         configured = self._client.get_configured_params(self._build_path(endpoint))
         params = {name: value for name, value in params.items() if name == "sort" or name not in configured}
         return self._create_pager(endpoint, params).read_by_offset()
@@ -146,6 +146,12 @@ class NautobotSource(_DjangoSource):
             major = response.headers.get("api-version", "").partition(".")[0]
             self._major_version = int(major) if major.isdecimal() else 3
         return self._major_version
+
+
+def _count_expansions(path: tuple[str, ...]) -> int:
+    """Return how many levels of peers Nautobot must expand for a path. An unexpanded peer still has its id."""
+    peers = len(path) - 1
+    return peers - 1 if path[-1] == "id" else peers
 
 
 def _add_ids(rows: list[Row]) -> Iterator[Row]:
