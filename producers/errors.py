@@ -4,14 +4,8 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from ledger.core.errors import ApplyLedgerError, ConfigurationError, ErrorGroup
+from ledger.core.errors import ApplyLedgerError, ErrorGroup, RefusalError
 from ledger.core.exit_codes import ExitCode
-
-
-class UnsupportedConfigurationKeyError(ConfigurationError):
-    """The configuration has a key or setting that is not supported."""
-
-    exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
 
 
 class PlanRefusedError(ErrorGroup):
@@ -46,15 +40,7 @@ class RunDirectoryError(ApplyLedgerError):
     """A run directory is missing, damaged or not writable."""
 
 
-class ConfigurationChangedError(PlanningError):
-    """The configuration has changed since the plan was saved."""
-
-
-class AlteredPlanError(PlanningError):
-    """The plan was modified after it was saved."""
-
-
-class UnexpectedChecksumError(PlanningError):
+class UnexpectedChecksumError(RefusalError):
     """The plan on disk is not the plan that was reviewed."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.STALE

@@ -51,7 +51,7 @@ MUTANTS = (
         "producers/planner/run.py",
         'if deletes_count and self.cache.mode == "incremental":',
         "if False:",
-        "tests/integration/incremental/test_cache.py::test_document_never_deletes_by_a_cached_value",
+        "tests/incremental/test_cache.py::test_document_never_deletes_by_a_cached_value",
     ),
     Mutant(
         "an altered plan is not offered for review",
@@ -72,14 +72,14 @@ MUTANTS = (
         "ledger/infrahub/write_surface.py",
         " or is_placeholder(operation.identity)",
         "",
-        "tests/integration/producers/test_snapshots.py::test_keyless_object_is_created_once_and_can_be_created_again",
+        "tests/documents/test_snapshots.py::test_keyless_object_is_created_once_and_can_be_created_again",
     ),
     Mutant(
         "A revert does not overwrite a later edit",
         "producers/revert/inverse.py",
         "holder or not self._has(node, name, written)",
         "holder",
-        "tests/integration/revert/test_revert.py::test_later_edits_are_conflicts_and_the_rest_is_restored",
+        "tests/revert/test_revert.py::test_later_edits_are_conflicts_and_the_rest_is_restored",
     ),
     Mutant(
         "A computed key is never upserted",
@@ -93,7 +93,7 @@ MUTANTS = (
         "producers/documents/parser.py",
         "table[name] is None or ",
         "",
-        "tests/unit/producers/documents/test_parser.py::test_invalid_filter_is_rejected",
+        "tests/documents/test_parser.py::test_invalid_filter_is_rejected",
     ),
     Mutant(
         "an unconfirmed delete keeps its claims",
@@ -128,7 +128,7 @@ MUTANTS = (
         "producers/planner/declared_planner.py",
         'dict.fromkeys(declared, "is matched by this plan")',
         "{}",
-        "tests/integration/documents/test_deletes.py::test_reconcile_does_not_cascade_to_a_matched_object",
+        "tests/documents/test_deletes.py::test_reconcile_does_not_cascade_to_a_matched_object",
     ),
     Mutant(
         "a one-to-one link that is taken over frees its previous peer",
@@ -198,7 +198,7 @@ MUTANTS = (
         "producers/config/transforms.py",
         " or self.field not in row:",
         ":",
-        "tests/unit/producers/config/test_transforms.py::test_none_makes_a_new_column_null_and_keeps_an_existing_one",
+        "tests/mapping/test_transforms.py::test_none_makes_a_new_column_null_and_keeps_an_existing_one",
     ),
     Mutant(
         "G1 artifact digest is compared",

@@ -31,8 +31,8 @@ from ledger.plan.manifest import Account
 from ledger.plan.read import load_plan_artifact
 from producers.config.loader import LoadedConfiguration, load_configuration
 from producers.config.transforms import apply_transforms
-from producers.extract.mapping import CompiledMapping, compile_mapping
-from producers.extract.source import get_path_value
+from producers.planner.extract.mapping import CompiledMapping, compile_mapping
+from producers.planner.extract.source import get_path_value
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.planner.run import PlannedRun
 from producers.planner.sync import make_plan

@@ -29,8 +29,8 @@ from ledger.plan.manifest import decode_manifest, parse_manifest
 from ledger.store.errors import FencedError, LeaseHeldError
 from ledger.store.ledger import Ledger
 from ledger.store.notifications import CommandListener
-from producers.runs.guards import count_snapshot_rows
-from producers.runs.run_directory import finish_run, write_rowcounts
+from producers.planner.row_counts import count_snapshot_rows
+from producers.run_directory import finish_run, write_rowcounts
 
 POLL_INTERVAL = 0.5
 """Seconds between attempts to claim a destination that another writer holds."""

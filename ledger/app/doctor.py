@@ -30,7 +30,7 @@ from producers.config.loader import LoadedConfiguration
 from producers.config.settings import expand_variables
 from producers.documents.parser import parse_document
 from producers.documents.reader import read_files
-from producers.extract.mapping import compile_mapping
+from producers.planner.extract.mapping import compile_mapping
 from producers.sources import close_source, open_source
 from producers.sources.context import SourceContext
 

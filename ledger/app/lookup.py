@@ -13,7 +13,7 @@ from ledger.core.text import escape_text, with_close_match
 from ledger.plan.files import PLAN_DIRECTORY, require_run_id, unreadable_error
 from ledger.review.context import EndpointCount, PlanOrigin
 from producers.errors import RunDirectoryError
-from producers.runs.run_directory import read_run_record
+from producers.run_directory import read_run_record
 
 if TYPE_CHECKING:
     from ledger.store.ledger import Ledger

@@ -20,7 +20,7 @@ from ledger.plan.files import MANIFEST_FILE
 from ledger.store.errors import StoreError
 from ledger.store.syncs import SyncTarget
 from producers.errors import RunDirectoryError
-from producers.runs.run_directory import RUN_FILE, read_run_record, write_run_record
+from producers.run_directory import RUN_FILE, read_run_record, write_run_record
 
 _DAY = 86_400
 _RUN_PATTERN = f"{'[0-9]' * 8}T{'[0-9]' * 4}-*"

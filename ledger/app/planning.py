@@ -39,10 +39,10 @@ from producers.documents.reader import read_files
 from producers.documents.snapshot import Snapshot, take_snapshot
 from producers.planner.document import make_document_plan
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
+from producers.planner.row_counts import count_snapshot_rows
 from producers.planner.run import PlannedRun, reduce_gc_frequency
 from producers.planner.sync import make_plan
-from producers.runs.guards import count_snapshot_rows
-from producers.runs.run_directory import STDIN_COPY, read_run_record, write_run_record
+from producers.run_directory import STDIN_COPY, read_run_record, write_run_record
 from producers.sources import require_source
 
 _DOCUMENT_OPTIONS = ("on_conflict", "force_conflicts", "concurrent_load", "full_extract", "use_cache")

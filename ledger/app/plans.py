@@ -30,7 +30,7 @@ from ledger.review.context import PlanOrigin, ReviewContext
 from ledger.store.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
 from producers.errors import RunDirectoryError
-from producers.runs.run_directory import RUN_FILE, EndpointRows, read_run_record
+from producers.run_directory import RUN_FILE, EndpointRows, read_run_record
 
 
 class Plan(BaseModel):

@@ -30,7 +30,7 @@ from ledger.store.errors import StoreError
 from producers.config.loader import LoadedConfiguration, load_configuration
 from producers.documents.reader import DocumentFile, compute_digest, read_files
 from producers.planner.request import PlanOptions, PlanRequest
-from producers.runs.run_directory import read_run_record
+from producers.run_directory import read_run_record
 
 _Input = LoadedConfiguration | tuple[Path, list[DocumentFile]]
 

@@ -253,7 +253,7 @@ class Settings(BaseSettings):
     @classmethod
     def _expand_cache_dir(cls, path: Path) -> Path:
         """Expand variables and ``~``, and reject a path that contains ``..``."""
-        from producers.runs.run_directory import CACHE_VARIABLE, get_cache_root
+        from producers.run_directory import CACHE_VARIABLE, get_cache_root
 
         return get_cache_root({CACHE_VARIABLE: str(path)})
 

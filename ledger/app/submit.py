@@ -10,7 +10,6 @@ import asyncio
 import re
 from collections.abc import Mapping
 from dataclasses import replace
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Literal
 from uuid import UUID
@@ -36,8 +35,8 @@ from ledger.store import inbox
 from ledger.store.errors import DecisionForbiddenError
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
+from producers.commit import build_commit, store_run
 from producers.config.binding import BRANCH_VARIABLE, DEFAULT_BRANCH
-from producers.runs.commit import build_commit, store_run
 
 Decision = Literal["approve", "reject", "reopen"]
 
@@ -99,7 +98,6 @@ def prepare_commit(
         actor=context.actor,
         reason=reason,
         policy=policy,
-        clock=lambda: datetime.now(UTC),
         expected_checksum=None if expected_checksum is None else parse_checksum(expected_checksum),
         configuration=target.config_file,
         select_binding=lambda planned: _select_other_binding(context, planned, target, policy),

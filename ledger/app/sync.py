@@ -29,10 +29,10 @@ from ledger.plan.manifest import decode_manifest, parse_manifest
 from ledger.plan.read import load_plan_artifact
 from ledger.store.errors import StoreError
 from producers.errors import PlanRefusedError, SyncBusyError
+from producers.planner.fingerprints import find_changed_fingerprints
 from producers.planner.request import PlanOptions
-from producers.runs.guards import count_snapshot_rows, require_no_rowcount_drop
-from producers.runs.run_directory import write_rowcounts
-from producers.runs.source_view import find_view_changes
+from producers.planner.row_counts import count_snapshot_rows, require_no_rowcount_drop
+from producers.run_directory import write_rowcounts
 
 
 class SyncResult(BaseModel):
@@ -155,7 +155,7 @@ async def _is_recorded(context: Context, source: ResolvedSource, plan: SavedPlan
         return not plan.operations
     if plan.manifest.prune:  # A confirmation must be recorded, or the next pass would ask again.
         history = await ledger.list_manifests(row.id, source.name)
-        if find_view_changes(plan.manifest.source_view or {}, history):
+        if find_changed_fingerprints(plan.manifest.source_fingerprints or {}, history):
             return False
     previous = parse_manifest(decode_manifest(stored))
     try:

@@ -116,7 +116,7 @@ class PlanHeader(StrictModel):
         partial_updates: An identity field of an update changes only if the coverage report says so.
         rebind_rows: Rows were matched by key in spite of their tracked ids.
         prune: The objects that the plan was allowed to prune.
-        source_view: The fingerprints of the settings that decide which rows the source returns.
+        source_fingerprints: The fingerprints of the settings that decide which rows the source returns.
         reverts: The id of the run that the plan undoes.
     """
 
@@ -129,7 +129,7 @@ class PlanHeader(StrictModel):
     partial_updates: bool = False
     rebind_rows: bool = False
     prune: PruneMode | None = None
-    source_view: dict[str, str] | None = None
+    source_fingerprints: dict[str, str] | None = None
     reverts: NonEmptyText | None = None
 
 

@@ -22,9 +22,9 @@ from producers.documents.model import (
     find_default_key,
 )
 from producers.errors import InvalidRowError, PlanningError, UnresolvedReferenceError
-from producers.extract.mapping import NAMESPACE_FIELD, has_namespace
 from producers.planner.checks import MAX_LISTED_ROWS
 from producers.planner.declared import DeclaredObject
+from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
 
 
 class _CompileError(Exception):

@@ -15,7 +15,7 @@ from ledger.plan.validation.attribute_values import check_value
 from ledger.plan.validation.normal_form import normal_form
 from producers.documents.model import ClientId, FriendlyId, NodeId, ParseError, Reference
 from producers.documents.reader import Unquoted
-from producers.extract.cells import coerce_value
+from producers.planner.extract.cells import coerce_value
 
 TYPED_KINDS = NUMBER_KINDS | BOOLEAN_KINDS | {"JSON", "List", "Any"}
 """Attribute kinds that hold something other than text."""

@@ -11,9 +11,9 @@ from typing import Any
 from ledger.core.schema import BOOLEAN_KINDS, KeyPath, Kind
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.validation.normal_form import normalise_text
-from producers.extract.destination import DestinationSide
-from producers.extract.mapping import NAMESPACE_FIELD, CompiledMapping
 from producers.planner.declared import DeclaredObject, list_friendly_ids
+from producers.planner.extract.destination import DestinationSide
+from producers.planner.extract.mapping import NAMESPACE_FIELD, CompiledMapping
 
 Fields = Mapping[str, Any]
 """Attribute values and, for relationships, tuples of ids."""

@@ -25,7 +25,7 @@ from producers.documents.model import (
 )
 from producers.documents.object_files import ObjectFileConverter
 from producers.documents.reader import DocumentFile, Table, compute_digest, read_tables
-from producers.extract.mapping import NAMESPACE_FIELD
+from producers.planner.extract.mapping import NAMESPACE_FIELD
 
 OPERATION_KEYS = {
     "create": ("@type", "object", "value"),

@@ -14,8 +14,8 @@ from ledger.plan.validation.collision import CollisionIndex, Origin
 from ledger.plan.validation.keying import explain_unwritable_key, get_candidate_keys, is_usable
 from ledger.plan.validation.validate import validate_operation
 from producers.errors import InvalidRowError
-from producers.extract.mapping import KindMapping
-from producers.extract.records import Node, ObjectRef, SourceRecord, describe_typed_value
+from producers.planner.extract.mapping import KindMapping
+from producers.planner.extract.records import Node, ObjectRef, SourceRecord, describe_typed_value
 from producers.planner.model import Context, DesiredObject, Draft, Matches, Row
 from producers.planner.problems import Problems
 

@@ -16,9 +16,9 @@ from ledger.ownership.model import ObjectOwnership, Ownership
 from ledger.ownership.precedence import resolve_precedence
 from ledger.plan.canonical import Identity
 from ledger.plan.claims import Claim
-from producers.extract.destination import DestinationSide
-from producers.extract.mapping import CompiledMapping
-from producers.extract.records import ObjectRef, SourceRecord
+from producers.planner.extract.destination import DestinationSide
+from producers.planner.extract.mapping import CompiledMapping
+from producers.planner.extract.records import ObjectRef, SourceRecord
 
 _CACHED_OBJECTS = 1_024
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Set
 
 from ledger.plan.canonical import canonical_operation_id, same_bytes
 from ledger.plan.claims import Claim, ClaimChange
-from producers.extract.records import ObjectRef
+from producers.planner.extract.records import ObjectRef
 from producers.planner.model import Context, DesiredObject, End, ObjectId
 from producers.planner.ownership import Resolution
 from producers.planner.problems import Problems

@@ -15,7 +15,7 @@ from typing import Any
 
 from ledger.plan.canonical import same_bytes
 from ledger.plan.coverage import ConflictPeer, ConflictStatus, FieldConflict
-from producers.extract.records import ObjectRef
+from producers.planner.extract.records import ObjectRef
 from producers.planner.model import Context, DesiredObject, End, Matches, ObjectId, Row
 from producers.planner.problems import Problems
 

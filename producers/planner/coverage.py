@@ -12,11 +12,11 @@ from typing import Any
 from ledger.plan.canonical import canonical_value
 from ledger.plan.coverage import DELETE_BLOCKED, CoverageLine, Difference, FieldConflict, MappingEntry, Providers
 from ledger.plan.model import DECODED, PlannedOperation
-from producers.extract.mapping import CompiledMapping, EntryMapping
-from producers.extract.records import Node, SourceRecord
-from producers.extract.references import encode_reference
 from producers.planner.deletes import DeletePlan
 from producers.planner.diff import Diff, is_ignored
+from producers.planner.extract.mapping import CompiledMapping, EntryMapping
+from producers.planner.extract.records import Node, SourceRecord
+from producers.planner.extract.references import encode_reference
 from producers.planner.model import Context, DesiredObject, Draft, Matches
 from producers.planner.order import Schedule
 from producers.planner.problems import Problems

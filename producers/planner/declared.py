@@ -15,7 +15,7 @@ from ledger.core.schema import DestinationSchema, Kind
 from ledger.plan.model import NODE_ID, build_placeholder
 from ledger.plan.validation.keying import Key, is_usable
 from producers.documents.model import find_default_key
-from producers.extract.mapping import (
+from producers.planner.extract.mapping import (
     NAMESPACE_FIELD,
     CompiledMapping,
     EntryMapping,
@@ -23,7 +23,7 @@ from producers.extract.mapping import (
     KindMapping,
     has_namespace,
 )
-from producers.extract.records import ObjectRef, SourceRecord
+from producers.planner.extract.records import ObjectRef, SourceRecord
 from producers.planner.model import Context, Matches, Row
 
 _MAX_KEY_DEPTH = 16

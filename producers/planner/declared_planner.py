@@ -16,12 +16,12 @@ from ledger.infrahub.objects import PeerPointer
 from ledger.plan.coverage import Providers
 from ledger.plan.model import PlannedOperation, RemovedObject, collect_removed
 from producers.errors import PlanningError, PlanRefusedError
-from producers.extract.loading import observe
-from producers.extract.records import Node
-from producers.extract.snapshots import SnapshotSet
 from producers.planner.coverage import cover_blocked_deletes, cover_delete
 from producers.planner.declared import Declaration, DeclaredObject, build_mapping
 from producers.planner.deletes import DeletePlan, plan_deletes
+from producers.planner.extract.loading import observe
+from producers.planner.extract.records import Node
+from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.model import ComputedPlan, Context, End
 from producers.planner.pipeline import compute_plan
 from producers.planner.rejections import Rejections

@@ -15,8 +15,8 @@ from ledger.infrahub.cascades import DeleteGraph, Link
 from ledger.infrahub.objects import PeerPointer
 from ledger.plan.canonical import canonical_operation_id, identity_bytes
 from ledger.plan.model import NODE_ID, PlannedOperation, RemovedObject
-from producers.extract.destination import DestinationSide
 from producers.planner.dependencies import is_required_by_peer
+from producers.planner.extract.destination import DestinationSide
 from producers.planner.model import Context, Draft
 from producers.planner.rejections import Rejections
 

@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 from ledger.core.schema import Relationship
 from producers.errors import InvalidRowError
-from producers.extract.records import Node
 from producers.planner.diff import Diff
+from producers.planner.extract.records import Node
 from producers.planner.model import Context, Draft, End, ObjectId
 from producers.planner.problems import Problems
 from producers.planner.unique_values import UniqueValues

@@ -18,7 +18,7 @@ from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
 from ledger.infrahub.objects import PeerPointer
 from ledger.plan.canonical import canonical_json_text, canonical_operation_id
 from ledger.plan.model import DECODED, PlannedOperation, RelationshipReference
-from producers.extract.records import Node
+from producers.planner.extract.records import Node
 from producers.planner.model import (
     Context,
     DesiredObject,

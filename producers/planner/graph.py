@@ -12,10 +12,10 @@ from typing import Any
 
 from ledger.plan.describe import is_reference
 from ledger.plan.model import PlannedOperation
-from producers.extract.records import ObjectRef
 from producers.planner.deletes import DeletePlan
 from producers.planner.dependencies import Dependencies, Dependency
 from producers.planner.diff import RecordedDelete, build_operation
+from producers.planner.extract.records import ObjectRef
 from producers.planner.model import Context, Draft, Matches
 from producers.planner.tiers import Edge, Graph, Tiers, assign_tiers, follow_positions
 from producers.planner.unique_values import UniqueValue

@@ -18,14 +18,14 @@ from ledger.plan.describe import format_object
 from ledger.plan.model import PlannedOperation
 from producers.config.model import SyncConfiguration
 from producers.errors import PlanningError, PlanRefusedError
-from producers.extract.mapping import CompiledMapping
-from producers.extract.records import Node
-from producers.extract.source import SourceSide
+from producers.planner.extract.mapping import CompiledMapping
+from producers.planner.extract.records import Node
+from producers.planner.extract.source import SourceSide
+from producers.planner.fingerprints import find_changed_fingerprints
 from producers.planner.model import Context, Matches, Row
 from producers.planner.request import PlanOptions, PlanRequest
-from producers.runs.guards import require_no_rowcount_drop
-from producers.runs.run_directory import read_rowcounts
-from producers.runs.source_view import find_view_changes
+from producers.planner.row_counts import require_no_rowcount_drop
+from producers.run_directory import read_rowcounts
 
 MIN_MASS_RENAMES = 10
 """The number of renames from which renaming most objects of a kind needs confirmation."""
@@ -141,7 +141,7 @@ def require_safe_prune(request: PlanRequest, config: SyncConfiguration, fingerpr
     if not ledger.history and any(config.name in (state.orphan_of, *state.claims) for state in states):
         message = f"{refusal}: its earlier address, user, filters and mapped kinds are not known here."
         raise PlanningError(message, next_action=_PRUNE_ADVICE)
-    if changes := find_view_changes(fingerprints, ledger.history):
+    if changes := find_changed_fingerprints(fingerprints, ledger.history):
         message = f"{refusal}: a change of its {' and '.join(changes)} has not been confirmed."
         raise PlanningError(message, next_action=_PRUNE_ADVICE)
 

@@ -13,7 +13,7 @@ from ledger.plan.coverage import CoverageLine
 from ledger.plan.manifest import Account, Lineage
 from producers.config.model import SyncConfiguration
 from producers.config.settings import expand_variables
-from producers.extract.destination import DestinationSide
+from producers.planner.extract.destination import DestinationSide
 
 
 async def resolve_lineage(

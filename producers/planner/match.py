@@ -15,7 +15,7 @@ from typing import Any
 
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.validation.keying import get_candidate_keys, is_usable
-from producers.extract.records import Node, SourceRecord
+from producers.planner.extract.records import Node, SourceRecord
 from producers.planner.guards import Rename, require_stable_row_ids
 from producers.planner.model import Context, Matches, Row, encode_node_field, encode_peer_ids
 from producers.planner.problems import Problems

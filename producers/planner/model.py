@@ -26,10 +26,10 @@ from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine, FieldConflict, Providers
 from ledger.plan.model import NODE_ID, PlannedOperation
-from producers.extract.destination import DestinationSide
-from producers.extract.mapping import CompiledMapping
-from producers.extract.records import Node, ObjectRef, SourceRecord
 from producers.planner.claim_index import ClaimIndex
+from producers.planner.extract.destination import DestinationSide
+from producers.planner.extract.mapping import CompiledMapping
+from producers.planner.extract.records import Node, ObjectRef, SourceRecord
 from producers.planner.problems import Problems
 from producers.planner.request import PlanOptions
 

@@ -13,11 +13,11 @@ from dataclasses import dataclass, replace
 
 from ledger.plan.model import PlannedOperation
 from producers.errors import InvalidRowError
-from producers.extract.records import ObjectRef
 from producers.planner.checks import check_collisions
 from producers.planner.deletes import DeletePlan
 from producers.planner.dependencies import Dependencies, find_dependencies
 from producers.planner.diff import Diff, RecordedDelete
+from producers.planner.extract.records import ObjectRef
 from producers.planner.graph import OperationGraph
 from producers.planner.match import find_skipped_nodes
 from producers.planner.model import Context, Draft, Matches, Row

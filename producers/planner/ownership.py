@@ -15,9 +15,9 @@ from ledger.plan.describe import format_object, is_reference
 from ledger.plan.model import NODE_ID
 from ledger.plan.validation.keying import is_usable
 from producers.errors import InvalidRowError
-from producers.extract.records import Node, ObjectRef
 from producers.planner.conflicts import ConflictResolver
 from producers.planner.desired import build_desired_objects
+from producers.planner.extract.records import Node, ObjectRef
 from producers.planner.model import Context, DesiredObject, End, Matches, ObjectId, Row
 from producers.planner.problems import Problems
 

@@ -8,9 +8,9 @@ from typing import Any
 
 from ledger.plan.canonical import Identity
 from ledger.plan.describe import is_reference
-from producers.extract.mapping import NAMESPACE_FIELD, CompiledMapping
-from producers.extract.records import Node, ObjectRef, SourceRecord
-from producers.extract.references import LocalId
+from producers.planner.extract.mapping import NAMESPACE_FIELD, CompiledMapping
+from producers.planner.extract.records import Node, ObjectRef, SourceRecord
+from producers.planner.extract.references import LocalId
 from producers.planner.model import Context
 
 

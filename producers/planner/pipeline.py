@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from producers.extract.records import SourceRecord
 from producers.planner.checks import check_drafts, check_rows, warn_about_untracked_renames, warn_about_unwritable
 from producers.planner.claims import build_claim_changes
 from producers.planner.coverage import build_coverage
 from producers.planner.declared import Declaration, match_declared_objects
 from producers.planner.diff import compute_diff
+from producers.planner.extract.records import SourceRecord
 from producers.planner.match import match_rows
 from producers.planner.model import ComputedPlan, Context, Matches
 from producers.planner.order import order_changes

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ledger.core.errors import ApplyLedgerError, Finding
-from producers.extract.records import SourceRecord
+from producers.planner.extract.records import SourceRecord
 
 
 class Problems:

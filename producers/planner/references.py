@@ -15,10 +15,10 @@ from functools import cache
 from typing import Any
 
 from producers.errors import InvalidRowError, UnresolvedReferenceError
-from producers.extract.mapping import NAMESPACE_FIELD, FieldMapping, has_namespace
-from producers.extract.records import Node, ObjectRef, SourceRecord
-from producers.extract.references import LocalId, Reference, UniqueId
 from producers.planner.checks import build_identifier_error, check_unidentified_values, list_missing_identifiers
+from producers.planner.extract.mapping import NAMESPACE_FIELD, FieldMapping, has_namespace
+from producers.planner.extract.records import Node, ObjectRef, SourceRecord
+from producers.planner.extract.references import LocalId, Reference, UniqueId
 from producers.planner.model import Context, Row
 from producers.planner.peer_index import NodeIndex, RowIndex, format_unique_id
 from producers.planner.problems import Problems

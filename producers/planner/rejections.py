@@ -10,7 +10,7 @@ from typing import Any
 from ledger.approvals.fingerprint import fingerprint_parts
 from ledger.core.text import format_count
 from ledger.plan.model import PlannedOperation
-from producers.extract.records import Node
+from producers.planner.extract.records import Node
 from producers.planner.model import Context, Draft
 from producers.planner.problems import Problems
 

@@ -12,7 +12,7 @@ from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership.model import Ownership
 from ledger.plan.coverage import OnConflict
 from ledger.plan.manifest import PlanManifest, PruneMode
-from producers.extract.progress import PlanProgress
+from producers.planner.progress import PlanProgress
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -25,17 +25,17 @@ from ledger.plan.model import collect_removed
 from ledger.plan.table import write_plan_table
 from ledger.plan.write import write_plan_artifact
 from producers.config.model import FULL_RESYNC_EVERY
-from producers.extract.cache import CACHE_FILE, CachePolicy, CachingReader, FullReadRequiredError
-from producers.extract.destination import DestinationSide
-from producers.extract.mapping import CompiledMapping, compute_schema_hash
-from producers.extract.progress import ProgressReporter
 from producers.planner.claim_index import ClaimIndex
+from producers.planner.extract.cache import CACHE_FILE, CachePolicy, CachingReader, FullReadRequiredError
+from producers.planner.extract.destination import DestinationSide
+from producers.planner.extract.mapping import CompiledMapping, compute_schema_hash
 from producers.planner.guards import require_no_conflicts
 from producers.planner.lineage import mark_protected
 from producers.planner.model import ComputedPlan, Context
+from producers.planner.progress import ProgressReporter
 from producers.planner.rejections import Rejections
 from producers.planner.request import PlanRequest
-from producers.runs.run_directory import (
+from producers.run_directory import (
     EndpointRows,
     RunRecord,
     create_run_directory,

@@ -20,17 +20,17 @@ from producers.config.loader import LoadedConfiguration
 from producers.config.model import IncrementalTable, SyncConfiguration
 from producers.config.settings import expand_variables
 from producers.errors import PlanRefusedError
-from producers.extract.destination import DestinationSide
-from producers.extract.loading import load_sides
-from producers.extract.mapping import CompiledMapping, compile_mapping
-from producers.extract.snapshots import SnapshotSet
+from producers.planner.extract.destination import DestinationSide
+from producers.planner.extract.loading import load_sides
+from producers.planner.extract.mapping import CompiledMapping, compile_mapping
+from producers.planner.extract.snapshots import SnapshotSet
+from producers.planner.fingerprints import compute_fingerprints
 from producers.planner.guards import require_complete_source, require_moderate_prune, require_safe_prune
 from producers.planner.lineage import resolve_lineage
 from producers.planner.model import ComputedPlan, Context
 from producers.planner.pipeline import compute_plan
 from producers.planner.request import PlanRequest
 from producers.planner.run import PlannedRun, Run, open_run
-from producers.runs.source_view import compute_view
 from producers.sources import Source, close_source, get_location, open_source
 from producers.sources.context import InfrahubConnector, SourceContext
 
@@ -85,7 +85,7 @@ async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: 
     config, request, options = loaded.config, run.request, run.request.options
     run.details["source_location"] = get_location(source)
     settings = getattr(source, "effective_settings", None) or expand_variables(config.source.settings, environ)
-    fingerprints = compute_view(config, settings)
+    fingerprints = compute_fingerprints(config, settings)
     if options.prune_mode:
         require_safe_prune(request, config, fingerprints)
     mapping = compile_mapping(config, await request.reader.schema())
@@ -120,7 +120,7 @@ async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: 
         lineage=lineage,
         config_version=loaded.config_version,
         source_snapshot=source_snapshot,
-        source_view=fingerprints,
+        source_fingerprints=fingerprints,
         prune=options.prune_mode,
     )
 

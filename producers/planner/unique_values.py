@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 from ledger.core.schema import DestinationSchema
 from ledger.plan.canonical import canonical_json_text
-from producers.extract.destination import DestinationSide
-from producers.extract.records import Node
+from producers.planner.extract.destination import DestinationSide
+from producers.planner.extract.records import Node
 from producers.planner.model import Draft, ObjectId, encode_node_field, encode_peer_ids
 
 

@@ -15,9 +15,9 @@ from ledger.plan.canonical import same_bytes
 from ledger.plan.coverage import FieldConflict
 from ledger.plan.model import NODE_ID, RemovedObject
 from ledger.plan.validation.normal_form import normal_form
-from producers.extract.mapping import NAMESPACE_FIELD
-from producers.extract.records import Node
 from producers.planner.declared import DeclaredObject
+from producers.planner.extract.mapping import NAMESPACE_FIELD
+from producers.planner.extract.records import Node
 from producers.revert.changes import RunChanges
 from producers.revert.ownership import OwnershipHistory
 

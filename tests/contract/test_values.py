@@ -11,7 +11,7 @@ from ledger.core.schema import parse_schema
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.validation.attribute_values import check_value
 from ledger.plan.validation.normal_form import normal_form
-from producers.extract.cells import coerce_value
+from producers.planner.extract.cells import coerce_value
 from tests.contract.harness.attribute_inputs import VALUES
 from tests.contract.harness.recording import Transcript, read_recording
 from tests.contract.harness.schema import sandbox_document

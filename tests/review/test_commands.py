@@ -150,7 +150,7 @@ def test_incomplete_read_names_concurrent_run(cli: CommandLine, monkeypatch: pyt
             "Objects are missing.", checked="c", expected="2 objects", found="1 object", next_action="again"
         )
 
-    monkeypatch.setattr("producers.extract.loading.load_destination", load)
+    monkeypatch.setattr("producers.planner.extract.loading.load_destination", load)
     result = cli.run(*PLAN, "--full-extract")  # An incomplete incremental read would be repeated in full.
     held.release()
     assert process is not None

@@ -10,8 +10,8 @@ import pytest
 from ledger.app import Application
 from ledger.events.commit import Policy
 from producers.errors import PlanningError
+from producers.planner.fingerprints import compute_fingerprints
 from producers.planner.request import PlanOptions
-from producers.runs.source_view import compute_view
 from producers.sources.context import SourceContext
 from producers.sources.rest import NetBoxSource
 from tests.support.plans.planning import entry, mapped, write_config
@@ -60,6 +60,6 @@ def test_view_follows_what_selects_rows(tmp_path: Path, change: dict[str, Any], 
         context = SourceContext({"NETBOX_ADDRESS": "http://netbox.example", "NETBOX_TOKEN": "full"} | environ)
         source = NetBoxSource(settings=dict(settings), base_directory=tmp_path, context=context, overridden=())
         source.close()
-        return compute_view(write_config(tmp_path, {}, [mapping]).config, source.effective_settings)
+        return compute_fingerprints(write_config(tmp_path, {}, [mapping]).config, source.effective_settings)
 
     assert [name for name, _ in compute().items() - compute(**change).items()] == expected

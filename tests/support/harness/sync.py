@@ -10,11 +10,11 @@ from consumers.writer.runs import RunOutcome
 from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.reader import open_reader
 from ledger.infrahub.settings import InfrahubSettings
+from producers.commit import build_commit
 from producers.planner.run import PlannedRun
 from producers.planner.sync import make_plan
-from producers.runs.commit import build_commit
 from tests.support.harness.real_writer import TOKEN, RealWriter
-from tests.support.plans.planning import CLOCK, Rows, build_request, write_config
+from tests.support.plans.planning import Rows, build_request, write_config
 
 
 @dataclass
@@ -37,7 +37,7 @@ class SyncHarness:
 
     def build_commit(self, run: PlannedRun, policy: Policy | None = None) -> PlanCommit:
         """Build the commit of a planned run."""
-        return build_commit(run.run_dir, actor="ada", reason="", policy=policy or Policy(), clock=CLOCK)
+        return build_commit(run.run_dir, actor="ada", reason="", policy=policy or Policy())
 
     async def apply(self, run: PlannedRun, policy: Policy | None = None) -> RunOutcome:
         """Commit the run and apply it."""

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from producers.runs import commit
+from producers import commit
 from tests.support.harness.cli import InProcessCli
 
 pytestmark = pytest.mark.integration

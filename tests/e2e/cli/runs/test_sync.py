@@ -8,7 +8,7 @@ import json
 import pytest
 
 from producers.config.loader import load_configuration
-from producers.extract.mapping import compile_mapping
+from producers.planner.extract.mapping import compile_mapping
 from tests.support.fakes.reader import real_schema
 from tests.support.harness.cli import CONFIGURATION, TOKEN, CommandLine, InProcessCli
 

@@ -13,7 +13,7 @@ from ledger.plan.read import load_plan_artifact, read_raw_artifact
 from ledger.plan.snapshots import snapshot_digest
 from ledger.plan.verify import verify_plan
 from producers.planner.run import PlannedRun
-from producers.runs.run_directory import read_run_record
+from producers.run_directory import read_run_record
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import Rows, entry, mapped, operations, plan, write_config
 

@@ -1,0 +1,218 @@
+"""Plan commits, which ask the writer to apply a saved plan."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from pathlib import Path
+
+from pydantic import ValidationError
+
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import RefusalError, Remedy
+from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
+from ledger.plan.describe import short_repr
+from ledger.plan.errors import REPLAN, DeletesNotAllowedError, InvalidPlanError
+from ledger.plan.files import SOURCE_SIDE, resolve_inside
+from ledger.plan.manifest import (
+    PlanManifest,
+    decode_manifest,
+    parse_manifest,
+    plan_checksum,
+    require_canonical_manifest,
+)
+from ledger.plan.model import collect_removed
+from ledger.plan.read import PlanArtifact, parse_artifact, read_raw_artifact, require_applicable
+from ledger.plan.remote import ObjectStore
+from producers.config.loader import load_configuration
+from producers.documents.reader import compute_digest, read_files
+from producers.errors import UnexpectedChecksumError
+from producers.run_directory import RUN_FILE, RunRecord, read_run_record
+
+
+def build_commit(
+    run_dir: Path,
+    *,
+    actor: str,
+    reason: str,
+    policy: Policy,
+    expected_checksum: str | None = None,
+    configuration: Path | None = None,
+    select_binding: Callable[[DestinationBinding | None], DestinationBinding | None] | None = None,
+) -> PlanCommit:
+    """Return the commit for the plan in a run directory.
+
+    The configuration version is recomputed from the current file, never copied from the manifest (A60).
+
+    Args:
+        run_dir: ``<root>/<sync-name>/<run_id>``.
+        actor: Who requests the apply. This is not authenticated.
+        reason: Why the plan is applied, at most 64 KiB.
+        policy: How the writer handles crashes and unknown outcomes.
+        expected_checksum: The checksum that was reviewed. None accepts any.
+        configuration: The configuration file. Defaults to the path in ``run.json``.
+        select_binding: Receives the manifest's destination and returns another one to apply to, or None.
+
+    Raises:
+        PlanArtifactError: The plan is incomplete, cannot be applied, or has deletes that the policy does not allow.
+        InvalidPlanError, UnexpectedChecksumError: The plan is not the one that was saved, or reviewed.
+        RunDirectoryError: ``run.json`` is missing or damaged.
+        ConfigurationError, RefusalError: The configuration is unreadable or has changed.
+    """
+    raw = read_raw_artifact(run_dir)
+    artifact = parse_artifact(raw)
+    require_applicable(artifact)
+    manifest = artifact.manifest
+    _require_unaltered(artifact)
+    _require_checksum(manifest, expected_checksum)
+    if not policy.allow_deletes and (removed := collect_removed(artifact.operations)):
+        raise DeletesNotAllowedError(manifest.run_id, len(removed))
+    record = _load_run_record(run_dir, configuration)
+    if record.approve_deletes and not policy.require_approval:
+        policy = policy.model_copy(update={"require_approval": "deletes"})
+    config_version = _verify_config_version(record, manifest, configuration or record.find_input(run_dir))
+    with _report_invalid_fields(manifest):
+        binding = select_binding(manifest.destination_binding) if select_binding else None
+        return PlanCommit(
+            commit_id=commit_id(manifest.run_id, manifest.plan_checksum),
+            run_id=manifest.run_id,
+            binding=binding or _get_planned_binding(manifest),
+            plan_checksum=manifest.plan_checksum,
+            artifact_digest=raw.artifact_digest,
+            format_version=manifest.format_version,
+            operations_count=manifest.operations_count,
+            config_version=config_version,
+            source=manifest.source or run_dir.parent.name,
+            artifact=f"{run_dir.parent.name}/{run_dir.name}",
+            # A position is meaningful only within the binding that the plan was made for.
+            ledger_position=record.ledger_position if _is_planned_for(manifest, binding) else None,
+            actor=actor,
+            reason=reason,
+            policy=policy,
+            committed_at=format_utc(datetime.now(UTC)),
+        )
+
+
+def _require_checksum(manifest: PlanManifest, expected_checksum: str | None) -> None:
+    if expected_checksum is not None and expected_checksum != manifest.plan_checksum:
+        raise UnexpectedChecksumError(
+            f"The plan of run {manifest.run_id} does not have the expected checksum.",
+            checked=f"the plan of run {manifest.run_id}",
+            expected=f"checksum {expected_checksum}, which was reviewed",
+            found=manifest.plan_checksum,
+            next_action="review this plan, or commit the run that was reviewed",
+        )
+
+
+def _require_unaltered(artifact: PlanArtifact) -> None:
+    """Verify the manifest before using any of its values. The writer verifies it again (G1)."""
+    require_canonical_manifest(artifact.raw.manifest_bytes, artifact.manifest_document)
+    computed = plan_checksum(artifact.manifest_document, artifact.raw.operations_bytes)
+    if computed != artifact.manifest.plan_checksum:
+        raise InvalidPlanError(
+            f"The plan of run {artifact.manifest.run_id} was modified after it was saved.",
+            checked=f"the checksum over manifest and operations of run {artifact.manifest.run_id}",
+            expected=artifact.manifest.plan_checksum,
+            found=computed,
+            next_action=REPLAN,
+        )
+    # The checksum excludes the run id, so compare it with the directory (A58).
+    run_id = artifact.raw.run_dir.name
+    if artifact.manifest.run_id != run_id:
+        raise InvalidPlanError(
+            f"The plan in run {run_id} belongs to run {short_repr(artifact.manifest.run_id)}.",
+            checked="the run id in the manifest",
+            expected=run_id,
+            found=short_repr(artifact.manifest.run_id),
+            next_action="use the original run directory, or make a fresh plan",
+        )
+
+
+@contextmanager
+def _report_invalid_fields(manifest: PlanManifest) -> Iterator[None]:
+    """Convert a validation error of the commit, which a plan written by another tool can cause."""
+    try:
+        yield
+    except ValidationError as exc:
+        fields = sorted({".".join(map(str, error["loc"])) for error in exc.errors(include_input=False)})
+        raise InvalidPlanError(
+            f"The plan cannot be committed because these fields are invalid: {', '.join(fields)}.",
+            checked=f"the commit of plan {manifest.plan_checksum}",
+            expected="names of letters, digits, '.', '_' and '-', and valid UTF-8 text",
+            found=f"unusable: {', '.join(fields)}",
+            next_action="correct these values and plan again",
+        ) from None  # The cause would show the values.
+
+
+def _is_planned_for(manifest: PlanManifest, binding: DestinationBinding | None) -> bool:
+    planned = manifest.destination_binding
+    return binding is None or (planned is not None and planned.same_as(binding))
+
+
+def _load_run_record(run_dir: Path, configuration: Path | None) -> RunRecord:
+    """Return the run record. A plan from another tool may lack one if ``configuration`` is given."""
+    if configuration is not None and not (run_dir / RUN_FILE).exists():
+        return RunRecord(status="planned")
+    return read_run_record(run_dir)
+
+
+def _get_planned_binding(manifest: PlanManifest) -> DestinationBinding:
+    if manifest.destination_binding is None:
+        raise InvalidPlanError(
+            f"The plan of run {manifest.run_id} does not record a destination.",
+            checked=f"the destination of run {manifest.run_id}",
+            expected="a destination_binding in the manifest",
+            found="none: the plan was made before it was recorded",
+            next_action="name the destination with --url, or make a fresh plan",
+        )
+    return manifest.destination_binding
+
+
+def _verify_config_version(record: RunRecord, manifest: PlanManifest, path: Path | None) -> str:
+    if manifest.reverts:  # It was planned from the ledger.
+        return manifest.config_version
+    if path is None:
+        raise RefusalError(
+            f"Run {manifest.run_id} does not record the path of its configuration file.",
+            checked=f"the configuration of run {manifest.run_id}",
+            expected="its path in run.json, or on the command line",
+            found="neither",
+            next_action="name the configuration file when committing",
+        )
+    if record.document:
+        noun, current = "document", compute_digest(read_files(path))
+    else:
+        noun, current = "configuration", load_configuration(path, source_settings=record.source_settings).config_version
+    if current != manifest.config_version:
+        raise RefusalError(
+            f"The {noun} {path} has changed since run {manifest.run_id} was planned.",
+            checked=f"the {noun} {path}",
+            expected=f"version {manifest.config_version}, from which run {manifest.run_id} was planned",
+            found=f"version {current}",
+            next_action=f"make a new plan with the current {noun}",
+            remedy=Remedy.REPLAN,
+        )
+    return current
+
+
+def store_run(store: ObjectStore, root: Path, commit: PlanCommit) -> bool:
+    """Upload a committed plan and its source snapshots from ``root``. Return False if they are already stored.
+
+    Raises:
+        InvalidPlanError: The local plan differs from the committed one.
+        ApplyLedgerError: The files are unreadable, or the store is unavailable or holds a different plan.
+    """
+    run_dir = resolve_inside(root, commit.artifact)
+    raw = read_raw_artifact(run_dir)
+    if raw.artifact_digest != commit.artifact_digest:
+        raise InvalidPlanError(
+            f"The plan of run {commit.run_id} was modified while it was being committed.",
+            checked=f"the plan of run {commit.run_id}, as it is stored for writers",
+            expected=f"the bytes that are committed, digest {commit.artifact_digest}",
+            found=f"digest {raw.artifact_digest}",
+            next_action=REPLAN,
+        )
+    manifest = parse_manifest(decode_manifest(raw.manifest_bytes))
+    paths = [record.path for record in manifest.source_snapshot if record.path.startswith(f"{SOURCE_SIDE}/")]
+    return store.publish(commit.artifact, raw, {path: resolve_inside(run_dir, path) for path in paths})

@@ -1,1 +1,0 @@
-"""Extraction of source and destination objects."""

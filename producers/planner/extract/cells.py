@@ -1,0 +1,68 @@
+"""Conversion of text cells, as in CSV files, to the types that fields and filters need.
+
+A cell that cannot be converted stays text, so that validation reports it with its row.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any
+
+from ledger.core.schema import BOOLEAN_KINDS, NUMBER_KINDS, Attribute
+from producers.config.filters import CompiledFilter
+from producers.planner.extract.mapping import FieldMapping
+
+_BOOLEANS = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
+_WHOLE_NUMBER = re.compile(r"([+-]?[0-9]{1,20})(?:\.0{1,2})?")
+"""Three decimal places do not match, because ``1.000`` is a thousand in many locales."""
+
+
+def convert_for_field(cell: str, field: FieldMapping) -> Any:
+    """Return a cell as a value of the field. A blank cell is null, or an empty list of peers."""
+    text = cell.strip()
+    if field.relationship is not None and field.relationship.cardinality == "many":
+        return _parse_list(text)
+    if not text or field.attribute is None:
+        return text or None
+    kind = field.attribute.kind
+    if kind in NUMBER_KINDS:
+        return _parse_number(text)
+    if kind in BOOLEAN_KINDS:
+        return _BOOLEANS.get(text.lower(), cell)
+    if kind == "List":
+        return _parse_list(text)
+    return _parse_json(text) if kind == "JSON" else cell
+
+
+def coerce_value(attribute: Attribute, value: Any) -> Any:
+    """Return text such as ``"5"`` as a number if the attribute holds one, as Infrahub would for any source."""
+    return _parse_number(value.strip()) if attribute.kind in NUMBER_KINDS and isinstance(value, str) else value
+
+
+def convert_for_filter(cell: str, condition: CompiledFilter) -> Any:
+    """Return a cell in the type of the value that a filter compares it with."""
+    if condition.operation not in ("==", "!=", "in", "not in"):
+        return cell
+    text = cell.strip()
+    conversions = {bool: _BOOLEANS.get(text.lower()), int: _parse_number(text), float: _parse_json(text)}
+    for value in condition.value if isinstance(condition.value, list) else [condition.value]:
+        if value == conversions.get(type(value), cell or None):
+            return value
+    return cell
+
+
+def _parse_number(text: str) -> int | str:
+    match = _WHOLE_NUMBER.fullmatch(text)
+    return int(match[1]) if match else text
+
+
+def _parse_list(text: str) -> Any:
+    return _parse_json(text) if text.startswith("[") else [part.strip() for part in text.split(",") if part.strip()]
+
+
+def _parse_json(text: str) -> Any:
+    try:
+        return json.loads(text)
+    except ValueError:
+        return text

@@ -1,0 +1,297 @@
+"""Extraction of destination objects.
+
+This reads the mapped kinds, the kinds that share a uniqueness constraint with them, and the kinds of their peers. A
+peer that no page returned means that the read was incomplete. That is an error, because the missing object would be
+planned as a create (FF01).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Iterable
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from typing import Any
+
+from ledger.core.schema import PROFILES_FIELD
+from ledger.infrahub.errors import IncompleteExtractionError
+from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer
+from ledger.plan.canonical import canonical_json_text
+from ledger.plan.errors import UnserializablePayloadValueError
+from ledger.plan.validation.normal_form import normal_form
+from producers.planner.extract.cache import CachingReader
+from producers.planner.extract.mapping import DEFAULT_NAMESPACE_FLAG, NAMESPACE_FIELD, NAMESPACE_KIND, CompiledMapping
+from producers.planner.extract.records import Node, ObjectRef
+from producers.planner.extract.snapshots import SnapshotSet
+
+
+@dataclass
+class DestinationSide:
+    """The destination's nodes. Once it is loaded, it does not change.
+
+    Attributes:
+        by_id: The nodes by kind and id. A kind that was read has an entry even if it is empty.
+        by_ref: The nodes by kind and identity. Infrahub may have several with the same.
+    """
+
+    by_id: dict[str, dict[str, Node]] = field(default_factory=dict)
+    by_ref: dict[ObjectRef, list[Node]] = field(default_factory=dict)
+
+    @cached_property
+    def nodes(self) -> dict[str, Node]:
+        """The nodes of all kinds by id."""
+        return {node.id: node for nodes in self.by_id.values() for node in nodes.values()}
+
+    @cached_property
+    def default_namespace(self) -> Node | None:
+        """The IP namespace that is flagged as the default, or else the one named ``default``."""
+        namespaces = self.get_nodes(NAMESPACE_KIND)
+        flagged = (node for node in namespaces if node.values.get(DEFAULT_NAMESPACE_FLAG))
+        named = (node for node in namespaces if node.values.get("name") == "default")
+        return next(flagged, None) or next(named, None)
+
+    def get_nodes(self, kind: str) -> Iterable[Node]:
+        """Return the nodes of a kind in the order in which they were read."""
+        return self.by_id.get(kind, {}).values()
+
+    def find(self, ref: ObjectRef) -> list[Node]:
+        """Return the nodes that have a kind and identity."""
+        return self.by_ref.get(ref, [])
+
+    def get_ref(self, node_id: str) -> ObjectRef | None:
+        """Return the kind and identity of a node, or None if the node is unknown or has no identity."""
+        node = self.nodes.get(node_id)
+        return None if node is None else node.ref
+
+    def is_in_default_namespace(self, node: Node) -> bool:
+        """Return whether a node is an address or prefix of the default namespace."""
+        pointer = node.one.get(NAMESPACE_FIELD)
+        return pointer is not None and self.default_namespace is not None and pointer.id == self.default_namespace.id
+
+    def describe_fields(self, node: Node, names: Iterable[str]) -> dict[str, Any]:
+        """Return some fields of a node as the coverage report shows them. Those that were not read are omitted."""
+        values: dict[str, Any] = {}
+        for name in names:
+            if name in node.values:
+                values[name] = node.values[name]
+            elif name in node.one:
+                pointer = node.one[name]
+                values[name] = None if pointer is None else self._describe_peer(pointer)
+            elif name in node.many:
+                values[name] = sorted(map(self._describe_peer, node.many[name]), key=_get_sort_key)
+        return values
+
+    def including(self, nodes: Iterable[Node]) -> DestinationSide:
+        """Return a copy that also has some nodes, by id only."""
+        by_id = {kind: dict(known) for kind, known in self.by_id.items()}
+        for node in nodes:
+            by_id[node.kind][node.id] = node
+        return DestinationSide(by_id, self.by_ref)
+
+    def without(self, node_ids: Container[str]) -> DestinationSide:
+        """Return a copy that lacks some nodes. Pointers to them stay, so that replacing one is still a change."""
+        side = DestinationSide({kind: {} for kind in self.by_id})
+        for node in self.nodes.values():
+            if node.id not in node_ids:
+                side.by_id[node.kind][node.id] = node
+                if node.ref is not None:
+                    side.by_ref.setdefault(node.ref, []).append(node)
+        return side
+
+    def _describe_peer(self, pointer: PeerPointer) -> dict[str, Any]:
+        ref = self.get_ref(pointer.id)
+        return {"destination_id": pointer.id, "peer_kind": pointer.kind} if ref is None else ref.to_json()
+
+
+def _get_sort_key(peer: dict[str, Any]) -> tuple[str, str]:
+    return peer["peer_kind"], canonical_json_text(peer.get("identity", peer.get("destination_id")))
+
+
+async def load_destination(
+    reader: CachingReader,
+    mapping: CompiledMapping,
+    snapshots: SnapshotSet,
+    progress: Callable[[int, int | None], None],
+) -> DestinationSide:
+    """Read all destination objects that the plan needs.
+
+    Args:
+        reader: The destination.
+        mapping: Selects the kinds and fields.
+        snapshots: Receives each object as it is read.
+        progress: Called with the number of objects read and the total counted so far.
+
+    Raises:
+        IncompleteExtractionError: An id repeats, a count is wrong, or a peer was not returned (FF01).
+    """
+    side = DestinationSide()
+    extraction = _Extraction(reader, mapping, snapshots, progress, side)
+    pending = list(dict.fromkeys([*mapping.kinds, *mapping.find_peer_kinds(), *mapping.find_sibling_kinds()]))
+    while pending:
+        await extraction.read(pending)
+        pending = sorted({pointer.kind for pointer in extraction.iter_pointers()} - set(side.by_id))
+    extraction.require_no_dangling()
+    _mark_inherited_links(side, mapping)
+    identify(side, mapping)
+    return side
+
+
+def _mark_inherited_links(side: DestinationSide, mapping: CompiledMapping) -> None:
+    """Mark each relationship that has the same peers as in one of the object's profiles."""
+    for kind in mapping.kinds:
+        for record in side.get_nodes(kind):
+            for pointer in record.many.get(PROFILES_FIELD, ()):
+                profile = side.by_id[pointer.kind][pointer.id]
+                record.inherited += tuple(
+                    name
+                    for name in mapping.find_profile_links(profile.kind)
+                    if set(record.get_pointers(name)) == set(profile.get_pointers(name))
+                )
+
+
+class _Extraction:
+    """The state of one read of a destination."""
+
+    def __init__(
+        self,
+        reader: CachingReader,
+        mapping: CompiledMapping,
+        snapshots: SnapshotSet,
+        progress: Callable[[int, int | None], None],
+        side: DestinationSide,
+    ) -> None:
+        self._reader = reader
+        self._mapping = mapping
+        self._snapshots = snapshots
+        self._progress = progress
+        self._side = side
+        self._pointers: dict[PeerPointer | None, PeerPointer | None] = {}
+        self._texts: dict[str, str] = {}
+        self._done = 0
+        self._total = 0
+
+    async def read(self, kinds: Iterable[str]) -> None:
+        """Read the given kinds. Counting first gives progress a total and skips empty kinds."""
+        counts = await self._reader.counts([kind for kind in kinds if kind in self._mapping.schema.kinds])
+        self._total += sum(counts.values())
+        for kind, expected in counts.items():
+            await self._read_kind(kind, expected)
+
+    async def _read_kind(self, kind: str, expected: int) -> None:
+        records: dict[str, Node] = {}
+        self._side.by_id[kind] = records
+        self._progress(self._done, self._total)
+        if expected == 0:
+            return
+        async for item in self._reader.read(kind, self._select_fields(kind)):
+            if item.id in records:
+                raise _incomplete_error(kind, "each id once", f"id {item.id} twice")
+            records[item.id] = self._build_record(item)
+            self._snapshots.add_observed_record(records[item.id])
+            self._done += 1
+            self._progress(self._done, self._total)
+        if len(records) != expected:
+            raise _incomplete_error(
+                kind, f"{expected} objects, as reported by the destination", f"{len(records)} distinct ids"
+            )
+
+    def _select_fields(self, kind: str) -> FieldSelection:
+        """Return the fields to read, with the origin of each attribute that a row can set to null."""
+        selection, mapped = self._mapping.select_fields(kind), self._mapping.kinds.get(kind)
+        if mapped is None:
+            return selection
+        names = set(mapped.fields).intersection(selection.attributes).difference(mapped.identifiers)
+        return replace(selection, origins=tuple(sorted(names)))
+
+    def _build_record(self, item: ObservedObject) -> Node:
+        attributes = self._mapping.schema.kinds[item.kind].attributes
+        try:
+            values = {
+                name: normal_form(attributes[name], item.attributes[name], kind=item.kind) for name in item.attributes
+            }
+        except UnserializablePayloadValueError as exc:
+            # Skipping the object would plan it as a create.
+            raise UnserializablePayloadValueError(
+                f"The destination's {item.kind} {item.id} has a value that a plan cannot store.",
+                checked=f"{exc.checked} at the destination, id {item.id}",
+                expected=exc.expected,
+                found=exc.found,
+                next_action="correct that object at the destination, or remove the field from the mapping",
+            ) from exc
+        # Many objects have the same texts and peers, so keep one copy of each.
+        values |= {name: self._texts.setdefault(text, text) for name, text in values.items() if isinstance(text, str)}
+        one = {name: self._pointers.setdefault(pointer, pointer) for name, pointer in item.one.items()}
+        return Node(item.kind, item.id, values, one, item.many, inherited=item.inherited)
+
+    def iter_pointers(self) -> Iterable[PeerPointer]:
+        """Yield the peer pointers of every object read so far."""
+        for records in self._side.by_id.values():
+            for record in records.values():
+                yield from (pointer for _, pointer in record.iter_links())
+
+    def require_no_dangling(self) -> None:
+        """Raise ``IncompleteExtractionError`` if a pointer leads to an object that was not read."""
+        dangling = sorted(
+            {
+                (item.kind, item.id)
+                for item in self.iter_pointers()
+                if item.id not in self._side.by_id.get(item.kind, {})
+            }
+        )
+        if dangling:
+            kind, node_id = dangling[0]
+            more = f" and {len(dangling) - 1} more" if len(dangling) > 1 else ""
+            raise _incomplete_error(kind, "every object that others refer to", f"no object with id {node_id}{more}")
+
+
+def _incomplete_error(kind: str, expected: str, found: str) -> IncompleteExtractionError:
+    return IncompleteExtractionError(
+        f"The {kind} objects of the destination changed while they were being read.",
+        checked=f"the destination side, kind {kind}",
+        expected=expected,
+        found=found,
+        next_action="plan again when the destination is idle",
+    )
+
+
+def identify(side: DestinationSide, mapping: CompiledMapping) -> None:
+    """Set the identity of every object, or record why it has none.
+
+    This works in rounds because chains of peers can exceed the recursion limit.
+    """
+    pending = list(side.nodes.values())
+    while pending:
+        waiting = [node for node in pending if not _try_identify(node, side, mapping)]
+        if len(waiting) == len(pending):
+            for node in waiting:
+                node.unidentified = "its identity depends on itself"
+            break
+        pending = waiting
+    for node in side.nodes.values():
+        if node.ref is not None:
+            side.by_ref.setdefault(node.ref, []).append(node)
+
+
+def _try_identify(node: Node, side: DestinationSide, mapping: CompiledMapping) -> bool:
+    """Identify a node or mark it unidentified. Return False if it must wait for a peer."""
+    names = mapping.get_identifiers(node.kind)
+    if not names:
+        node.unidentified = "its kind has no key"
+        return True
+    optional = mapping.kinds[node.kind].optional_identifiers if node.kind in mapping.kinds else frozenset()
+    identity = {}
+    for name in sorted(names):
+        if name in optional and node.one.get(name) is None:
+            continue
+        if name in node.values:
+            identity[name] = node.values[name]
+            continue
+        peers = [side.nodes[pointer.id] for pointer in node.get_pointers(name)]
+        if any(peer.unidentified for peer in peers) or not (peers or name in node.many):
+            node.unidentified = f"it has no usable {name}"
+            return True
+        refs = sorted(peer.ref for peer in peers if peer.ref is not None)
+        if len(refs) < len(peers):
+            return False
+        identity[name] = [ref.to_json() for ref in refs] if name in node.many else refs[0].to_json()
+    node.ref = ObjectRef.build(node.kind, identity)
+    return True

@@ -1,0 +1,96 @@
+"""Concurrent or sequential extraction of source and destination (C57)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+from ledger.core.errors import ApplyLedgerError
+from ledger.infrahub.errors import IncompleteExtractionError
+from producers.errors import PlanRefusedError
+from producers.planner.extract.cache import CachingReader, FullReadRequiredError
+from producers.planner.extract.destination import DestinationSide, load_destination
+from producers.planner.extract.mapping import CompiledMapping
+from producers.planner.extract.snapshots import SnapshotSet
+from producers.planner.extract.source import SourceSide, load_source
+from producers.planner.progress import ProgressReporter
+from producers.sources import Source
+
+Explainer = Callable[[IncompleteExtractionError], Awaitable[IncompleteExtractionError]]
+"""A callback that adds context to an incomplete read, such as the run that was writing at the time."""
+
+
+async def load_sides(
+    source: Source,
+    reader: CachingReader,
+    mapping: CompiledMapping,
+    snapshots: SnapshotSet,
+    reporter: ProgressReporter,
+    *,
+    concurrent: bool,
+    explain: Explainer | None = None,
+) -> tuple[SourceSide, DestinationSide]:
+    """Read the source in a thread and the destination in the event loop.
+
+    Args:
+        source: The source plug-in.
+        reader: The destination.
+        mapping: The compiled mapping.
+        snapshots: Receives each object as it is read.
+        reporter: Receives progress.
+        concurrent: Read both sides at the same time.
+        explain: Improves the error for an incomplete read of the destination.
+
+    Raises:
+        ApplyLedgerError: One side could not be read.
+        PlanRefusedError: Neither side could be read. Lists both errors (G11).
+    """
+    source_read = reporter.run_in_thread(load_source, source, mapping, snapshots, reporter.bind_phase("reading source"))
+    destination_read = observe(reader, mapping, snapshots, reporter.bind_phase("reading destination"), explain)
+    if not concurrent:
+        try:
+            source_side = await source_read
+        except BaseException:  # Close the coroutine, which will never be awaited.
+            destination_read.close()
+            raise
+        return source_side, await destination_read
+    desired, observed = await asyncio.gather(source_read, destination_read, return_exceptions=True)
+    if isinstance(desired, BaseException) or isinstance(observed, BaseException):
+        raise _combine_errors([error for error in (desired, observed) if isinstance(error, BaseException)])
+    return desired, observed
+
+
+async def observe(
+    reader: CachingReader,
+    mapping: CompiledMapping,
+    snapshots: SnapshotSet,
+    progress: Callable[[int, int | None], None],
+    explain: Explainer | None,
+) -> DestinationSide:
+    """Read the destination, and let ``explain`` improve the error for an incomplete read."""
+    await reader.open(mapping)
+    try:
+        side = await load_destination(reader, mapping, snapshots, progress)
+    except IncompleteExtractionError as exc:
+        if reader.mode == "incremental":
+            raise FullReadRequiredError("the cache does not match the destination") from exc
+        if explain is None:
+            raise
+        raise await explain(exc) from exc
+    await reader.save()
+    return side
+
+
+def _combine_errors(errors: list[BaseException]) -> BaseException:
+    """Return the exception to raise for one or two failures. An unexpected exception takes precedence."""
+    unexpected = next((error for error in errors if not isinstance(error, ApplyLedgerError)), None)
+    if unexpected is not None:
+        return unexpected
+    if len(errors) == 1:
+        return errors[0]
+    return PlanRefusedError(
+        "Neither the source nor the destination could be read.",
+        checked="whether both sides can be read completely",
+        findings=[finding for error in errors if isinstance(error, ApplyLedgerError) for finding in error.findings],
+        next_action="correct both and plan again",
+    )

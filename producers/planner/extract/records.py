@@ -1,0 +1,151 @@
+"""What extraction gives to the planner: a record for each source row, and a node for each destination object.
+
+Extraction fills them in. The planner only reads them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from ledger.core.errors import ApplyLedgerError
+from ledger.core.text import escape_text
+from ledger.infrahub.objects import PeerPointer
+from ledger.plan.canonical import Identity, canonical_json_text
+from ledger.plan.describe import format_object, format_value
+from producers.planner.extract.mapping import EntryMapping
+from producers.planner.extract.references import Reference
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class ObjectRef:
+    """The name of an object in a plan: its kind and its identity.
+
+    Refs are compared, hashed and sorted by ``text``, the canonical JSON of the identity. Python itself would hold
+    1, 1.0 and True equal.
+    """
+
+    kind: str
+    text: str
+    identity: Identity = field(compare=False)
+
+    @classmethod
+    def build(cls, kind: str, identity: Identity) -> ObjectRef:
+        """Return the ref of an object."""
+        return cls(kind, canonical_json_text(identity), identity)
+
+    @classmethod
+    def from_json(cls, value: Mapping[str, Any]) -> ObjectRef:
+        """Return the ref that :meth:`to_json` has written."""
+        return cls.build(value["peer_kind"], value["identity"])
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the value that stands for this object inside the identity of another one."""
+        return {"identity": self.identity, "peer_kind": self.kind}
+
+
+@dataclass(slots=True, eq=False)
+class SourceRecord:
+    """A source row, as one mapping entry selects it. Its references are not resolved yet.
+
+    Records are hashed by object identity, because two rows with the same content are still two rows.
+
+    Attributes:
+        row: The row's number in its endpoint, from 1.
+        local_id: The row's own ``id``, if it has one.
+        url_type: The object type in the row's own URL.
+        values: Attributes in normal form. Fields that the row lacks are omitted.
+        defaulted: Optional attributes that are null in the row, and have their default in ``values``.
+        original_values: Descriptions of the values that normalisation changed, for error messages.
+        references: Relationships. Null ones are in ``null_references`` instead.
+        errors: What extraction found wrong with the row.
+        invalid_fields: The fields that those errors are about. They are not also reported as missing.
+        origin: Where a document or a revert declares the object. Empty for a real row.
+        client_id: The object's name in that document.
+    """
+
+    entry: EntryMapping
+    row: int
+    local_id: str | None = None
+    url_type: str | None = None
+    values: dict[str, Any] = field(default_factory=dict)
+    defaulted: tuple[str, ...] = ()
+    original_values: dict[str, str] = field(default_factory=dict)
+    references: dict[str, tuple[Reference, ...]] = field(default_factory=dict)
+    null_references: frozenset[str] = frozenset()
+    errors: list[ApplyLedgerError] = field(default_factory=list)
+    invalid_fields: frozenset[str] = frozenset()
+    origin: str = ""
+    client_id: str | None = None
+
+    @property
+    def kind(self) -> str:
+        """The kind that the row is mapped to."""
+        return self.entry.kind
+
+    @property
+    def label(self) -> str:
+        """The record's name in messages, for as long as its identity is unknown."""
+        return self.describe(None)
+
+    def describe(self, ref: ObjectRef | None) -> str:
+        """Return the record's name in messages, such as ``DcimDevice(name="sw1") (devices row 3, id 17)``."""
+        name = self.kind if ref is None else format_object(ref.kind, ref.identity)
+        if self.client_id:
+            name += f" #{self.client_id}"
+        location = self.origin or f"{self.entry.endpoint} row {self.row}"
+        if self.local_id is not None:
+            location += f", id {escape_text(self.local_id)}"
+        return f"{name} ({location})"
+
+
+@dataclass(slots=True, eq=False)
+class Node:
+    """An object at the destination, with the fields that were read.
+
+    Attributes:
+        values: Attributes in normal form.
+        one: Relationships of cardinality one.
+        many: Relationships of cardinality many.
+        inherited: The fields whose value is a default or comes from a profile.
+        ref: The node's kind and identity, or None if a part of the identity is missing.
+        unidentified: Why ``ref`` is None.
+    """
+
+    kind: str
+    id: str
+    values: Mapping[str, Any]
+    one: Mapping[str, PeerPointer | None]
+    many: Mapping[str, tuple[PeerPointer, ...]]
+    inherited: tuple[str, ...] = ()
+    ref: ObjectRef | None = None
+    unidentified: str = ""
+
+    @property
+    def identity(self) -> Identity | None:
+        """The node's identity, if it has one."""
+        return None if self.ref is None else self.ref.identity
+
+    @property
+    def label(self) -> str:
+        """The node's name in messages."""
+        name = self.kind if self.ref is None else format_object(self.kind, self.ref.identity)
+        return f"{name} (destination id {self.id})"
+
+    def get_pointers(self, name: str) -> tuple[PeerPointer, ...]:
+        """Return the peers of a relationship of either cardinality. One that was not read has none."""
+        pointer = self.one.get(name)
+        return self.many.get(name, ()) if pointer is None else (pointer,)
+
+    def iter_links(self) -> Iterator[tuple[str, PeerPointer]]:
+        """Yield every peer with the name of its relationship."""
+        for name in (*self.one, *self.many):
+            for pointer in self.get_pointers(name):
+                yield name, pointer
+
+
+def describe_typed_value(value: Any) -> str:
+    """Describe a value with its type, to distinguish ``Decimal("1")`` from ``"1"``."""
+    shown = value if isinstance(value, bool | int | float) else str(value)
+    return f"{type(value).__name__} {format_value(shown)}"

@@ -1,0 +1,118 @@
+"""Parquet snapshots of source and destination, with one file per kind (C4).
+
+``A/`` holds the selected source rows and is covered by the manifest. ``B/`` holds the destination objects and is
+informational.
+"""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+from datetime import datetime
+from pathlib import Path
+from types import TracebackType
+from typing import Any, Self
+
+from ledger.core.schema import Attribute
+from ledger.plan.errors import SchemaMismatchError
+from ledger.plan.files import DESTINATION_SIDE, SOURCE_SIDE
+from ledger.plan.manifest import SourceSnapshotRecord
+from ledger.plan.snapshots import ColumnType, SnapshotWriter, get_column_type
+from ledger.plan.validation.attribute_values import check_value
+from producers.planner.extract.mapping import CompiledMapping
+from producers.planner.extract.records import Node, SourceRecord
+from producers.planner.extract.references import encode_reference
+
+_INT64 = range(-(2**63), 2**63)
+_PYTHON_TYPES = {ColumnType.INTEGER: int, ColumnType.BOOLEAN: bool, ColumnType.TEXT: str}
+
+
+class SnapshotSet:
+    """All snapshots of one run. A source kind without rows still gets a file with its columns (FF04)."""
+
+    def __init__(
+        self, run_dir: Path, mapping: CompiledMapping, *, extracted_at: datetime, has_source: bool = True
+    ) -> None:
+        self._run_dir = run_dir
+        self._mapping = mapping
+        self._extracted_at = extracted_at
+        self._stack = ExitStack()
+        self._source: dict[str, SnapshotWriter] = {}
+        self._types: dict[str, dict[str, type | None]] = {}
+        self._destination: dict[str, SnapshotWriter] = {}
+        for kind in sorted(mapping.kinds) if has_source else ():
+            self._source[kind] = self._open(SOURCE_SIDE, kind, mapping.kinds[kind].fields)
+            attributes = mapping.schema.kinds[kind].attributes
+            self._types[kind] = {name: _PYTHON_TYPES.get(get_column_type(attributes[name])) for name in attributes}
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        if error is not None:
+            self._stack.__exit__(type(error), error, trace)
+
+    def _open(self, side: str, kind: str, fields: tuple[str, ...]) -> SnapshotWriter:
+        directory = self._run_dir / side
+        directory.mkdir(exist_ok=True)
+        attributes = self._mapping.schema.kinds[kind].attributes
+        columns = {name: get_column_type(attributes.get(name)) for name in fields}
+        writer = SnapshotWriter(
+            directory / f"{kind}.parquet", kind=kind, columns=columns, extracted_at=self._extracted_at
+        )
+        self._stack.push(writer)
+        return writer
+
+    def add_source_record(self, record: SourceRecord) -> None:
+        """Write a source record, or add an error to it for each value of the wrong type."""
+        attributes = self._mapping.schema.kinds[record.kind].attributes
+        types = self._types[record.kind]
+        invalid = [name for name, value in record.values.items() if value is not None and not _fits(types[name], value)]
+        for name in invalid:
+            record.errors.append(_type_error(record, attributes[name], record.values[name]))
+            record.invalid_fields |= {name}
+        if invalid:
+            return
+        row: dict[str, Any] = dict(record.values)
+        for name, references in record.references.items():
+            row[name] = [encode_reference(reference) for reference in references]
+        source_id = record.local_id if record.local_id is not None else str(record.row)
+        self._source[record.kind].write(source_id, row)
+
+    def add_observed_record(self, record: Node) -> None:
+        """Write an object of the destination."""
+        writer = self._destination.get(record.kind)
+        if writer is None:
+            selection = self._mapping.select_fields(record.kind)
+            fields = (*selection.attributes, *selection.one, *selection.many)
+            writer = self._destination[record.kind] = self._open(DESTINATION_SIDE, record.kind, fields)
+        row: dict[str, Any] = dict(record.values)
+        for name, pointer in record.one.items():
+            row[name] = None if pointer is None else pointer.id
+        for name, items in record.many.items():
+            row[name] = [item.id for item in items]
+        writer.write(record.id, row)
+
+    def close(self) -> list[SourceSnapshotRecord]:
+        """Close all files and return the manifest records of the source snapshots, sorted by path (A61)."""
+        for writer in self._destination.values():
+            writer.close()
+        return sorted((writer.close() for writer in self._source.values()), key=lambda record: record.path)
+
+
+def _fits(expected: type | None, value: Any) -> bool:
+    return expected is None or (type(value) is expected and (expected is not int or value in _INT64))
+
+
+def _type_error(record: SourceRecord, attribute: Attribute, value: Any) -> SchemaMismatchError:
+    faults = check_value(attribute, value)
+    expected = faults[0].expected if faults else f"a value of kind {attribute.kind}"
+    found = faults[0].found if faults else f"a value of type {type(value).__name__}"
+    return SchemaMismatchError(
+        f"Field {attribute.name!r} of {record.label} must be {expected}, but is {found}.",
+        checked=f"field {attribute.name} of {record.label}",
+        expected=expected,
+        found=found,
+        next_action="correct the mapping entry or the source and make a new plan",
+    )

@@ -1,0 +1,207 @@
+"""Planning fails unless both sides are read completely."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Mapping, Sequence
+from pathlib import Path
+
+import pyarrow.parquet as pq
+import pytest
+
+from ledger.core.errors import ApplyLedgerError
+from ledger.infrahub.errors import IncompleteExtractionError
+from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer
+from ledger.plan.errors import UnserializablePayloadValueError
+from producers.errors import PlanRefusedError, SourceUnreadableError
+from producers.planner.request import PlanOptions, PlanRequest
+from producers.planner.sync import make_plan
+from producers.run_directory import read_run_record
+from producers.sources.files import JsonLinesSource
+from tests.support.fakes.reader import FakeDestination, StoredObject
+from tests.support.plans.planning import Rows, entry, mapped, operations, plan, write_config
+
+TAGS = entry("BuiltinTag", "tags", ["name"], mapped("name"))
+SITES = entry("LocationSite", "sites", ["name"], mapped("name"), mapped("tags", "tags", "BuiltinTag"))
+
+
+class PagedDestination(FakeDestination):
+    """A destination with 101 tags that simulates concurrent changes during pagination."""
+
+    def __init__(self, *, repeated: bool = False, missing: bool = False, counted: int = 101) -> None:
+        super().__init__(namespaces=())
+        for number in range(101):
+            self.add("BuiltinTag", name=f"t{number}")
+        self._repeated = repeated
+        self._missing = missing
+        self._counted = counted
+
+    async def counts(self, kinds: Sequence[str]) -> Mapping[str, int]:
+        counts = dict(await super().counts(kinds))
+        return counts | {"BuiltinTag": self._counted} if "BuiltinTag" in counts else counts
+
+    async def read(self, kind: str, fields: FieldSelection) -> AsyncIterator[ObservedObject]:
+        items = [item async for item in super().read(kind, fields)]
+        if kind == "BuiltinTag" and self._repeated:
+            items[50] = items[49]
+        if kind == "BuiltinTag" and self._missing:
+            del items[70]
+        for item in items:
+            yield item
+
+
+@pytest.mark.rules("C37", "A5", "G11", "P145")
+@pytest.mark.parametrize(
+    ("destination", "found"),
+    [
+        (PagedDestination(repeated=True), "twice"),
+        (PagedDestination(missing=True), "100 distinct ids"),
+        (PagedDestination(counted=102), "101 distinct ids"),
+    ],
+    ids=["repeated", "missing", "inserted"],
+)
+@pytest.mark.parametrize("concurrent", [True, False])
+async def test_ff01_overlapping_or_incomplete_pages_fail_extraction(
+    tmp_path: Path, destination: FakeDestination, found: str, concurrent: bool
+) -> None:
+    loaded = write_config(tmp_path, {"tags": [{"id": 1, "name": "t1"}]}, [TAGS])
+    with pytest.raises(IncompleteExtractionError) as caught:
+        await plan(loaded, destination, tmp_path, concurrent_load=concurrent)
+    assert caught.value.checked == "the destination side, kind BuiltinTag"
+    assert found in caught.value.found
+    assert not list(tmp_path.glob("small/*/plan"))
+
+
+@pytest.mark.rules("A5", "G11")
+async def test_ff01_duplicate_source_id_fails_extraction(tmp_path: Path) -> None:
+    rows: Rows = {"tags": [{"id": n % 100, "name": f"t{n}"} for n in range(101)]}
+    with pytest.raises(IncompleteExtractionError) as caught:
+        await plan(write_config(tmp_path, rows, [TAGS]), FakeDestination(), tmp_path)
+    assert caught.value.checked == "the source side, endpoint tags"
+    assert "id 0" in caught.value.found
+
+
+@pytest.mark.rules("A5", "G11")
+async def test_ff01_source_count_mismatch_fails_extraction(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(JsonLinesSource, "count", lambda self, endpoint: 3)
+    rows: Rows = {"tags": [{"id": n, "name": f"t{n}"} for n in range(2)]}
+    with pytest.raises(IncompleteExtractionError) as caught:
+        await plan(write_config(tmp_path, rows, [TAGS]), FakeDestination(), tmp_path)
+    assert (caught.value.expected, caught.value.found) == ("3 rows, as reported by the source", "2 rows")
+
+
+@pytest.mark.parametrize("concurrent", [True, False])
+async def test_ff01_explain_hook_applies_only_to_destination_errors(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, concurrent: bool
+) -> None:
+    async def explain(error: IncompleteExtractionError) -> IncompleteExtractionError:
+        return IncompleteExtractionError(
+            error.message,
+            checked=error.checked,
+            expected=error.expected,
+            found="run x writes",
+            next_action="wait for run x",
+        )
+
+    loaded = write_config(tmp_path, {"tags": [{"id": 1, "name": "t1"}]}, [TAGS])
+    options = PlanOptions(concurrent_load=concurrent)
+
+    async def plan_expecting_error(destination: FakeDestination) -> IncompleteExtractionError:
+        with pytest.raises(IncompleteExtractionError) as caught:
+            await make_plan(loaded, PlanRequest(destination, tmp_path, options, explain=explain))
+        return caught.value
+
+    assert (await plan_expecting_error(PagedDestination(repeated=True))).found == "run x writes"
+    (run_dir,) = (path for path in (tmp_path / "small").iterdir() if path.is_dir())
+    assert pq.read_table(run_dir / "errors.parquet").to_pylist()[0]["next_action"] == "wait for run x"
+    monkeypatch.setattr(JsonLinesSource, "count", lambda self, endpoint: 3)
+    assert (await plan_expecting_error(FakeDestination())).found == "1 rows"
+
+
+@pytest.mark.rules("C37")
+async def test_ff01_dangling_peer_fails_extraction(tmp_path: Path) -> None:
+    destination = FakeDestination(namespaces=())
+    site = destination.add("LocationSite", name="s")
+    site.many["tags"] = [PeerPointer("BuiltinTag", "not-there")]
+    with pytest.raises(IncompleteExtractionError, match="not-there"):
+        await plan(write_config(tmp_path, {"tags": [], "sites": []}, [TAGS, SITES]), destination, tmp_path)
+
+
+async def test_unmapped_peer_kind_is_read_by_its_key(tmp_path: Path) -> None:
+    destination = FakeDestination(namespaces=())
+    region = destination.add("LocationRegion", slug="r", name="R")
+    destination.add("LocationSite", name="s", parent=region)
+    regions = entry("LocationRegion", "regions", ["slug"], mapped("slug"), mapped("name"))
+    sites = entry("LocationSite", "sites", ["name"], mapped("name"), mapped("parent", "parent", "LocationRegion"))
+    rows: Rows = {"sites": [{"id": 1, "name": "s"}], "regions": []}
+    run = await plan(write_config(tmp_path, rows, [sites]), destination, tmp_path)
+    assert run.counts["none"] == 1
+    assert destination.requested["LocationRegion"] == FieldSelection(attributes=("slug",))
+    both: Rows = {
+        "sites": [{"id": 1, "name": "s", "parent": {"id": 1}}],
+        "regions": [{"id": 1, "slug": "r", "name": "R"}],
+    }
+    assert (await plan(write_config(tmp_path, both, [regions, sites]), destination, tmp_path)).counts["none"] == 2
+
+
+async def test_g11_errors_from_both_sides_are_reported_together(tmp_path: Path) -> None:
+    loaded = write_config(tmp_path, {"tags": []}, [TAGS])
+    (tmp_path / "rows" / "tags.jsonl").write_bytes(b"{broken\n")
+    with pytest.raises(PlanRefusedError) as caught:
+        await plan(loaded, PagedDestination(repeated=True), tmp_path)
+    assert [finding.code for finding in caught.value.findings] == ["SourceUnreadableError", "IncompleteExtractionError"]
+
+
+@pytest.mark.rules("C5", "C8")
+async def test_failed_planning_writes_findings_but_no_plan(tmp_path: Path) -> None:
+    loaded = write_config(tmp_path, {"tags": []}, [TAGS])
+    (tmp_path / "rows" / "tags.jsonl").write_bytes(b"{broken\n")
+    with pytest.raises(SourceUnreadableError):
+        await plan(loaded, FakeDestination(), tmp_path)
+    (run_dir,) = (path for path in (tmp_path / "small").iterdir() if path.is_dir())
+    assert read_run_record(run_dir).status == "failed"
+    assert sorted(path.name for path in run_dir.iterdir() if path.is_file()) == ["errors.parquet", "run.json"]
+    assert not list(run_dir.glob("*/*"))
+
+
+async def test_unexpected_exception_takes_precedence_over_source_error(tmp_path: Path) -> None:
+    class Broken(FakeDestination):
+        async def counts(self, kinds: Sequence[str]) -> Mapping[str, int]:
+            raise ZeroDivisionError(kinds)
+
+    loaded = write_config(tmp_path, {"tags": []}, [TAGS])
+    (tmp_path / "rows" / "tags.jsonl").write_bytes(b"{broken\n")
+    with pytest.raises(ZeroDivisionError):
+        await plan(loaded, Broken(), tmp_path)
+
+
+@pytest.mark.rules("G11")
+async def test_ambiguous_destination_object_is_not_updated(tmp_path: Path) -> None:
+    destination = FakeDestination(namespaces=())
+    duplicates: list[StoredObject] = [destination.add("BuiltinTag", name="twin") for _ in range(2)]
+    loaded = write_config(tmp_path, {"tags": [{"id": 1, "name": "twin"}]}, [TAGS])
+    with pytest.raises(ApplyLedgerError) as caught:
+        await plan(loaded, destination, tmp_path)
+    assert [finding.code for finding in caught.value.findings] == ["AmbiguousDestinationObjectError"]
+    assert all(duplicate.id in str(caught.value) for duplicate in duplicates)
+    empty_source_run = await plan(write_config(tmp_path, {"tags": []}, [TAGS]), destination, tmp_path)
+    assert (empty_source_run.counts["skip"], empty_source_run.manifest.operations_count) == (2, 0)
+
+
+@pytest.mark.rules("A20", "G11")
+async def test_ff19_unserializable_destination_value_names_object(tmp_path: Path) -> None:
+    destination = FakeDestination(namespaces=())
+    tag = destination.add("BuiltinTag", name="a\u0000b")
+    with pytest.raises(UnserializablePayloadValueError) as caught:
+        await plan(write_config(tmp_path, {"tags": []}, [TAGS]), destination, tmp_path)
+    assert caught.value.checked == f"the value of BuiltinTag.name at the destination, id {tag.id}"
+
+
+async def test_destination_object_without_identity_is_skipped(tmp_path: Path) -> None:
+    destination = FakeDestination(namespaces=())
+    destination.add("IpamVLAN", name="v", vlan_id=5)
+    vlans = entry(
+        "IpamVLAN", "vlans", ["vlan_group", "vlan_id"], mapped("vlan_id"), mapped("vlan_group", "site", "LocationSite")
+    )
+    run = await plan(write_config(tmp_path, {"vlans": []}, [vlans]), destination, tmp_path)
+    assert run.counts == {"create": 0, "update": 0, "remove": 0, "skip": 1, "none": 0}
+    assert operations(run) == ()

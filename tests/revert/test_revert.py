@@ -1,0 +1,210 @@
+"""What a revert restores, and what it leaves alone."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from ledger.core.errors import UnavailableError, UsageError
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.files import COVERAGE_FILE
+from ledger.plan.manifest import PlanHeader
+from ledger.plan.write import write_plan_artifact
+from tests.revert.lab import RevertLab, list_reasons
+from tests.support.harness.documents import create, destroy, upsert
+from tests.support.harness.lab import Inventory, is_settled
+from tests.support.harness.pipeline import operations
+from tests.support.plans.planning import CLOCK
+
+pytestmark = pytest.mark.integration
+
+
+def host(**fields: Any) -> Inventory:
+    return {"Campus": {"north": {}, "south": {}}, "Tag": {"red": {}, "blue": {}}, "Host": {"h": fields}}
+
+
+async def test_later_edits_are_conflicts_and_the_rest_is_restored(lab: RevertLab) -> None:
+    await lab.load("a", host(note="old", place="north", tags=["red"]))
+    run = await lab.load("a", host(note="new", mtu=9000, place="south", tags=["blue"]))
+    tags = [lab.find("blue").id, lab.pipeline.add("LabNote", name="memo")]
+    lab.edit("h", note="manual", place=lab.pipeline.add("LabCampus", name="west"), tags=tags)
+
+    revert = await lab.revert(run)
+
+    assert revert.conflicts == {"changed": 2}
+    assert (lab.find("h").values["note"], lab.get_peers("h", "place")) == ("manual", {"west"})
+    assert lab.get_peers("h", "tags") == {"red", "memo"}
+    assert [item.payload for item in operations(revert) if item.kind == "LabHost"] == [{"name": "h", "mtu": None}]
+
+
+async def test_later_run_keeps_its_values_and_claims(lab: RevertLab) -> None:
+    await lab.load("a", host(note="1", mtu=1))
+    run = await lab.load("a", host(note="2", mtu=2))
+    await lab.load("a", host(note="3", mtu=2))
+    assert (await lab.revert(run)).conflicts == {"changed": 1}
+    assert is_settled(await lab.plan("a", host(note="3", mtu=1)))
+
+
+async def test_what_another_source_has_claimed_since_stays(lab: RevertLab) -> None:
+    await lab.load("a", host())
+    shared = host(note="x", place="north", tags=["red"]) | {"Port": {"e0": {"host": "h"}}}
+    run = await lab.load("a", shared)
+    await lab.load("b", shared)
+    revert = await lab.revert(run)
+    assert operations(revert) == []
+    assert "delete blocked: it is claimed by b" in list_reasons(revert)
+
+
+async def test_forced_fields_return_to_their_owner_and_can_be_taken_again(lab: RevertLab) -> None:
+    await lab.load("a", host(note="a", place="north"))
+    await lab.load("b", host(note="b", place="south"))
+    before = await lab.dump()
+    run = await lab.load("b", host(note="b", place="south"), force_conflicts=True)
+    after = await lab.dump()
+    revert = await lab.revert(run)
+    assert await lab.dump() == before != after
+    assert (await lab.revert(revert)).conflicts == {"forced": 2}
+    assert await lab.dump() == after
+
+
+async def test_taking_a_field_back_from_an_agreeing_owner_is_forced(lab: RevertLab) -> None:
+    await lab.load("a", host(note="same"))
+    await lab.load("b", host(note="same"))
+    before = await lab.dump()
+    assert (await lab.revert(await lab.load("a", host()))).conflicts == {"forced": 1}
+    assert await lab.dump() == before
+
+
+async def test_adopted_object_is_not_left_as_an_orphan(lab: RevertLab) -> None:
+    lab.pipeline.add("LabHost", name="h", note="manual")
+    before = await lab.dump()
+    await lab.revert(await lab.load("a", host(note="a", place="north")))
+    assert await lab.dump() == before
+
+
+@pytest.mark.parametrize("edit", ["value", "unmapped value", "link", "child"])
+async def test_created_object_stays_if_it_has_changed(lab: RevertLab, edit: str) -> None:
+    run = await lab.load("a", host(note="a", tags=["red"]))
+    if edit == "child":
+        lab.pipeline.add("LabPort", name="e0", host=lab.find("h").id)
+    elif edit == "value":
+        lab.edit("h", note="manual")
+    elif edit == "link":
+        lab.edit("h", twin=lab.pipeline.add("LabHost", name="other"))
+    else:
+        lab.edit("h", mtu=1)
+    revert = await lab.revert(run)
+    assert (revert.counts["remove"], revert.counts["skip"]) == (3, 2)
+    assert lab.get_peers("h", "tags") == {"red"}
+
+
+async def test_links_written_from_the_reverse_end_are_restored(lab: RevertLab) -> None:
+    await lab.load("a", {"Host": {"g": {}, "h": {}}, "Campus": {"north": {"hosts": ["g", "h"]}}})
+    before = await lab.dump()
+    places = {"north": {"hosts": ["g"]}, "south": {"hosts": ["h"]}}
+    await lab.revert(await lab.load("a", {"Host": {"g": {}, "h": {}}, "Campus": places}))
+    assert await lab.dump() == before
+
+
+async def test_recreated_object_lists_what_is_lost_and_stays_unclaimed(lab: RevertLab) -> None:
+    old = lab.pipeline.add("LabHost", name="h", key="hunter2", place=lab.pipeline.add("LabCampus", name="north"))
+    run = await lab.run(destroy("Host"))
+    lab.delete("north")
+    revert = await lab.revert(run)
+    lost = "the password key was not stored; a previous peer in place has been deleted since the run"
+    assert list_reasons(revert) == [f"not restorable: {lost}"]
+    assert lost in revert.warnings[0]
+    assert (await lab.get_state("h")).model_dump(exclude_defaults=True) == {"kind": "LabHost", "former_ids": [old]}
+
+
+async def test_key_that_was_taken_since_is_not_overwritten(lab: RevertLab) -> None:
+    await lab.run(upsert("Host", h={"note": "old"}), upsert("Port", e0={"host": "h"}))
+    run = await lab.run(destroy("Host"))
+    lab.pipeline.add("LabHost", name="h", note="manual")
+    revert = await lab.revert(run)
+    assert "not restorable: it conflicts with an object that now has its key" in list_reasons(revert)
+    assert (operations(revert), revert.counts["skip"]) == ([], 2)
+
+
+async def test_objects_that_were_deleted_since_are_reported(lab: RevertLab) -> None:
+    await lab.run(upsert("Host", h={"note": "old"}), upsert("Port", e0={"host": "h"}))
+    run = await lab.run(destroy("Port"), upsert("Host", "g", h={"note": "new"}))
+    lab.delete("h")
+    lab.delete("g")
+    revert = await lab.revert(run)
+    assert (operations(revert), revert.counts["skip"]) == ([], 2)
+    assert "not restorable: it has been deleted since the run" in list_reasons(revert)
+
+
+@pytest.mark.parametrize("write", [True, False])
+@pytest.mark.parametrize("kind", ["Host", "Cable"])
+async def test_create_with_unknown_outcome_is_deleted_if_it_exists(lab: RevertLab, kind: str, write: bool) -> None:
+    await lab.revert(await lab.execute(await lab.compile(create(kind, "x")), fail_at=1, write=write))
+    assert lab.pipeline.content() == []
+
+
+async def test_create_that_a_later_run_made_instead_is_kept(lab: RevertLab) -> None:
+    run = await lab.execute(await lab.compile(upsert("Host", "h")), fail_at=1, write=False)
+    await lab.run(upsert("Host", "h"))
+    assert operations(await lab.plan_revert(run)) == []
+
+
+async def test_plan_in_the_form_of_version_0_1_0_is_reverted(lab: RevertLab) -> None:
+    await lab.load("a", host(note="old", place="north", tags=["red"]), ownership=None)
+    before = await lab.dump()
+    run = await lab.plan("a", host(note="new", mtu=9000, place="south", tags=["blue"]), ownership=None)
+    records = map(json.loads, (run.run_dir / COVERAGE_FILE).read_bytes().splitlines())
+    old = [{key: record[key] for key in record.keys() - {"peer_ids", "inherited"}} for record in records]
+    (folder := run.run_dir.with_name("old")).mkdir()
+    header = PlanHeader(
+        config_version="1",
+        source="a",
+        destination_binding=lab.pipeline.binding,
+        source_snapshot=[],
+        delete_operations_computed=True,
+    )
+    write_plan_artifact(
+        folder, header, operations(run), created_at=CLOCK(), coverage=map(CoverageLine.model_validate, old)
+    )
+    await lab.pipeline.apply(folder)
+    assert await lab.dump() != before
+    await lab.revert(folder)
+    assert await lab.dump() == before
+
+
+async def test_update_without_recorded_values_is_not_restorable(lab: RevertLab) -> None:
+    lab.pipeline.add("LabHost", name="h")
+    folder = lab.pipeline.hand_made(*operations(await lab.compile(upsert("Host", h={"note": "x"}))))
+    await lab.pipeline.apply(folder)
+    assert list_reasons(await lab.revert(folder)) == ["not restorable: the plan did not record its previous values"]
+
+
+async def test_run_must_have_started_and_ended(lab: RevertLab) -> None:
+    run = await lab.compile(upsert("Host", "h"))
+    with pytest.raises(UsageError, match="never started"):
+        await lab.plan_revert(run)
+    await lab.execute(run, fail_at=1)
+    lab.pipeline.ledger.resume(run.run_id)
+    with pytest.raises(UnavailableError):
+        await lab.plan_revert(run)
+
+
+async def test_copied_values_are_no_conflict_and_template_is_not_copied_again(lab: RevertLab) -> None:
+    template = lab.pipeline.add("TemplateLabHost", note="copied")
+    run = await lab.run(upsert("Host", h={"object_template": {"id": template}}))
+    lab.edit("h", note="copied", mtu=1500)  # As Infrahub copies a template, defaults included.
+    (restored,) = operations(await lab.revert(await lab.revert(run)))
+    assert (restored.field_values["note"], restored.relationships) == ("copied", None)
+
+
+async def test_component_of_a_template_stays_if_it_was_linked_by_hand(lab: RevertLab) -> None:
+    add = lab.pipeline.add
+    add("TemplateLabFan", name="fan", host=(template := add("TemplateLabHost", name="base")))
+    host = {"object_template": {"id": template}}
+    run = await lab.run(upsert("Host", a=host, b=host))
+    add("LabFan", name="fan", host=lab.find("a").id)
+    add("LabFan", name="fan", host=lab.find("b").id, tag=add("LabTag", name="t"))
+    await lab.revert(run)
+    assert lab.list_names("Host") == ["b"]

@@ -1,1 +1,0 @@
-"""Fuzz tests: malformed artifacts and responses must raise a known error and never crash."""

@@ -1,0 +1,86 @@
+"""The CSV source and the conversion of its cells."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from ledger.core.schema import Attribute
+from ledger.infrahub.objects import FieldSelection
+from producers.config.loader import load_configuration
+from producers.errors import SourceUnreadableError
+from producers.planner.extract.cells import convert_for_field
+from producers.planner.extract.mapping import FieldMapping
+from producers.sources.files import CsvSource
+from tests.support.fakes.reader import FakeDestination
+from tests.support.plans.planning import entry, mapped, operations, plan
+
+
+@pytest.mark.parametrize(
+    ("kind", "cell", "value"),
+    [
+        ("Text", "007", "007"),
+        ("Text", "", None),
+        ("Number", " -4.0", -4),
+        ("Number", "4.5", "4.5"),
+        ("Number", "1.000", "1.000"),
+        ("Boolean", "FALSE", False),
+        ("Boolean", "maybe", "maybe"),
+        ("List", "a, b", ["a", "b"]),
+        ("List", "[1, 2]", [1, 2]),
+        ("JSON", '{"a": 1}', {"a": 1}),
+    ],
+)
+def test_cell_takes_the_type_of_its_attribute(kind: str, cell: str, value: Any) -> None:
+    field = FieldMapping("x", ("x",), None, False, None, Attribute("x", kind), None)
+    assert repr(convert_for_field(cell, field)) == repr(value)
+
+
+async def test_spreadsheet_export_is_planned_with_references_and_typed_filters(tmp_path: Path) -> None:
+    files = {
+        "tags": "\ufeffname\r\ncore\r\nedge\r\n",
+        "sites": "id;name\n7;ams\n",
+        "racks": "name;site.id;height;tags;used\n01;7;48;core, edge;yes\n02;7;24;;TRUE\n03;7;1;;no\n;;;;\n",
+    }
+    for name, text in files.items():
+        (tmp_path / f"{name}.csv").write_bytes(text.encode())
+    references = mapped("site", reference="LocationSite"), mapped("tags", reference="BuiltinTag")
+    racks = entry("LocationRack", "racks", ["site", "name"], mapped("name"), mapped("height"), *references)
+    document = {
+        "name": "sheets",
+        "source": {"name": "csv", "settings": {"directory": ".", "delimiter": ";"}},
+        "destination": {"name": "infrahub"},
+        "schema_mapping": [
+            entry("BuiltinTag", "tags", ["name"], mapped("name")),
+            entry("LocationSite", "sites", ["name"], mapped("name")),
+            {**racks, "filters": [{"field": "used", "operation": "==", "value": True}]},
+        ],
+    }
+    (tmp_path / "config.yml").write_text(yaml.safe_dump(document))
+    destination = FakeDestination()
+    destination.apply(operations(await plan(load_configuration(tmp_path / "config.yml"), destination, tmp_path)))
+    stored = destination.read("LocationRack", FieldSelection(["name", "height"], many=["tags"]))
+    assert {(*rack.attributes.values(), len(rack.many["tags"])) async for rack in stored} == {
+        ("01", 48, 2),
+        ("02", 24, 0),
+    }
+
+
+@pytest.mark.parametrize(
+    ("content", "message"),
+    [
+        (b"", "header is missing"),
+        (b"a,a\n", "more than once"),
+        (b"a;b\n", "another delimiter"),
+        (b"a,b\n1,2\n3\n", "line 3: the header has 2 columns"),
+        (b'a\n"open\n', "unexpected end"),
+        (b"a\n\xe9\n", "not utf-8"),
+    ],
+)
+def test_g11_malformed_file_is_refused(tmp_path: Path, content: bytes, message: str) -> None:
+    (tmp_path / "rows.csv").write_bytes(content)
+    with pytest.raises(SourceUnreadableError, match=message):
+        CsvSource(settings={"directory": "."}, base_directory=tmp_path).count("rows")

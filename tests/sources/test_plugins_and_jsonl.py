@@ -1,0 +1,149 @@
+"""Source plug-in discovery and the JSON Lines source."""
+
+from __future__ import annotations
+
+from importlib.metadata import EntryPoint, EntryPoints
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from ledger.core.errors import ConfigurationError
+from producers import sources
+from producers.errors import PlanningError, SourceUnreadableError
+from producers.sources import ENTRY_POINT_GROUP, get_location, open_source
+from producers.sources.files import JsonLinesSource
+from tests.support.fakes.memory_source import MemorySource
+
+
+def _make_source(folder: Path, **files: bytes) -> JsonLinesSource:
+    for name, data in files.items():
+        (folder / f"{name}.jsonl").write_bytes(data)
+    return JsonLinesSource(settings={"directory": "."}, base_directory=folder)
+
+
+def _install_plugins(monkeypatch: pytest.MonkeyPatch, *points: tuple[str, str]) -> None:
+    installed = EntryPoints(EntryPoint(name, value, ENTRY_POINT_GROUP) for name, value in points)
+    monkeypatch.setattr(sources, "entry_points", lambda group: installed)
+
+
+def test_plugin_is_found_by_its_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    _install_plugins(monkeypatch, ("custom", "producers.sources.files:JsonLinesSource"))
+    source = open_source("custom", settings={"directory": str(tmp_path)}, base_directory=Path())
+    assert isinstance(source, JsonLinesSource)
+
+
+def test_jsonl_source_is_registered(tmp_path: Path) -> None:
+    assert isinstance(open_source("jsonl", settings={"directory": "."}, base_directory=tmp_path), JsonLinesSource)
+
+
+@pytest.mark.parametrize("points", [[], [("x", "one:A"), ("x", "two:B")]])
+def test_g11_missing_or_ambiguous_plugin_is_rejected(
+    monkeypatch: pytest.MonkeyPatch, points: list[tuple[str, str]]
+) -> None:
+    _install_plugins(monkeypatch, *points)
+    with pytest.raises(ConfigurationError, match="exactly one"):
+        open_source("x", settings={}, base_directory=Path())
+
+
+def test_rows_are_counted_and_read_in_file_order(tmp_path: Path) -> None:
+    source = _make_source(tmp_path, a=b'{"id":2}\n{"id":1,"t":"\xe2\x80\xa8"}\n{"id":3}', empty=b"")
+    assert source.count("a") == 3
+    assert [row["id"] for row in source.rows("a")] == [2, 1, 3]
+    assert (source.count("empty"), list(source.rows("empty"))) == (0, [])
+
+
+@pytest.mark.parametrize(
+    ("line", "found"),
+    [
+        (b"\n", "a blank line"),
+        (b"[1]\n", "a list"),
+        (b'{"a":1,"a":2}\n', "the key 'a' twice"),
+        (b'{"a":\n', "a missing value at line 2, column 1"),
+        (b'{"a":"\xff"}\n', "bytes that are not UTF-8 at offset 6"),
+        (b'\xef\xbb\xbf{"a":1}\n', "a byte order mark"),
+        (b'{"a":' + b"[" * 100_000 + b"}\n", "too many levels"),
+        (b'{"a":' + b"9" * 5_000 + b"}\n", "5000"),
+    ],
+)
+def test_g11_invalid_line_is_reported_by_number(tmp_path: Path, line: bytes, found: str) -> None:
+    source = _make_source(tmp_path, a=b'{"id":1}\n' + line)
+    with pytest.raises(SourceUnreadableError) as caught:
+        list(source.rows("a"))
+    assert caught.value.checked == "a.jsonl line 2"
+    assert found in caught.value.found
+
+
+def test_g11_reading_stops_at_first_invalid_line_and_reports_all(tmp_path: Path) -> None:
+    source = _make_source(tmp_path, a=b'{"id":1}\n[1]\n{"id":2}\n\n{"id":3}\n{"a":NaN}\n{broken\n')
+    rows: list[Any] = []
+    with pytest.raises(SourceUnreadableError, match=r"3 invalid lines, the first of them in a\.jsonl line 2") as caught:
+        rows.extend(source.rows("a"))
+    assert rows == [{"id": 1}]
+    assert [finding.checked for finding in caught.value.findings] == [f"a.jsonl line {number}" for number in (2, 4, 7)]
+
+
+def test_g11_invalid_line_findings_are_capped_at_100(tmp_path: Path) -> None:
+    source = _make_source(tmp_path, a=b"[]\n" * 1_000)
+    with pytest.raises(SourceUnreadableError, match="1,000 invalid lines") as caught:
+        list(source.rows("a"))
+    assert len(caught.value.findings) == 100
+
+
+def test_missing_endpoint_raises_error(tmp_path: Path) -> None:
+    source = _make_source(tmp_path)
+    with pytest.raises(SourceUnreadableError):
+        source.count("nowhere")
+    with pytest.raises(SourceUnreadableError):
+        list(source.rows("nowhere"))
+
+
+def test_endpoint_cannot_escape_directory(tmp_path: Path) -> None:
+    (tmp_path / "in").mkdir()
+    (tmp_path / "secret.jsonl").write_text("{}\n")
+    source = JsonLinesSource(settings={"directory": "in"}, base_directory=tmp_path)
+    with pytest.raises(ConfigurationError, match="leads out"):
+        source.count("../secret")
+
+
+@pytest.mark.parametrize("settings", [{}, {"directory": ""}, {"directory": 5}, {"directory": "nowhere"}])
+def test_g11_invalid_directory_setting_is_rejected(tmp_path: Path, settings: dict[str, Any]) -> None:
+    with pytest.raises(ConfigurationError, match=r"source\.settings\.directory"):
+        JsonLinesSource(settings=settings, base_directory=tmp_path)
+
+
+def test_g11_unknown_settings_are_listed_without_values(
+    tmp_path: Path,
+) -> None:
+    settings = {"dir": "day0", "directory": ".", "token": "hunter2"}
+    with pytest.raises(PlanningError) as caught:
+        open_source("jsonl", settings=settings, base_directory=tmp_path, overridden=["dir"])
+    assert caught.value.found == "dir (did you mean directory?) in --source-setting, token"
+    assert "directory" in caught.value.expected
+    assert "hunter2" not in str(caught.value)
+
+
+class _MinimalSource(MemorySource):
+    """A plug-in that declares neither its settings nor its location."""
+
+    def __init__(self, *, settings: dict[str, Any], base_directory: Path) -> None:
+        super().__init__({})
+
+
+def test_override_warns_if_source_declares_no_settings(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    _install_plugins(monkeypatch, ("silent", f"{__name__}:_MinimalSource"))
+    warnings: list[str] = []
+    source = open_source("silent", settings={"anything": 1}, base_directory=Path(), warn=warnings.append)
+    assert (warnings, get_location(source)) == ([], None)
+    open_source("silent", settings={"dir": "x"}, base_directory=Path(), overridden=["dir"], warn=warnings.append)
+    (warning,) = warnings
+    assert "silent" in warning
+    assert "dir has an effect" in warning
+
+
+def test_jsonl_source_reports_location(tmp_path: Path) -> None:
+    (tmp_path / "day0").mkdir()
+    source = open_source("jsonl", settings={"directory": "day0"}, base_directory=tmp_path)
+    assert get_location(source) == str(tmp_path / "day0")

@@ -1,0 +1,102 @@
+"""Sync and run directories."""
+
+from __future__ import annotations
+
+import os
+import re
+from datetime import UTC, datetime, timedelta, timezone
+from pathlib import Path
+
+import pytest
+
+from ledger.core.errors import ConfigurationError
+from ledger.core.exit_codes import ExitCode
+from producers.errors import RunDirectoryError, SyncBusyError
+from producers.run_directory import (
+    DEFAULT_ROOT,
+    RunRecord,
+    create_run_directory,
+    finish_run,
+    generate_run_id,
+    get_cache_root,
+    lock_sync_directory,
+    read_run_record,
+    write_run_record,
+)
+
+NOW = datetime(2026, 7, 26, 18, 4, 30, tzinfo=UTC)
+
+
+@pytest.mark.rules("C1", "C9")
+def test_cache_root_comes_from_environment_or_default() -> None:
+    assert get_cache_root({}) == DEFAULT_ROOT == Path(".infrahub-sync-cache")
+    assert get_cache_root({"INFRAHUB_SYNC_CACHE_DIR": ""}) == DEFAULT_ROOT
+    assert get_cache_root({"INFRAHUB_SYNC_CACHE_DIR": "/shared/cache"}) == Path("/shared/cache")
+    assert get_cache_root({"INFRAHUB_SYNC_CACHE_DIR": "~/cache"}) == Path.home() / "cache"
+    with pytest.raises(ConfigurationError):
+        get_cache_root({"INFRAHUB_SYNC_CACHE_DIR": "cache/../elsewhere"})
+
+
+def test_run_ids_are_unique_and_use_utc() -> None:
+    local_time = NOW.astimezone(timezone(timedelta(hours=2)))
+    ids = {generate_run_id(local_time) for _ in range(50)}
+    assert len(ids) == 50
+    assert all(re.fullmatch(r"20260726T1804-[0-9a-f]{8}", run_id) for run_id in ids)
+
+
+@pytest.mark.rules("C2")
+def test_sync_directory_lock_is_exclusive(tmp_path: Path) -> None:
+    with (
+        lock_sync_directory(tmp_path / "sync"),
+        pytest.raises(SyncBusyError) as caught,
+        lock_sync_directory(tmp_path / "sync"),
+    ):
+        pass
+    assert caught.value.exit_code is ExitCode.BUSY
+    with lock_sync_directory(tmp_path / "sync"), lock_sync_directory(tmp_path / "another"):
+        assert (tmp_path / "sync" / ".lock").exists()
+
+
+def test_run_directory_requires_existing_parent(tmp_path: Path) -> None:
+    assert create_run_directory(tmp_path, NOW).is_dir()
+    with pytest.raises(RunDirectoryError):
+        create_run_directory(tmp_path / "missing", NOW)
+
+
+@pytest.mark.rules("C8")
+def test_finish_run_updates_record(tmp_path: Path) -> None:
+    write_run_record(tmp_path, RunRecord(status="planned", configuration="/c.yml", ledger_position=7))
+    finish_run(tmp_path, status="applied", summary={"applied": 3}, finished_at=NOW)
+    record = read_run_record(tmp_path)
+    assert (record.status, record.mode, record.summary, record.ledger_position) == (
+        "applied",
+        "full",
+        {"applied": 3},
+        7,
+    )
+    assert record.finished_at == "2026-07-26T18:04:30+00:00"
+
+
+@pytest.mark.parametrize("data", [None, b"{", b"{}", b'{"status": 5}'])
+def test_g11_corrupt_run_record_is_rejected(tmp_path: Path, data: bytes | None) -> None:
+    if data is not None:
+        (tmp_path / "run.json").write_bytes(data)
+    with pytest.raises(RunDirectoryError):
+        read_run_record(tmp_path)
+
+
+@pytest.mark.rules("G11")
+@pytest.mark.timeout(30)
+def test_g11_fifo_oversized_or_deeply_nested_run_record_is_rejected(tmp_path: Path) -> None:
+    path = tmp_path / "run.json"
+    os.mkfifo(path)
+    with pytest.raises(RunDirectoryError, match="regular file"):
+        read_run_record(tmp_path)
+    path.unlink()
+    with path.open("wb") as file:
+        file.truncate(17 * 1024 * 1024)
+    with pytest.raises(RunDirectoryError, match="more than"):
+        read_run_record(tmp_path)
+    path.write_bytes(b'{"status": ' + b"[" * 100_000)
+    with pytest.raises(RunDirectoryError, match="1 invalid"):
+        read_run_record(tmp_path)
