@@ -28,8 +28,9 @@ class Conflict:
 
     def get_status(self, kind: str, precedence: Precedence) -> Literal["open", "overruled", "prevails"]:
         """Return whether precedence leaves the conflict open, or decides against or for ``source``."""
-        owner, source = (precedence.rank(name, kind, self.field) for name in (self.owner, self.source))
-        return "open" if owner == source else "overruled" if owner < source else "prevails"
+        if precedence.outranks(self.owner, self.source, kind, self.field):
+            return "overruled"
+        return "prevails" if precedence.outranks(self.source, self.owner, kind, self.field) else "open"
 
 
 class ObjectOwnership(BaseModel):
@@ -37,7 +38,7 @@ class ObjectOwnership(BaseModel):
 
     Attributes:
         claims: The current claim of each source.
-        owners: The owning source of each asserted field.
+        owners: The owning source of each claimed field.
         created_by: The source that created the object, or None if it was not created through this ledger.
         orphan_of: The last source that mapped the object, if none maps it now.
         former_identities: The identities that sources have replaced with another one.
@@ -78,31 +79,31 @@ class ObjectOwnership(BaseModel):
 
     def find_contested(self, source: str, claim: Claim | None) -> dict[str, OwnedValue]:
         """Return the fields of a new claim that another source owns with a different value."""
-        return {
-            field: self.get_owned_value(field)
-            for field, owner in self.owners.items()
-            if owner != source and claim is not None and claim.get(field) is not None
-            if not same_bytes(claim.get(field), self.claims[owner].get(field))
-        }
+        contested = {}
+        for field, owner in self.owners.items():
+            value = None if claim is None else claim.get(field)
+            if owner != source and value is not None and not same_bytes(value, self.claims[owner].get(field)):
+                contested[field] = self.get_owned_value(field)
+        return contested
 
     def set_claim(self, source: str, claim: Claim | None, precedence: Precedence, forced: Collection[str] = ()) -> None:
         """Replace the claim of a source, or release the object if ``claim`` is None.
 
-        A released field passes to another source that asserts it: by precedence, then to one that agrees.
+        The source becomes the owner of each claimed field that has none, is ``forced``, or is its own by precedence.
         """
         was_claimant = source in self.claimants
         previous = self.claims.pop(source, Claim())
+        claimed_fields = []
         if claim is not None:
             self.claims[source] = claim
-            if claim.identity and (old := previous.identity) and old not in (claim.identity, *self.former_identities):
-                self.former_identities.append(old)
-        asserted = claim.fields if claim else []
-        for field in asserted:
+            claimed_fields = claim.fields
+            self._remember_rename(previous, claim)
+        for field in claimed_fields:
             owner = self.owners.get(field)
             if owner is None or field in forced or precedence.outranks(source, owner, self.kind, field):
                 self.owners[field] = source
         for field in previous.fields:
-            if field not in asserted and self.owners[field] == source:
+            if field not in claimed_fields and self.owners[field] == source:
                 self._release(field, previous.get(field), precedence)
         if self.claimants:
             self.orphan_of = None
@@ -132,17 +133,10 @@ class ObjectOwnership(BaseModel):
         self.claims = {source: claim for source, claim in self.claims.items() if claim != Claim()}
 
     def transfer(self, source: str, to: str) -> None:
-        """Pass everything of a source to another one. Where both assert a field, the value of ``to`` is kept."""
-        if (old := self.claims.pop(source, None)) is not None:
-            new = self.claims.get(to, old)
-            mapped = old if new.identity is None else new
-            self.claims[to] = Claim(
-                identity=mapped.identity,
-                rows=mapped.rows,
-                values=old.values | new.values,
-                links=old.links | new.links,
-                peers=old.peers | {name: sorted({*ids, *old.peers.get(name, ())}) for name, ids in new.peers.items()},
-            )
+        """Pass everything of a source to another one. Where both claim a field, the value of ``to`` is kept."""
+        if source in self.claims:
+            old = self.claims.pop(source)
+            self.claims[to] = _merge_claims(old, self.claims.get(to, old))
         self.owners = {field: to if owner == source else owner for field, owner in self.owners.items()}
         if self.created_by == source:
             self.created_by = to
@@ -161,12 +155,12 @@ class ObjectOwnership(BaseModel):
     def list_identities(self) -> list[dict[str, Any]]:
         """Return the claimed identities that lost no conflict. That of the source that owns most of its key is last."""
         lost = {(conflict.source, conflict.field) for conflict in self.iter_conflicts()}
-        ranked = sorted(
-            (sum(self.owners.get(name) == source for name in claim.identity), source, claim.identity)
-            for source, claim in self.claims.items()
-            if claim.identity and not any((source, name) in lost for name in claim.identity)
-        )
-        return [identity for *_, identity in ranked]
+        ranked = []
+        for source, claim in self.claims.items():
+            if claim.identity and not any((source, name) in lost for name in claim.identity):
+                owned_parts = sum(self.owners.get(name) == source for name in claim.identity)
+                ranked.append((owned_parts, source, claim.identity))
+        return [identity for _, _, identity in sorted(ranked)]
 
     def list_linking_sources(self, field: str, peer: str) -> list[str]:
         """Return the sources whose link to ``peer`` is in force on this end of a relationship."""
@@ -178,16 +172,35 @@ class ObjectOwnership(BaseModel):
             if claim.links.get(field) == peer or peer in claim.peers.get(field, ())
         )
 
+    def _remember_rename(self, previous: Claim, claim: Claim) -> None:
+        if previous.identity and claim.identity and previous.identity not in (claim.identity, *self.former_identities):
+            self.former_identities.append(previous.identity)
+
     def _release(self, field: str, value: Any, precedence: Precedence) -> None:
+        """Pass a field to another source that claims it: by precedence, then to one that has the same ``value``."""
         candidates = [
             (precedence.rank(source, self.kind, field), not same_bytes(claim.get(field), value), source)
             for source, claim in self.claims.items()
             if claim.get(field) is not None
         ]
         if candidates:
-            self.owners[field] = min(candidates)[-1]
+            _, _, self.owners[field] = min(candidates)
         else:
             del self.owners[field]
+
+
+def _merge_claims(old: Claim, new: Claim) -> Claim:
+    mapped = old if new.identity is None else new  # A claim without an identity has only links.
+    peers = dict(old.peers)
+    for name, ids in new.peers.items():
+        peers[name] = sorted({*ids, *old.peers.get(name, ())})
+    return Claim(
+        identity=mapped.identity,
+        rows=mapped.rows,
+        values=old.values | new.values,
+        links=old.links | new.links,
+        peers=peers,
+    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,10 +33,13 @@ def resolve_precedence(precedence: Precedence, schema: DestinationSchema) -> Pre
             if relationship.cardinality == "one" and len(ends) > 1:
                 fields = dict.fromkeys(ends, order) | fields
     resolved = Precedence(sources=precedence.sources, kinds=kinds, fields=fields)
+    # An entry that was added for one end of a link still has to reach the link's other ends.
     return resolved if resolved == precedence else resolve_precedence(resolved, schema)
 
 
 def _sort_by_specificity(names: Iterable[str], schema: DestinationSchema) -> list[str]:
+    """Sort kinds or fields: those of node kinds first, then those of generics from the narrowest to the widest."""
+
     def key(name: str) -> tuple[bool, int, str]:
         kind = name.partition(".")[0]
         return schema.node(kind) is None, len(schema.concrete_kinds(kind)), name
@@ -65,6 +68,7 @@ def _resolve_field(name: str, schema: DestinationSchema) -> list[str]:
 
 
 def _iter_owned_ends(kind: str, field: str, schema: DestinationSchema) -> Iterator[str]:
+    """Yield ``Kind.field`` for an attribute, or for each end of a relationship that has cardinality one."""
     relationship = schema.kinds[kind].relationships.get(field)
     if relationship is None:
         if field in schema.kinds[kind].attributes:
@@ -81,8 +85,5 @@ def _iter_owned_ends(kind: str, field: str, schema: DestinationSchema) -> Iterat
 def _build_error(found: str) -> ConfigurationError:
     return ConfigurationError(
         f"The destination's precedence names {found}.",
-        checked="[destination.precedence] in the settings",
-        expected="kinds and fields of the destination's schema",
-        found=found,
-        next_action="correct or remove the entry in the writer's apply-ledger.toml",
+        next_action="correct or remove that entry of [destination.precedence] in the writer's apply-ledger.toml",
     )

@@ -28,9 +28,8 @@ from ledger.plan import read_saved_plan
 from ledger.review.changes import get_field_changes
 from ledger.store import errors
 from ledger.store.ledger import Ledger
-from tests.integration.producers.test_later_days import open_branch
 from tests.support.harness.lab import SCHEMA, Lab
-from tests.support.harness.pipeline import Pipeline
+from tests.support.harness.pipeline import Pipeline, open_branch
 from tests.support.ledgers.store import connection_to
 from tests.support.plans.committed import commit_of, cover, save
 from tests.support.plans.operations import create

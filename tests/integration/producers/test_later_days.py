@@ -17,7 +17,7 @@ from ledger.plan.coverage import CoverageLine
 from ledger.plan.read import load_plan_artifact
 from producers.errors import PlanRefusedError
 from producers.planner.run import PlannedRun
-from tests.support.harness.pipeline import Pipeline, names, operations
+from tests.support.harness.pipeline import Pipeline, names, open_branch, operations
 from tests.support.plans.planning import Rows, entry, mapped, write_config
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
 from tests.support.servers.sandbox import RunningSandbox
@@ -78,13 +78,6 @@ def sandbox() -> Iterator[RunningSandbox]:
 @pytest.fixture
 def lab(sandbox: RunningSandbox, tmp_path: Path) -> Pipeline:
     return open_branch(sandbox, tmp_path)
-
-
-def open_branch(sandbox: RunningSandbox, folder: Path) -> Pipeline:
-    name = f"branch-{len(sandbox.store.branches)}"
-    sandbox.store.create_branch(name)
-    # Check before every operation, so that each test also shows that a run's own writes never make it stale.
-    return Pipeline(folder, sandbox, name, freshness_batch_size=1)
 
 
 async def plan(lab: Pipeline, inventory: Inventory, *, ordered: bool = False, **options: Any) -> PlannedRun:

@@ -12,10 +12,9 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan import read_saved_plan
 from producers.planner.run import PlannedRun
-from tests.integration.producers.test_later_days import open_branch
 from tests.support.harness.documents import SCHEMA, DocumentLab, Operation, create, destroy, reconcile, upsert
 from tests.support.harness.lab import REFERENCES, Inventory, is_settled
-from tests.support.harness.pipeline import operations
+from tests.support.harness.pipeline import open_branch, operations
 from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.integration

@@ -18,8 +18,8 @@ from ledger.events.policy import ApprovalRules, Precedence
 from ledger.projections.runs import replay_run
 from ledger.store.errors import LedgerUnavailableError
 from producers.planner.run import PlannedRun
-from tests.integration.producers.test_later_days import open_branch
 from tests.support.harness.lab import SCHEMA, Inventory, Lab
+from tests.support.harness.pipeline import open_branch
 from tests.support.plans.committed import commit_of, cover, save
 from tests.support.plans.operations import update
 from tests.support.servers.sandbox import RunningSandbox

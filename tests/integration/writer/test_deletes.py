@@ -14,10 +14,9 @@ from ledger.events.commit import Policy
 from ledger.infrahub.errors import StaleDestinationIdError
 from ledger.plan.model import PlannedOperation
 from scripts.servers.sandbox import FaultAnswer, FaultRule
-from tests.integration.producers.test_later_days import open_branch
 from tests.integration.writer.test_freshness import edit, get_id
 from tests.support.harness.lab import BY_NAME, NAME, Lab
-from tests.support.harness.pipeline import Pipeline
+from tests.support.harness.pipeline import Pipeline, open_branch
 from tests.support.plans.operations import clear, create, delete, delete_nodes, executed_delete, one, update
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
 from tests.support.servers.sandbox import RunningSandbox

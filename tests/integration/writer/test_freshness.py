@@ -16,8 +16,8 @@ from ledger.infrahub.errors import DestinationUnavailableError
 from ledger.plan.model import PlannedOperation
 from producers.planner.run import PlannedRun
 from scripts.servers.sandbox import FaultAnswer, FaultRule
-from tests.integration.producers.test_later_days import NODES, Inventory, host, open_branch, plan, ports, sync
-from tests.support.harness.pipeline import Pipeline, operations
+from tests.integration.producers.test_later_days import NODES, Inventory, host, plan, ports, sync
+from tests.support.harness.pipeline import Pipeline, open_branch, operations
 from tests.support.plans.committed import cover, save
 from tests.support.plans.operations import update
 from tests.support.servers.sandbox import RunningSandbox

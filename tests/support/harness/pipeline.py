@@ -243,6 +243,14 @@ class _RecordingTransport(httpx.AsyncHTTPTransport):
         return await super().handle_async_request(request)
 
 
+def open_branch(sandbox: RunningSandbox, folder: Path) -> Pipeline:
+    """Return a pipeline for a new branch."""
+    name = f"branch-{len(sandbox.store.branches)}"
+    sandbox.store.create_branch(name)
+    # Check before every operation, so that each test also shows that a run's own writes never make it stale.
+    return Pipeline(folder, sandbox, name, freshness_batch_size=1)
+
+
 def operations(run: PlannedRun) -> list[PlannedOperation]:
     """Read the stored operations of a plan."""
     return list(load_plan_artifact(run.run_dir).operations)

@@ -47,7 +47,7 @@ async def test_address_cannot_be_in_two_vrfs_of_one_namespace(tmp_path: Path) ->
     destination = FakeDestination()
     destination.add("IpamVRF", name="blue")
     rows: Rows = {"rows": [{"address": ADDRESS, "vrf": name} for name in ("blue", None)]}
-    with pytest.raises(PlanRefusedError, match="DestinationIdentityCollisionError"):
+    with pytest.raises(PlanRefusedError, match="cannot tell 2 IpamIPAddress objects apart"):
         await plan(write_config(tmp_path, rows, [BY_VRF]), destination, tmp_path)
 
 

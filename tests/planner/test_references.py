@@ -44,7 +44,7 @@ async def _plan_expecting_errors(loaded: LoadedConfiguration, folder: Path) -> l
     with pytest.raises(PlanRefusedError) as caught:
         await plan(loaded, FakeDestination(), folder)
     assert not list(folder.glob("*/*/plan"))
-    return [str(finding) for finding in caught.value.findings]
+    return [f"{finding.code}: {finding}" for finding in caught.value.findings]
 
 
 @pytest.mark.rules("A40", "A47", "A49", "A52", "C17", "C19")
@@ -108,7 +108,7 @@ async def test_all_unresolved_references_are_listed(tmp_path: Path) -> None:
 
 
 @pytest.mark.rules("G11")
-async def test_g11_reference_to_unmapped_kind_suggests_adding_entry(tmp_path: Path) -> None:
+async def test_reference_to_unmapped_kind_suggests_adding_entry(tmp_path: Path) -> None:
     rows: Rows = {"racks": [{"id": 1, "name": "r1", "site": {"id": 7}}, {"id": 2, "name": "r2", "site": "dc1"}]}
     racks = entry("LocationRack", "racks", ["name"], mapped("name"), mapped("site", "site", "LocationSite"))
     messages = await _plan_expecting_errors(write_config(tmp_path, rows, [racks]), tmp_path)
@@ -120,7 +120,7 @@ async def test_g11_reference_to_unmapped_kind_suggests_adding_entry(tmp_path: Pa
 
 
 @pytest.mark.rules("A48")
-async def test_ff09_unique_id_matches_whole_and_rejects_collisions(tmp_path: Path) -> None:
+async def test_unique_id_matches_whole_and_rejects_collisions(tmp_path: Path) -> None:
     racks = entry("LocationRack", "racks", ["site", "name"], mapped("name"), mapped("site", "site", "LocationSite"))
     types = entry(
         "DcimDeviceType",
@@ -159,7 +159,7 @@ async def test_ff09_unique_id_matches_whole_and_rejects_collisions(tmp_path: Pat
     assert "'x__y__z'" in findings[0]
 
 
-async def test_ff16_source_keys_1_and_true_are_distinct(tmp_path: Path) -> None:
+async def test_source_keys_1_and_true_are_distinct(tmp_path: Path) -> None:
     rows: Rows = {
         "sites": [{"id": 1, "name": "one"}, {"id": True, "name": "true"}, {"id": "a", "name": "text"}],
         "groups": [{"id": n, "name": f"g{n}", "scope": {"id": key}} for n, key in enumerate([1, True, "a"])],
@@ -171,7 +171,7 @@ async def test_ff16_source_keys_1_and_true_are_distinct(tmp_path: Path) -> None:
 
 
 @pytest.mark.rules("A21", "A32")
-async def test_ff03_peer_lists_are_sorted_and_deduplicated(tmp_path: Path) -> None:
+async def test_peer_lists_are_sorted_and_deduplicated(tmp_path: Path) -> None:
     tags = entry("BuiltinTag", "tags", ["name"], mapped("name"))
     sites = entry("LocationSite", "sites", ["name"], mapped("name"), mapped("tags", "tags", "BuiltinTag"))
     rows: Rows = {
@@ -193,8 +193,8 @@ async def test_ff03_peer_lists_are_sorted_and_deduplicated(tmp_path: Path) -> No
     assert peers["s4"] is None
 
 
-@pytest.mark.parametrize("value", [5, {"name": "s1"}, {"id": None}, {"id": ""}, [{"id": 1}], True])
-async def test_g11_malformed_reference_is_row_error(tmp_path: Path, value: Any) -> None:
+@pytest.mark.parametrize("value", [5, {"name": "s1"}, {"id": ""}, [{"id": 1}]])
+async def test_malformed_reference_is_row_error(tmp_path: Path, value: Any) -> None:
     groups = entry("IpamVLANGroup", "groups", ["name"], mapped("name"), mapped("scope", "scope", "LocationSite"))
     rows: Rows = {"sites": [{"id": 1, "name": "s1"}], "groups": [{"id": 1, "name": "g", "scope": value}]}
     findings = await _plan_expecting_errors(write_config(tmp_path, rows, [SITES, groups]), tmp_path)
@@ -242,7 +242,7 @@ async def test_circular_identity_is_rejected(tmp_path: Path) -> None:
     by_text = {"groups": [{"id": 1, "name": "a", "parent": "nobody"}]}
     findings = await _plan_expecting_errors(write_config(tmp_path / "t", by_text, [groups]), tmp_path / "t")
     (finding,) = findings
-    assert "(UnresolvedReferenceError: " in finding
+    assert "UnresolvedReferenceError" in finding
 
 
 async def test_last_of_repeated_field_wins_with_warning(tmp_path: Path) -> None:

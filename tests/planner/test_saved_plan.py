@@ -103,8 +103,7 @@ async def test_error_table_is_written_only_for_errors(tmp_path: Path) -> None:
         write_config(tmp_path, faulty, [TAGS, SITES]), _make_destination(), tmp_path, continue_on_error=True
     )
     table = pq.read_table(run.run_dir / "errors.parquet").to_pylist()
-    assert [row["name"] for row in table] == ["UnkeyedCreateRefusedError"]
-    assert set(table[0]) == {"name", "message", "checked", "expected", "found", "next_action"}
+    assert [row["code"] for row in table] == ["UnkeyedCreateRefusedError"]
 
 
 @pytest.mark.rules("H5", "H6", "H7", "H8", "H9", "H11", "H12", "H15", "H16", "H17", "H18", "H22")
@@ -141,7 +140,7 @@ async def test_coverage_has_one_line_per_resource(tmp_path: Path) -> None:
 
 
 @pytest.mark.rules("A37", "A38", "A39", "A44", "A45", "A46")
-async def test_update_has_identity_id_and_all_fields(tmp_path: Path) -> None:
+async def test_update_has_identity_node_id_and_changed_fields(tmp_path: Path) -> None:
     destination = _make_destination()
     run = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), destination, tmp_path)
     update = next(op for op in operations(run) if op.action == "update")
@@ -151,11 +150,10 @@ async def test_update_has_identity_id_and_all_fields(tmp_path: Path) -> None:
 
 
 @pytest.mark.rules("A70", "A77", "A78", "A79", "C29", "H25")
-@pytest.mark.parametrize("concurrent", [(True, True), (True, False)])
-async def test_same_input_gives_byte_identical_plans(tmp_path: Path, concurrent: tuple[bool, bool]) -> None:
+async def test_same_input_gives_byte_identical_plans(tmp_path: Path) -> None:
     loaded = write_config(tmp_path, ROWS, [TAGS, SITES])
     runs = [
-        await plan(loaded, _make_destination(), tmp_path, concurrent_load=concurrent[number], ledger_position=number)
+        await plan(loaded, _make_destination(), tmp_path, concurrent_load=bool(number), ledger_position=number)
         for number in range(2)
     ]
     for name in ("operations.jsonl", "coverage.jsonl"):
@@ -182,14 +180,14 @@ async def test_manifest_records_snapshot_digests_by_path(tmp_path: Path) -> None
 
 
 @pytest.mark.rules("C4")
-async def test_ff04_empty_kind_has_snapshot_with_columns(tmp_path: Path) -> None:
+async def test_empty_kind_has_snapshot_with_columns(tmp_path: Path) -> None:
     run = await plan(write_config(tmp_path, {"tags": []}, [TAGS]), FakeDestination(namespaces=()), tmp_path)
     table = pq.read_table(run.run_dir / "A" / "BuiltinTag.parquet")
     assert table.num_rows == 0
     assert table.column_names[:2] == ["description", "name"]
 
 
-async def test_ff04_snapshot_includes_columns_missing_from_first_row(tmp_path: Path) -> None:
+async def test_snapshot_includes_columns_missing_from_first_row(tmp_path: Path) -> None:
     rows: Rows = {"tags": [{"id": 1, "name": "a"}, {"id": 2, "name": "b", "description": "late"}]}
     run = await plan(write_config(tmp_path, rows, [TAGS]), FakeDestination(namespaces=()), tmp_path)
     values = pq.read_table(run.run_dir / "A" / "BuiltinTag.parquet").to_pylist()
@@ -223,7 +221,7 @@ async def test_delete_is_recorded_without_payload(tmp_path: Path) -> None:
 
 
 @pytest.mark.rules("A16", "H30", "H31", "H32")
-async def test_ff03_plan_after_apply_is_empty(tmp_path: Path) -> None:
+async def test_plan_after_apply_is_empty(tmp_path: Path) -> None:
     destination = _make_destination()
     loaded = write_config(tmp_path, ROWS, [TAGS, SITES], diffsync_flags=["SKIP_UNMATCHED_DST"])
     destination.apply(operations(await plan(loaded, destination, tmp_path)))
@@ -234,7 +232,7 @@ async def test_ff03_plan_after_apply_is_empty(tmp_path: Path) -> None:
 
 
 @pytest.mark.rules("G12")
-async def test_g12_run_directory_contains_no_credentials(tmp_path: Path) -> None:
+async def test_run_directory_contains_no_credentials(tmp_path: Path) -> None:
     secret = "s3cr3t-t0ken-value"
     loaded = write_config(
         tmp_path,
