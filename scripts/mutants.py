@@ -37,7 +37,7 @@ MUTANTS = (
         "ledger/app/schedules.py",
         "if status.paused or status.applying:",
         "if status.applying:",
-        "tests/integration/schedules/test_passes.py::test_revert_pauses_sync",
+        "tests/schedules/test_passes.py::test_revert_pauses_sync",
     ),
     Mutant(
         "a cascade is checked again just before its delete",
@@ -310,7 +310,7 @@ MUTANTS = (
         "ledger/app/notifications.py",
         "if sent := await self._send(outbox.pending[0], stop):",
         "if (sent := await self._send(outbox.pending[0], stop)) or True:",
-        "tests/integration/notifications/test_notifier.py::test_message_is_kept_until_delivered",
+        "tests/schedules/test_notifications.py::test_message_is_kept_until_delivered",
     ),
     Mutant(
         "G3 deletes are not sent",

@@ -15,7 +15,7 @@ import signal
 import sys
 import time
 import uuid
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
@@ -248,7 +248,7 @@ class Scheduler:
         self._context = context
         self._ttl = min(context.settings.writer.lease_ttl, MAX_LEASE_TTL)
 
-    def build_components(self) -> dict[str, Callable[[asyncio.Event], Awaitable[None]]]:
+    def build_components(self) -> dict[str, Callable[[asyncio.Event], Coroutine[None, None, None]]]:
         """Return the scheduler's tasks by name. Each runs until the event that it receives is set."""
         syncs = {f"sync {entry.name}": partial(self._serve, entry) for entry in self._context.settings.sync}
         return {**syncs, "retention": self._enforce_retention}

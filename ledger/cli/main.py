@@ -22,7 +22,6 @@ from typer.core import TyperGroup
 from typer.exceptions import TyperException
 from typer.main import get_group
 
-from ledger.cli.invocation import Invocation
 from ledger.cli.output import print_error, stderr
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import EXIT_CODE_DESCRIPTIONS, ExitCode
@@ -156,6 +155,8 @@ def _store_global_options(
         bool, typer.Option("--version", help="Show the version and exit.", is_eager=True, callback=_show_version)
     ] = False,
 ) -> None:
+    from ledger.cli.invocation import Invocation  # The help needs neither the settings nor the database.
+
     context.obj = Invocation(config=config, verbose=verbose, command=context.invoked_subcommand)
 
 

@@ -26,9 +26,8 @@ import pytest
 import structlog
 
 from ledger.cli.main import main
-from ledger.store import database as session
 from ledger.store.connection import check_server
-from ledger.store.embedded import EmbeddedPostgres
+from ledger.store.embedded import Dsns, EmbeddedPostgres
 from scripts.paths import ROOT
 from tests.support.servers.sandbox import RunningSandbox
 
@@ -51,8 +50,20 @@ schema_mapping:
       - {name: name, mapping: name}
       - {name: description, mapping: description}
 """
+SYNC = ("sync", "--config-file", "config.yml", "--yes")
+PLAN = ("plan", "--config-file", "config.yml")
 SHORT_LEASE_VARIABLES = {"APPLY_LEDGER_WRITER__LEASE_TTL": "8", "APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "4"}
 """Variables for a test that waits until a request times out or the lease expires. They allow for the margin of 1 s."""
+
+
+def make_tags(names: str, description: str = "old") -> list[dict[str, Any]]:
+    """Return a row for each letter of ``names``."""
+    return [{"name": name, "description": description} for name in names]
+
+
+def reviewed(planned: Mapping[str, Any]) -> tuple[str, ...]:
+    """Return the arguments that commit or apply a plan."""
+    return planned["run"], "--expected-checksum", planned["plan_checksum"]
 
 
 class _Terminal(io.TextIOWrapper):
@@ -135,12 +146,22 @@ class CommandLine:
             **self.variables,
         }
 
-    def source(self, *rows: dict[str, Any]) -> None:
+    def source(self, *rows: dict[str, Any], name: str = "tags") -> None:
         """Write the source's rows and its configuration file."""
         (self.folder / "data").mkdir(exist_ok=True)
         lines = "".join(json.dumps({"id": str(number), **row}) + "\n" for number, row in enumerate(rows))
         (self.folder / "data" / "tags.jsonl").write_text(lines, encoding="utf-8")
-        (self.folder / "config.yml").write_text(CONFIGURATION, encoding="utf-8")
+        (self.folder / "config.yml").write_text(CONFIGURATION.replace("name: tags", f"name: {name}"), encoding="utf-8")
+
+    def declare(self, *lines: str) -> None:
+        """Write a settings file that declares this test's destination, followed by more lines of TOML."""
+        table = ["[[destination]]", f'url = "{self.sandbox.url}"', f'branch = "{self.branch}"', *lines]
+        (self.folder / "apply-ledger.toml").write_text("\n".join(table), encoding="utf-8")
+
+    def get_dsns(self) -> Dsns:
+        """Return the DSNs of the embedded database, starting it if necessary."""
+        with _hide_running_loop():
+            return asyncio.run(EmbeddedPostgres(self.data_dir).ensure_running())
 
     def mutations(self) -> int:
         """Count the writes that the sandbox has received on this branch."""
@@ -164,6 +185,20 @@ class CommandLine:
         assert TOKEN not in result.stdout + result.stderr
         assert "Traceback" not in result.stderr, result.stderr
         return result
+
+    def expect(self, code: int, *arguments: str, **environment: str) -> str:
+        """Run a command, check its exit code, and return all that it printed."""
+        result = self.run(*arguments, **environment)
+        assert result.returncode == code, result.stdout + result.stderr
+        return result.stdout + result.stderr
+
+    def read(self, code: int, *arguments: str, **environment: str) -> Any:
+        """Run a command, check its exit code, and return its JSON output."""
+        return self.summary(self.run(*arguments, "--output", "json", **environment), code)
+
+    def sync(self, *options: str, code: int = 0) -> Any:
+        """Sync the source without asking, and return the JSON output."""
+        return self.read(code, *SYNC, *options)
 
     def plan(self, *options: str) -> dict[str, Any]:
         result = self.run("plan", "--config-file", "config.yml", "--output", "json", *options)
@@ -207,9 +242,14 @@ class InProcessCli:
         return subprocess.CompletedProcess(arguments, code, captured.out, captured.err)
 
 
-async def _check_server(connection: Any, *, allow_unsafe_fsync: bool) -> None:
-    """Accept a test cluster, which runs without fsync."""
-    await check_server(connection, allow_unsafe_fsync=True)
+def accept_test_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let this process use the test cluster, which runs without fsync."""
+
+    async def check(connection: Any, *, allow_unsafe_fsync: bool) -> None:
+        await check_server(connection, allow_unsafe_fsync=True)
+
+    for module in ("database", "writer"):
+        monkeypatch.setattr(f"ledger.store.{module}.check_server", check)
 
 
 @dataclass(frozen=True)
@@ -240,7 +280,7 @@ class CommandOnLedger:
                     patched.delenv(name)
             for name, value in variables.items():
                 patched.setenv(name, value)
-            patched.setattr(session, "check_server", _check_server)
+            accept_test_cluster(patched)
             self.capsys.readouterr()
             exit_code = await asyncio.to_thread(main, arguments)
             captured = self.capsys.readouterr()

@@ -1,0 +1,237 @@
+"""Committing, applying, stopping and resuming, with the exit code of each outcome."""
+
+from __future__ import annotations
+
+import json
+import signal
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.manifest import plan_checksum
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
+from tests.support.harness.cli import (
+    PLAN,
+    SCHEMA,
+    TOKEN,
+    CommandLine,
+    make_tags,
+    reviewed,
+)
+from tests.support.servers.sandbox import RunningSandbox
+
+ALLOW = "--allow-destination-change"
+
+
+@pytest.fixture
+def planned(cli: CommandLine) -> dict[str, Any]:
+    """Return a plan that creates two tags."""
+    cli.source(*make_tags("ab"))
+    return cli.plan()
+
+
+@pytest.fixture
+def other(cli: CommandLine) -> Iterator[RunningSandbox]:
+    """Declare a second server, with this test's branch."""
+    with RunningSandbox(SCHEMA, token=TOKEN) as sandbox:
+        sandbox.store.create_branch(cli.branch)
+        cli.declare("[[destination]]", f'url = "{sandbox.url}"', f'branch = "{cli.branch}"')
+        yield sandbox
+
+
+def read_run_file(planned: Mapping[str, Any]) -> Any:
+    return json.loads((Path(planned["run_dir"]) / "run.json").read_text())
+
+
+def lose_next_response(cli: CommandLine) -> None:
+    cli.sandbox.faults.add(FaultRule(branch=cli.branch, answer=FaultAnswer.DROP, write=True))
+
+
+@pytest.mark.rules("P122", "P125", "P126", "H30", "H31")
+def test_apply_exits_0_and_the_next_plan_is_empty(cli: CommandLine, planned: dict[str, Any]) -> None:
+    run = cli.read(0, "apply", *reviewed(planned), "--reason", "first import")
+    assert (run["state"], run["applied"], run["failed_operation"]) == ("applied", 2, None)
+    record = read_run_file(planned)
+    assert record["status"] == "applied"
+    assert set(record["summary"]) == {
+        "applied_operations",
+        "skipped_delete_operations",
+        "skipped_delete_count",
+        "failed_operation",
+        "failed_operation_wrote",
+        "may_have_partially_written",
+    }
+    assert "was already applied" in cli.expect(0, "apply", *reviewed(planned))
+    assert cli.plan()["counts"] == {"create": 0, "update": 0, "remove": 0, "skip": 0, "none": 2}
+    assert cli.mutations() == 2
+
+
+@pytest.mark.rules("G1", "P103", "C30", "C52")
+@pytest.mark.parametrize(("file", "text"), [("operations.jsonl", b"old"), ("manifest.json", b"test-")])
+def test_edited_plan_exits_3_before_any_write(
+    cli: CommandLine, planned: dict[str, Any], file: str, text: bytes
+) -> None:
+    path = Path(planned["run_dir"]) / "plan" / file
+    path.write_bytes(path.read_bytes().replace(text, text.upper()))
+    assert "checksum" in cli.expect(3, "apply", *reviewed(planned))
+    assert cli.mutations() == 0
+
+
+@pytest.mark.rules("G1")
+def test_script_must_name_the_reviewed_checksum(cli: CommandLine, planned: dict[str, Any]) -> None:
+    assert "--expected-checksum" in cli.expect(64, "apply", planned["run"])
+    assert planned["plan_checksum"] in cli.expect(6, "commit", planned["run"], "--expected-checksum", "0" * 64)
+
+
+@pytest.mark.rules("P27", "P38", "P55", "P123", "P136", "P139")
+def test_update_of_a_deleted_node_exits_4(cli: CommandLine) -> None:
+    tag = cli.sandbox.store.create("BuiltinTag", {"name": "a"}, branch=cli.branch)
+    cli.source(*make_tags("a"))
+    planned = cli.plan()
+    cli.sandbox.store.delete(tag, branch=cli.branch)
+
+    run = cli.read(4, "apply", *reviewed(planned), "--freshness", "none")
+
+    assert (run["state"], run["failed_operation_wrote"]) == ("failed", False)
+    record = read_run_file(planned)
+    assert record["status"] == "failed"
+    assert record["summary"]["failed_operation"] == run["failed_operation"] is not None
+    assert cli.sandbox.store.count("BuiltinTag", branch=cli.branch) == 0
+
+
+@pytest.mark.rules("G3", "G5", "P128", "P129", "P130")
+def test_lost_response_exits_5_and_can_be_resumed(cli: CommandLine, planned: dict[str, Any]) -> None:
+    lose_next_response(cli)
+    result = cli.apply(planned, "--actor", "jo", "--reason", "CHG-1007")
+    run = cli.summary(result, 5)
+    assert (run["failed_operation_wrote"], run["may_have_partially_written"]) == (None, True)
+    assert (run["applied"], run["unknown"], run["not_attempted"]) == (0, 1, 1)
+    assert f"apply-ledger resume {planned['run']}" in result.stderr
+
+    assert "No worker serves" in cli.expect(
+        0, "resume", planned["run"], "--no-wait", "--actor", "ana", "--reason", "ok"
+    )
+    assert "resume by ana" in cli.expect(0, "runs")
+    assert "already requested" in cli.expect(0, "resume", planned["run"])
+
+    shown = cli.expect(0, "runs", "show", planned["run_id"])
+    for text in ("by jo: CHG-1007", "by ana: ok", "attempt 1 unknown", "attempt 2 applied"):
+        assert text in shown
+    assert cli.sandbox.store.count("BuiltinTag", branch=cli.branch) == 2
+
+
+def test_stale_plan_exits_6_until_it_is_allowed(cli: CommandLine, planned: dict[str, Any]) -> None:
+    cli.source(*make_tags("abc"))
+    cli.sync()
+    assert "This plan is stale" in cli.expect(0, "show", planned["run"])
+    assert "--allow-stale" in cli.expect(6, "apply", *reviewed(planned))
+    assert "keeps the policy of its first commit" in cli.expect(6, "apply", *reviewed(planned), "--allow-stale")
+    cli.expect(0, "resume", planned["run"], "--allow-stale", "--freshness", "none")
+
+
+def test_timeout_exits_8_and_leaves_the_run_open(cli: CommandLine, planned: dict[str, Any]) -> None:
+    assert "did not end within 0 s" in cli.expect(8, "apply", *reviewed(planned), "--wait-timeout", "0")
+    assert cli.read(0, "apply", *reviewed(planned))["applied"] == 2
+
+
+def test_queued_run_can_be_stopped_before_it_starts(cli: CommandLine, planned: dict[str, Any]) -> None:
+    committed = cli.read(0, "commit", *reviewed(planned))
+    stopped = cli.read(0, "stop", planned["run"], "--reason", "freeze")
+    assert (committed["first"], stopped["first"], committed.keys() == stopped.keys()) == (True, True, True)
+    assert "freeze" in cli.expect(130, "apply", *reviewed(planned))
+    assert "not to http://elsewhere" in cli.expect(64, "resume", planned["run"], INFRAHUB_ADDRESS="http://elsewhere")
+    assert cli.mutations() == 0
+
+
+@pytest.mark.rules("G10", "G11")
+def test_missing_token_leaves_the_commit_open(cli: CommandLine, planned: dict[str, Any]) -> None:
+    assert "INFRAHUB_API_TOKEN" in cli.expect(1, "apply", *reviewed(planned), INFRAHUB_API_TOKEN="")
+    cli.expect(0, "apply", *reviewed(planned))
+
+
+@pytest.mark.rules("P122", "G6")
+def test_result_does_not_depend_on_the_run_record(cli: CommandLine, planned: dict[str, Any]) -> None:
+    (Path(planned["run_dir"]) / "run.json").unlink()
+    assert "could not be updated" in cli.expect(0, "apply", *reviewed(planned), "--config-file", "config.yml")
+
+
+def test_read_only_login_sees_runs_that_the_projections_lack(cli: CommandLine, planned: dict[str, Any]) -> None:
+    auditor = {"APPLY_LEDGER_DSN": cli.get_dsns().reader}
+    cli.expect(0, "commit", *reviewed(planned))
+    assert "events are not counted here yet" in cli.expect(0, "runs", **auditor)
+    assert cli.expect(0, "runs", "show", planned["run"], **auditor) == cli.expect(0, "runs", "show", planned["run"])
+
+
+@pytest.mark.rules("C27", "A64")
+def test_plan_goes_to_another_destination_only_with_the_flag(
+    cli: CommandLine, planned: dict[str, Any], other: RunningSandbox
+) -> None:
+    apply = ("apply", *reviewed(planned))
+    assert ALLOW in cli.expect(3, *apply, INFRAHUB_ADDRESS=other.url)
+    assert "not declared" in cli.expect(64, *apply, ALLOW, "--url", "http://elsewhere.invalid")
+    assert "--branch" in cli.expect(64, *apply, ALLOW, INFRAHUB_DEFAULT_BRANCH="main")
+    cli.expect(0, *apply, ALLOW, INFRAHUB_ADDRESS=other.url)
+    assert (cli.mutations(), other.store.count("BuiltinTag", branch=cli.branch)) == (0, 2)
+    cli.expect(0, "commit", *reviewed(planned))
+    assert "--url and --branch" in cli.expect(64, "stop", planned["run"])
+
+
+@pytest.mark.rules("C28", "A65")
+def test_plan_without_a_binding_goes_to_the_named_destination(
+    cli: CommandLine, planned: dict[str, Any], other: RunningSandbox
+) -> None:
+    folder = Path(planned["run_dir"]) / "plan"
+    manifest = json.loads((folder / "manifest.json").read_bytes())
+    del manifest["destination_binding"]
+    manifest["plan_checksum"] = plan_checksum(manifest, (folder / "operations.jsonl").read_bytes())
+    (folder / "manifest.json").write_bytes(canonical_json_bytes(manifest))
+    cli.expect(0, "apply", planned["run"], "--expected-checksum", manifest["plan_checksum"], "--url", other.url)
+    assert (cli.mutations(), other.store.count("BuiltinTag", branch=cli.branch)) == (0, 2)
+
+
+@pytest.mark.rules("G2", "A64")
+def test_alias_shares_the_binding_of_its_destination(cli: CommandLine) -> None:
+    alias = cli.sandbox.url.replace("127.0.0.1", "localhost")
+    cli.source(*make_tags("a"))
+    planned = cli.read(0, *PLAN, INFRAHUB_ADDRESS=alias)
+    cli.declare(f'aliases = ["{alias}"]')
+    assert cli.read(0, "apply", *reviewed(planned))["destination"] == f"{cli.sandbox.url} [{cli.branch}]"
+
+    # Now that the ledger has the first address, it cannot become an alias of the second.
+    swapped = f'[[destination]]\nurl = "{alias}"\nbranch = "{cli.branch}"\naliases = ["{cli.sandbox.url}"]'
+    (cli.folder / "apply-ledger.toml").write_text(swapped)
+    assert cli.sandbox.url in cli.expect(1, "resume", planned["run"])
+
+
+@pytest.mark.rules("G12")
+def test_reason_is_not_an_oracle_for_passwords(cli: CommandLine, planned: dict[str, Any]) -> None:
+    """A reason that names a password is treated like any other, so it cannot confirm a guess."""
+    our_token = cli.read(0, "token", "create", cli.branch, "--role", "reader")["token"]
+    refusal = cli.expect(64, "commit", *reviewed(planned), "--reason", f"see {our_token}")
+    assert ("contains an API token" in refusal, our_token in refusal) == (True, False)
+    passwords = {"PGPASSWORD": "netbox", "APPLY_LEDGER_ADMIN_DSN": "postgresql://admin:correct-horse@db/ledger"}
+    cli.expect(0, "commit", *reviewed(planned), "--reason", "sync from netbox, correct-horse", **passwords)
+
+
+@pytest.mark.rules("G4", "P143")
+@pytest.mark.parametrize(
+    ("number", "state"), [(signal.SIGINT, "stopped"), pytest.param(signal.SIGTERM, "open", marks=pytest.mark.slow)]
+)
+def test_signal_ends_the_run_between_two_operations(cli: CommandLine, number: signal.Signals, state: str) -> None:
+    cli.source(*({"name": f"tag-{index}"} for index in range(50)))
+    planned = cli.plan()
+    held = cli.sandbox.faults.add(FaultRule(branch=cli.branch, nth=2, hold="before-answer"))
+    process = cli.start("apply", *reviewed(planned), "--output", "json")
+    assert held.wait_reached(60)
+    assert f"run {planned['run_id']} running" in cli.expect(0, "runs", "show", planned["run"])
+    process.send_signal(number)
+    held.release()
+    stdout, stderr = process.communicate(timeout=60)
+
+    assert process.returncode == 130, stderr
+    run = json.loads(stdout)
+    assert (run["state"], run["unknown"], run["failed"]) == (state, 0, 0)
+    assert run["applied"] == cli.sandbox.store.count("BuiltinTag", branch=cli.branch) < 50

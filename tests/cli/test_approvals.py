@@ -1,0 +1,78 @@
+"""Plans that wait for approval, and an approver's commands."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.harness.cli import (
+    CommandLine,
+    make_tags,
+    reviewed,
+)
+
+PRUNE = ("--prune", "--allow-deletes")
+
+
+@pytest.fixture
+def approver(cli: CommandLine) -> dict[str, str]:
+    """Return the environment of an approver, whose name is that of the branch."""
+    path = cli.folder / "token"
+    path.write_text(cli.read(0, "token", "create", cli.branch, "--role", "approver")["token"])
+    return {"APPLY_LEDGER_APPROVER_TOKEN_FILE": str(path)}
+
+
+@pytest.fixture
+def waiting(cli: CommandLine) -> str:
+    """Sync three tags, drop the last one, and return the run that waits to delete it."""
+    cli.declare("require_approval = { deletes = true }")
+    cli.source(*make_tags("abc"))
+    cli.sync()
+    cli.source(*make_tags("ab"))
+    run = cli.sync(*PRUNE, code=7)["run"]
+    assert run["review_url"] == f"http://127.0.0.1:8400/bindings/{run['binding_id']}/runs/{run['run_id']}/review"
+    return str(run["run_id"])
+
+
+def test_waiting_plan_is_applied_by_its_approval(cli: CommandLine, waiting: str, approver: dict[str, str]) -> None:
+    again = cli.sync(*PRUNE, code=7)
+    assert (again["outcome"], again["run"]["run_id"]) == ("duplicate", waiting)
+    assert f"apply-ledger approve tags/{waiting}" in cli.expect(0, "show", waiting)
+
+    approve = ("approve", waiting, "--reason", "CHG-1")
+    assert "APPLY_LEDGER_APPROVER_TOKEN" in cli.expect(3, *approve)
+    cli.expect(3, *approve, "--expected-checksum", "0" * 64, **approver)
+
+    # On a host without the plan's files, the run is only queued.
+    elsewhere = {"INFRAHUB_SYNC_CACHE_DIR": str(cli.folder / "empty")}
+    assert f"/runs/{waiting}/review" in cli.expect(1, "show", waiting, **elsewhere)
+    assert (cli.read(0, *approve, **approver, **elsewhere)["state"], cli.mutations()) == ("approved", 3)
+    assert (cli.read(0, *approve, **approver)["state"], cli.mutations()) == ("applied", 4)
+
+
+def test_rejected_change_is_skipped_until_it_is_reopened(
+    cli: CommandLine, waiting: str, approver: dict[str, str]
+) -> None:
+    assert cli.read(0, "reject", waiting, "--reason", "in use", **approver)["state"] == "rejected"
+    assert cli.sync(*PRUNE)["outcome"] == "unchanged"
+    assert cli.read(0, "reopen", waiting, "--reason", "retired", **approver)["state"] == "reopened"
+    run = cli.sync(*PRUNE, code=7)["run"]["run_id"]
+    cli.expect(0, "approve", run, "--reason", "CHG-1", "--no-wait", **approver)
+    assert cli.sync(*PRUNE)["run"]["state"] == "applied"
+
+
+def test_pass_without_writes_supersedes_a_waiting_delete(cli: CommandLine, waiting: str) -> None:
+    cli.source(*make_tags("abc"))
+    assert [cli.sync(*PRUNE)["outcome"] for _ in range(2)] == ["committed", "unchanged"]
+    assert (cli.read(0, "runs", "show", waiting)["state"], cli.mutations()) == ("superseded", 3)
+
+
+def test_idle_pass_records_a_new_policy_which_then_binds_everyone(cli: CommandLine) -> None:
+    cli.source(*make_tags("a"))
+    cli.sync()
+    cli.declare('require_approval = { kinds = ["BuiltinTag"] }')
+    assert cli.sync()["outcome"] == "committed"
+    (cli.folder / "apply-ledger.toml").unlink()
+    cli.source(*make_tags("ab"))
+    planned = cli.plan()
+    assert planned["approval_reasons"] == ["it changes BuiltinTag"]
+    cli.expect(7, "apply", *reviewed(planned))

@@ -1,0 +1,127 @@
+"""The ``doctor`` command."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+import pytest
+
+from ledger.infrahub import health
+from ledger.infrahub.gateway import InfrahubGateway
+from tests.support.harness.cli import (
+    CONFIGURATION,
+    CommandLine,
+    make_tags,
+)
+
+CHECK_SYNC = ("doctor", "--config-file", "config.yml")
+
+
+@pytest.fixture(autouse=True)
+def _write_source(cli: CommandLine) -> None:
+    cli.source(*make_tags("a"))
+
+
+def find_problems(cli: CommandLine, code: int, *command: str, **environment: str) -> list[str]:
+    results = cli.read(code, *command, **environment)
+    return [f"{item['subject']}: {item['message']}" for item in results if item["status"] == "failed"]
+
+
+def report_permissions(monkeypatch: pytest.MonkeyPatch, *, create: str, global_permission: str) -> None:
+    """Answer the queries for permissions, which the sandbox does not know."""
+    fetch = InfrahubGateway.fetch
+    tag = {"kind": "BuiltinTag", "view": "ALLOW", "create": create, "update": "ALLOW"}
+    granted = {"action": global_permission, "decision": "6"}
+
+    async def answer(gateway: InfrahubGateway, query: str, *arguments: Any) -> Mapping[str, Any]:
+        if not query.startswith("query Rights"):
+            return await fetch(gateway, query, *arguments)
+        return {
+            "BuiltinTag": {"permissions": {"edges": [{"node": tag}]}},
+            "InfrahubPermissions": {"global_permissions": {"edges": [{"node": granted}]}},
+        }
+
+    monkeypatch.setattr(InfrahubGateway, "fetch", answer)
+
+
+def test_healthy_installation_passes(cli: CommandLine, monkeypatch: pytest.MonkeyPatch) -> None:
+    report_permissions(monkeypatch, create="ALLOW_OTHER", global_permission="none")
+    cli.get_dsns()
+    text = cli.expect(0, *CHECK_SYNC)
+    assert "The account may view, create, update all mapped kinds." in text
+    assert "can apply plans" in text
+    assert text.endswith("0 warnings, 0 failed\n")
+    assert cli.mutations() == 0
+
+
+def test_missing_ledger_passes_and_is_not_created(cli: CommandLine) -> None:
+    assert "There is none yet" in cli.expect(0, "doctor", APPLY_LEDGER_DATA_DIR=str(cli.folder / "nowhere"))
+    assert not (cli.folder / "nowhere").exists()
+
+
+@pytest.mark.rules("G12")
+def test_wrong_token_fails_once_and_is_not_shown(cli: CommandLine) -> None:
+    text = cli.expect(1, "doctor", INFRAHUB_API_TOKEN="canary-another-token")
+    assert "canary-another-token" not in text
+    assert "401" in text
+    assert text.endswith("1 failed\n")
+
+
+def test_missing_permissions_fail_only_for_a_login_that_writes(
+    cli: CommandLine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    report_permissions(monkeypatch, create="ALLOW_OTHER", global_permission="manage_schema")
+    assert find_problems(cli, 1, *CHECK_SYNC, "--branch", "main") == [
+        "Sync: The account may not change the default branch.",
+        "Sync: The account may not create BuiltinTag.",
+    ]
+    text = cli.expect(0, *CHECK_SYNC, "--branch", "main", APPLY_LEDGER_DSN=cli.get_dsns().reader)
+    assert "can only read and plan" in text
+
+
+@pytest.mark.parametrize(("version", "code", "text"), [("1.12.0", 0, "not been tested"), ("1.0.9", 1, "not supported")])
+def test_other_version_is_reported(
+    cli: CommandLine, monkeypatch: pytest.MonkeyPatch, version: str, code: int, text: str
+) -> None:
+    async def read_version(_gateway: InfrahubGateway) -> str:
+        return version
+
+    monkeypatch.setattr(health, "read_version", read_version)
+    assert text in cli.expect(code, "doctor")
+
+
+def test_superuser_gets_a_warning(cli: CommandLine) -> None:
+    assert "could rewrite the ledger" in cli.expect(0, "doctor", APPLY_LEDGER_DSN=cli.get_dsns().admin)
+
+
+def test_mistakes_in_a_sync_are_reported_with_the_error_that_planning_would_give(cli: CommandLine) -> None:
+    (cli.folder / "data/tags.jsonl").write_text("")
+    assert "no rows in tags" in cli.expect(0, *CHECK_SYNC)
+    (cli.folder / "data/tags.jsonl").unlink()
+    [problem] = find_problems(cli, 1, *CHECK_SYNC)
+    assert "tags.jsonl" in problem
+    (cli.folder / "config.yml").write_text(CONFIGURATION.replace("BuiltinTag", "BuiltinTagg"))
+    [problem] = find_problems(cli, 1, *CHECK_SYNC)
+    assert "BuiltinTagg" in problem
+
+
+def test_every_destination_sync_and_receiver_of_the_settings_is_checked(cli: CommandLine) -> None:
+    def declare(kind: str) -> None:
+        cli.declare(
+            f'require_approval = {{ kinds = ["{kind}"] }}',
+            '[[sync]]\nname = "sites"\ndocument = "tags.yml"\nschedule = "@daily"',
+            '[[notification]]\nname = "chat"\nurl_env = "CHAT_URL"',
+        )
+        document = {"@type": "upsert", "object": kind, "value": {"a": {"name": "a"}}}
+        (cli.folder / "tags.yml").write_text(json.dumps(document))
+
+    declare("BuiltinTag")
+    assert find_problems(cli, 0, "doctor", CHAT_URL="json://chat.example") == []
+    assert find_problems(cli, 0, "doctor", "--name", "sites") == []
+    declare("BuiltinTags")
+    policy, document, receiver = find_problems(cli, 1, "doctor")
+    assert "did you mean BuiltinTag?" in policy
+    assert document.startswith("Sync sites: ")
+    assert "CHAT_URL is unset" in receiver

@@ -1,0 +1,64 @@
+"""Conflicts, precedence, drift and the transfer of claims."""
+
+from __future__ import annotations
+
+from tests.support.harness.cli import (
+    SYNC,
+    CommandLine,
+    make_tags,
+    reviewed,
+)
+
+
+def sync_as(cli: CommandLine, source: str, description: str, *options: str) -> str:
+    cli.source(*make_tags("a", description), name=source)
+    return cli.expect(0, *SYNC, *options)
+
+
+def test_conflict_is_listed_until_the_sources_agree(cli: CommandLine) -> None:
+    sync_as(cli, "first", "warm")
+    sync_as(cli, "second", "scorching")
+    [conflict] = cli.read(0, "conflicts", "--branch", cli.branch)
+    expected = {"owner": "first", "owner_value": "warm", "source": "second", "value": "scorching"}
+    assert expected.items() <= conflict.items()
+    assert '"scorching"' in cli.expect(0, "conflicts", "--branch", cli.branch)
+    sync_as(cli, "second", "warm")
+    assert cli.read(0, "conflicts", "--all", "--branch", cli.branch) == []
+
+
+def test_effects_of_precedence_are_explained(cli: CommandLine) -> None:
+    cli.declare('precedence.fields.BuiltinTag.description = ["netbox"]')
+    assert "Did you mean this sync, 'netbx'?" in sync_as(cli, "netbx", "a")
+    cli.expect(0, "ownership", "transfer", "netbx", "netbox", "--branch", cli.branch, "--yes")
+    sync_as(cli, "library", "b")
+    assert "1 value is overruled" in sync_as(cli, "library", "b", "--force-conflicts")
+    cli.declare()
+    assert "applying this plan removes the recorded one" in sync_as(cli, "library", "b")
+
+
+def test_field_that_is_changed_back_is_not_converging(cli: CommandLine) -> None:
+    node = cli.sandbox.store.create("BuiltinTag", {"name": "a"}, branch=cli.branch)
+    sync_as(cli, "tags", "lukewarm")
+    for is_third_write in (False, True):
+        cli.sandbox.store.update(node, {"description": "edited"}, branch=cli.branch)
+        assert [item["status"] for item in cli.read(0, "drift", "--branch", cli.branch)] == ["changed"]
+        assert ("BuiltinTag.description is not converging" in sync_as(cli, "tags", "lukewarm")) is is_third_write
+    assert "not converging" in cli.expect(0, "drift", "--branch", cli.branch)
+
+
+def test_transfer_and_release_change_who_may_write(cli: CommandLine) -> None:
+    options = ("--branch", cli.branch, "--yes")
+    sync_as(cli, "old", "a")
+    cli.source(*make_tags("a", "late"), name="old")
+    late = cli.plan()
+
+    transfer = cli.read(0, "ownership", "transfer", "old", "new", "--reason", "renamed", *options)
+    assert (transfer["objects"], transfer["fields"]) == (1, 2)
+
+    cli.expect(0, "commit", *reviewed(late))
+    assert "is queued or in progress" in cli.expect(8, "ownership", "release", "new", *options)
+    assert "owned by new" in cli.expect(6, "apply", *reviewed(late))
+    assert "did you mean new?" in cli.expect(64, "ownership", "release", "neww", *options)
+    assert "Released the claims of new" in cli.expect(0, "ownership", "release", "new", *options)
+    sync_as(cli, "other", "b")
+    assert cli.mutations() == 2

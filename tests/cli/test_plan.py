@@ -1,0 +1,172 @@
+"""The commands that make and show plans, including the spellings of infrahub-sync."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+import shutil
+import subprocess
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from ledger.infrahub.gateway import InfrahubGateway
+from scripts.paths import ROOT
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
+from tests.support.harness.cli import (
+    PLAN,
+    CommandLine,
+    make_tags,
+    reviewed,
+    run_main,
+)
+
+DOCUMENT = """\
+{"@type":"upsert","object":"BuiltinTag","value":{"t":{"name":"red"}}}
+{"@type":"upsert","object":"LocationSite","value":{"ams":{"name":"Amsterdam","tags":["#t"]}}}
+"""
+SITES = ("--document", "sites.ndjson", "--name", "sites")
+
+
+@pytest.fixture(autouse=True)
+def _write_sources(cli: CommandLine) -> None:
+    cli.source(*make_tags("ab"))
+    (cli.folder / "sites.ndjson").write_text(DOCUMENT)
+
+
+@pytest.mark.rules("C48", "C51")
+def test_diff_and_apply_work_by_name_and_run_id(cli: CommandLine) -> None:
+    cli.sandbox.store.create("BuiltinTag", {"name": "a"}, branch=cli.branch)
+    planned = cli.read(0, "diff", "--name", "tags")
+    assert {"A", "B", "plan", "plan.parquet"} <= {path.name for path in Path(planned["run_dir"]).iterdir()}
+    shutil.rmtree(cli.folder / "data")  # Applying does not read the source again.
+    assert cli.read(0, "apply", "--name", "tags", "--run-id", planned["run_id"])["applied"] == 2
+
+
+@pytest.mark.rules("A85", "C49")
+def test_diff_from_plan_shows_a_plan_and_writes_nothing(cli: CommandLine) -> None:
+    planned = cli.plan()
+    (cli.folder / "config.yml").unlink()
+    cli.variables |= {"APPLY_LEDGER_DATA_DIR": str(cli.folder / "no-ledger"), "INFRAHUB_ADDRESS": "http://down.invalid"}
+    before = {path: path.stat().st_mtime_ns for path in cli.folder.rglob("*")}
+
+    shown = cli.expect(0, "diff", "--name", "tags", "--from-plan", planned["run_id"], "--detail")
+
+    assert "2 create · 0 update" in shown
+    assert shown == cli.expect(0, "show", planned["run"], "--detail")
+    assert {path: path.stat().st_mtime_ns for path in cli.folder.rglob("*")} == before
+
+
+def test_apply_by_name_finds_a_moved_configuration_or_says_that_there_is_none(cli: CommandLine) -> None:
+    apply = ("apply", "--name", "tags", "--run-id", cli.plan()["run_id"])
+    (cli.folder / "config.yml").rename(cli.folder / "hidden.yml")
+    for command in (apply, ("diff", "--name", "tags")):
+        message = cli.expect(64, *command)
+        assert "named 'tags'" in message
+        assert "--config-file" in message
+    (cli.folder / "moved").mkdir()
+    (cli.folder / "hidden.yml").rename(cli.folder / "moved/config.yml")
+    cli.expect(0, *apply)
+
+
+@pytest.mark.rules("C57")
+def test_concurrent_and_sequential_load_give_the_same_plan(cli: CommandLine) -> None:
+    concurrent = cli.read(2, *PLAN, "--detailed-exitcode")
+    assert concurrent["plan_checksum"] == cli.plan("--no-concurrent-load")["plan_checksum"]
+
+
+@pytest.mark.rules("P18")
+def test_schema_is_fetched_once_and_then_cached(cli: CommandLine, monkeypatch: pytest.MonkeyPatch) -> None:
+    fetch = InfrahubGateway.fetch_schema_document
+    fetched: list[InfrahubGateway] = []
+
+    async def count(gateway: InfrahubGateway) -> Mapping[str, Any]:
+        fetched.append(gateway)
+        return await fetch(gateway)
+
+    monkeypatch.setattr(InfrahubGateway, "fetch_schema_document", count)
+    cli.variables["XDG_CACHE_HOME"] = str(cli.folder / "cache")
+    cli.read(0, "apply", *reviewed(cli.plan()))
+    assert len(fetched) == 1
+    cli.expect(0, *PLAN, XDG_CACHE_HOME=str(cli.folder / "config.yml"))  # An unusable cache does no harm.
+    assert len(fetched) == 2
+
+
+def test_read_only_login_plans_with_ownership(cli: CommandLine) -> None:
+    cli.sync()
+    cli.source(*make_tags("abc", "other"), name="second")
+    planned = cli.read(0, *PLAN, APPLY_LEDGER_DSN=cli.get_dsns().reader)
+    assert (planned["conflicts"], planned["counts"]["create"]) == ({"open": 2}, 1)
+    cli.expect(1, "commit", *reviewed(planned), APPLY_LEDGER_DSN=cli.get_dsns().reader)
+    assert cli.read(0, "apply", *reviewed(planned))["applied"] == 1
+
+
+@pytest.mark.rules("A85", "G12")
+def test_plan_and_show_work_without_the_ledger(cli: CommandLine, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ledger.store.database.is_transient", lambda _: False)  # Do not spend seconds on retries.
+    unreachable = {"APPLY_LEDGER_DSN": "postgresql://writer:canary-password@127.0.0.1:1/ledger"}
+    planning = cli.run(*PLAN, "--output", "json", **unreachable)
+    planned = cli.summary(planning, 0)
+    assert ("Planning without ownership" in planning.stderr, planned["claims_count"]) == (True, None)
+    shown = cli.expect(0, "show", planned["run"], **unreachable)
+    assert "not checked for staleness" in shown
+    assert "canary-password" not in planning.stderr + shown + cli.expect(8, "commit", *reviewed(planned), **unreachable)
+    cli.expect(0, "apply", *reviewed(planned))
+
+
+def test_document_from_stdin_keeps_its_content_and_destination(cli: CommandLine) -> None:
+    cli.variables |= {"INFRAHUB_ADDRESS": "", "INFRAHUB_DEFAULT_BRANCH": ""}
+    command = ("plan", "--document", "-", "--name", "sites", "--url", cli.sandbox.url, "--branch", cli.branch)
+    planned = cli.summary(run_main((*command, "-o", "json"), cwd=cli.folder, env=cli.environment, stdin=DOCUMENT), 0)
+    assert cli.read(0, "apply", *reviewed(planned))["applied"] == 2
+    assert "no drift" in cli.expect(0, "drift", "--branch", cli.branch)
+
+
+def test_edited_document_is_not_committed(cli: CommandLine) -> None:
+    apply = ("apply", *reviewed(cli.read(0, "plan", *SITES)))
+    (cli.folder / "sites.ndjson").rename(cli.folder / "moved.ndjson")
+    (cli.folder / "sites.ndjson").write_text(DOCUMENT.replace("red", "blue"))
+    assert "has changed since" in cli.run(*apply).stderr
+    assert cli.mutations() == 0
+    cli.expect(0, *apply, "--config-file", "moved.ndjson")
+
+
+@pytest.mark.rules("S80")
+def test_failed_operation_of_a_document_names_its_line_and_references(cli: CommandLine) -> None:
+    tag = cli.sandbox.store.create("BuiltinTag", {"name": "red"}, branch=cli.branch)
+    cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.NOT_OK, kind="LocationSite"))
+    text = cli.expect(5, "sync", *SITES, "--yes")
+    assert f"At sites.ndjson:2, operation 2, client id ams; tags is BuiltinTag {tag} (plan reference #t)." in text
+
+
+def test_settings_select_and_restrict_the_destination_of_a_document(cli: CommandLine) -> None:
+    cli.variables |= {"INFRAHUB_ADDRESS": "", "INFRAHUB_DEFAULT_BRANCH": ""}
+    cli.declare()
+    cli.sandbox.store.create("BuiltinTag", {"name": "grün"}, branch=cli.branch)
+    assert json.loads(cli.run("snapshot", "--kind", "BuiltinTag").stdout)["object"] == "BuiltinTag"
+    assert "not declared" in cli.expect(1, "plan", *SITES, "--branch", "main")
+    cli.declare("[[destination]]", f'url = "{cli.sandbox.url}"')
+    assert "Several destinations" in cli.expect(1, "snapshot")
+
+
+@pytest.mark.slow
+def test_tutorial_on_documents_prints_what_it_shows(cli: CommandLine) -> None:
+    shutil.copytree(ROOT / "examples/documents", cli.folder, dirs_exist_ok=True)
+    tutorial = (ROOT / "docs/tutorials/documents.md").read_text(encoding="utf-8")
+    for excerpt in re.findall(r"```yaml\n(.*?)```", tutorial, re.DOTALL):
+        assert any(excerpt in path.read_text() for path in cli.folder.rglob("*.yml"))
+    for line, expected in re.findall(r"^\$ (.*)\n([^`\n]*)", tutorial, re.MULTILINE):
+        command, _, target = line.partition(" > ")
+        program, *arguments = shlex.split(command)
+        if program == "apply-ledger":
+            result = cli.run(*arguments, "--branch", cli.branch)  # Other tests share the ledger.
+        else:
+            result = subprocess.run([program, *arguments], cwd=cli.folder, capture_output=True, text=True, check=False)
+        assert result.returncode == 0, result.stdout + result.stderr
+        assert expected in result.stdout, command
+        if target:
+            (cli.folder / target).write_text(result.stdout)
+    assert cli.sandbox.store.count("IpamVRF", branch=cli.branch) == 3

@@ -1,0 +1,52 @@
+"""The Python API and its example."""
+
+from __future__ import annotations
+
+import os
+import runpy
+from collections.abc import Iterator
+from unittest import mock
+
+import pytest
+from pydantic import SecretStr
+
+from ledger.app import Application, ConfigSource, PlanOptions, Policy
+from scripts.paths import ROOT
+from tests.support.harness.cli import (
+    CommandLine,
+    make_tags,
+)
+
+
+@pytest.fixture(autouse=True)
+def _enter_installation(cli: CommandLine, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    cli.source(*make_tags("ab"))
+    monkeypatch.chdir(cli.folder)
+    with mock.patch.dict(os.environ, cli.environment, clear=True):
+        yield
+
+
+async def test_example_plans_and_applies(capsys: pytest.CaptureFixture[str]) -> None:
+    example = runpy.run_path(str(ROOT / "examples/python_api.py"))
+    assert await example["sync"]("config.yml") == 0
+    planned, applied = capsys.readouterr().out.splitlines()
+    assert planned.endswith("2 to create, 0 to update")
+    assert applied.startswith("applied: 2 of 2 operations")
+
+
+async def test_application_syncs_approves_audits_and_reverts(cli: CommandLine) -> None:
+    token = cli.read(0, "token", "create", cli.branch, "--role", "approver")["token"]
+    async with Application.open(actor="ada") as app:
+        result = await app.sync(
+            ConfigSource("config.yml"), PlanOptions(prune=True), policy=Policy(require_approval="always")
+        )
+        assert result.run is not None
+        assert (result.run.state, result.run.actor) == ("waiting", "ada")
+
+        await app.approve(result.plan.run, reason="CHG-1", token=SecretStr(token))
+        assert (await app.wait(result.plan.run)).applied == 2
+        assert len(await app.history("BuiltinTag", {"name": "a"}, branch=cli.branch)) == 1
+        assert (await app.verify(branch=cli.branch)).is_intact
+
+        revert = await app.revert(result.plan.run)
+        assert (await app.review(revert.run)).origin.reverts == result.plan.run_id

@@ -1,0 +1,123 @@
+"""Help, invalid input and problems of the machine."""
+
+from __future__ import annotations
+
+import errno
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+from typing import cast
+
+import pytest
+
+from ledger.cli.main import COMMANDS
+from ledger.core.exit_codes import EXIT_CODE_DESCRIPTIONS, ExitCode
+from scripts.paths import ROOT
+from tests.support.harness.cli import (
+    PLAN,
+    PROGRAM,
+    SYNC,
+    CommandLine,
+    make_tags,
+)
+from tests.support.servers.sandbox import RunningSandbox
+
+RUN = "20261129T1200-00000000"
+
+
+@pytest.fixture
+def offline(tmp_path: Path) -> CommandLine:
+    """Return a command line that has neither a running destination nor a ledger."""
+    sandbox = cast(RunningSandbox, SimpleNamespace(url="http://127.0.0.1:1"))
+    cli = CommandLine(tmp_path, sandbox, "main", tmp_path / "no-ledger")
+    cli.source(*make_tags("a"))
+    return cli
+
+
+def test_help_lists_every_command_and_each_has_help_that_fits(offline: CommandLine) -> None:
+    overview = offline.expect(0, "--help")
+    for name in COMMANDS:
+        assert f"\n  {name} " in overview
+        assert max(map(len, offline.expect(0, name, "--help", COLUMNS="80").splitlines())) <= 80
+    assert offline.expect(0, "--version").startswith("apply-ledger ")
+
+
+def test_help_imports_no_heavy_library() -> None:
+    code = "import sys; from ledger.cli.main import main; main(['--help']); print(*sys.modules)"
+    result = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    loaded = set(result.stdout.splitlines()[-1].split())
+    assert not {"asyncpg", "infrahub_sdk", "opentelemetry.sdk", "pyarrow", "fastapi", "httpx"} & loaded
+
+
+def test_every_exit_code_is_documented() -> None:
+    page = (ROOT / "docs/reference/exit-codes.md").read_text(encoding="utf-8").replace("`", "")
+    for code in ExitCode:
+        assert f"| {code.value} | {EXIT_CODE_DESCRIPTIONS[code]} |" in page
+
+
+@pytest.mark.parametrize(
+    ("command", "message"),
+    [
+        ("aply", "did you mean apply"),
+        ("plan --no-such-option", "No such option"),
+        ("plan", "Either --name or --config-file"),
+        ("plan --name x --config-file y", "cannot be combined"),
+        ("plan --config-file config.yml --directory .", "--directory has no effect"),
+        ("plan --config-file config.yml --url http://a", "--url has no effect"),
+        ("plan --config-file config.yml --source-setting directory", "NAME=VALUE"),
+        ("plan --config-file config.yml --source-setting a=1 --source-setting a=2", "given twice"),
+        ("plan --document a.yml", "requires --name"),
+        ("plan --document a.yml --name ../up", "not a valid name"),
+        ("plan --document a.yml --name a --config-file config.yml", "--config-file has no effect"),
+        ("plan --document a.yml --name a --prune", "--prune does not apply to a document"),
+        (f"diff --from-plan {RUN} --prune", "does not make a plan"),
+        ("apply", "--run-id ID"),
+        (f"apply {RUN} --run-id {RUN}", "exactly one way"),
+        (f"apply {RUN} --wait-timeout inf", "not a number of seconds"),
+        (f"resume {RUN} --no-wait --wait-timeout 1", "--wait-timeout has no effect"),
+        (f"stop {RUN} --reason gr\udcfc", "not valid UTF-8"),
+        ("replay --state --diff 1 2", "--diff"),
+        ("replay --kind BuiltinTag", "--kind"),
+    ],
+)
+def test_invalid_usage_exits_64(offline: CommandLine, command: str, message: str) -> None:
+    result = offline.run(*command.split())
+    assert (result.returncode, result.stdout) == (64, "")
+    assert message in result.stderr
+
+
+@pytest.mark.parametrize("command", [("commit", RUN), ("resume", RUN), ("stop", RUN, "--reason", " "), SYNC])
+def test_missing_reason_is_reported_first(offline: CommandLine, command: tuple[str, ...]) -> None:
+    assert "A reason is required" in offline.expect(64, *command, APPLY_LEDGER_REQUIRE_REASON="true")
+
+
+@pytest.mark.parametrize(("name", "text"), [("config.yml", "{"), ("apply-ledger.toml", "=")])
+def test_invalid_file_is_named(offline: CommandLine, name: str, text: str) -> None:
+    (offline.folder / name).write_text(text)
+    assert name in offline.expect(1, *PLAN)
+
+
+def test_unknown_plan_gets_suggestions(offline: CommandLine) -> None:
+    assert "`apply-ledger plan` first" in offline.expect(1, "show", RUN)
+    (offline.folder / "runs/tags" / RUN / "plan").mkdir(parents=True)
+    assert f"did you mean {RUN}?" in offline.expect(1, "show", f"{RUN[:-1]}1")
+    assert f"recent plan: tags/{RUN}" in offline.expect(1, "show", "elsewhere/run-1")
+    (offline.folder / "runs/other" / RUN / "plan").mkdir(parents=True)
+    assert f"other/{RUN}, tags/{RUN}" in offline.expect(1, "show", RUN)
+
+
+def test_system_error_is_one_line(offline: CommandLine, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_: object) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device", "new.yml")
+
+    monkeypatch.setattr("ledger.cli.sync.write_starter", fail)
+    assert offline.expect(1, "init") == "error: No space left on device: new.yml.\n"
+
+
+@pytest.mark.parametrize(("redirection", "code"), [("> /dev/full", 1), (">&- 2>&-", 0)])
+def test_broken_stdout_gives_no_traceback(redirection: str, code: int) -> None:
+    command = f"{shlex.join(PROGRAM)} --version {redirection}"
+    result = subprocess.run(command, shell=True, capture_output=True, text=True, check=False)
+    assert (result.returncode, "Traceback" in result.stderr) == (code, False)

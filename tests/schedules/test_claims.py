@@ -1,0 +1,68 @@
+"""Coordination of passes in PostgreSQL."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from datetime import UTC, datetime
+
+import pytest
+
+from ledger.store.ledger import Ledger
+from ledger.store.syncs import SyncTarget
+
+PAST, FUTURE = datetime(2000, 1, 1, tzinfo=UTC), datetime(2999, 1, 1, tzinfo=UTC)
+TARGET = SyncTarget("tags", "http://infrahub", "main")
+
+
+@pytest.fixture
+async def ledger(private_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
+    """Yield a ledger with a schedule that has missed many passes."""
+    async with await Ledger.open(private_dsns["writer"], allow_unsafe_fsync=True) as opened:
+        await opened.declare_schedule("tags", TARGET, "* * * * *", PAST)
+        yield opened
+
+
+async def count_due_passes(ledger: Ledger) -> int:
+    for count in range(5):
+        if not await ledger.claim_pass("tags", "counter", 3600, FUTURE):
+            return count
+        await ledger.release_pass("tags", "counter", repeat=False)
+    raise AssertionError("a pass is always due")
+
+
+async def test_one_worker_claims_a_pass(ledger: Ledger) -> None:
+    assert sum(await asyncio.gather(*(ledger.claim_pass("tags", name, 3600, FUTURE) for name in "abcd"))) == 1
+    assert (await ledger.list_syncs())[0].running
+
+
+async def test_missed_passes_coalesce_after_restart_and_pause(ledger: Ledger) -> None:
+    await ledger.control_schedule("tags", "pause", "ada")
+    await ledger.declare_schedule("tags", TARGET, "* * * * *", FUTURE)
+    assert await count_due_passes(ledger) == 0
+    await ledger.control_schedule("tags", "unpause")
+    assert await count_due_passes(ledger) == 1
+
+
+async def test_changed_expression_replaces_next_pass(ledger: Ledger) -> None:
+    await ledger.declare_schedule("tags", TARGET, "0 2 * * *", FUTURE)
+    assert await count_due_passes(ledger) == 0
+
+
+async def test_triggers_during_a_pass_cause_one_more(ledger: Ledger) -> None:
+    assert await ledger.claim_pass("tags", "a", 3600, FUTURE)
+    for _ in range(3):
+        await ledger.control_schedule("tags", "trigger")
+    assert await count_due_passes(ledger) == 0
+    await ledger.release_pass("tags", "a", repeat=False)
+    assert await count_due_passes(ledger) == 1
+
+
+async def test_pass_of_dead_worker_is_repeated(ledger: Ledger) -> None:
+    assert await ledger.claim_pass("tags", "dead", 0, FUTURE)
+    assert await ledger.claim_pass("tags", "b", 3600, FUTURE)
+    assert not await ledger.renew_pass("tags", "dead", 3600)
+    await ledger.release_pass("tags", "dead", repeat=False)
+    assert await ledger.renew_pass("tags", "b", 3600)
+    await ledger.release_pass("tags", "b", repeat=True)
+    assert await count_due_passes(ledger) == 1

@@ -1,0 +1,197 @@
+"""Notifications from a real ledger, through Apprise, to a local webhook."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from ledger.app import Application
+from ledger.app.notifications import Notifier
+from ledger.app.settings import DestinationSettings, NotificationSettings, load_settings
+from ledger.core.errors import ApplyLedgerError, ConfigurationError
+from tests.support.harness.cli import CONFIGURATION
+from tests.support.servers.webhook import SECRET, Webhook
+
+DASHBOARD = "https://ledger.example"
+
+
+@pytest.fixture
+def webhook(monkeypatch: pytest.MonkeyPatch) -> Iterator[Webhook]:
+    with Webhook() as running:
+        monkeypatch.setenv("APPRISE_URL", running.url)
+        yield running
+
+
+def create_notifier(name: str = "ops", **settings: Any) -> Notifier:
+    return Notifier(NotificationSettings(name=name, **settings), DASHBOARD)
+
+
+async def poll(app: Application, stop: asyncio.Event | None = None, **settings: Any) -> bool:
+    """Collect and deliver once, as a newly started worker."""
+    notifier, ledger = create_notifier(**settings), await app.get_ledger()
+    await notifier.collect(ledger)
+    return await notifier.deliver(ledger, stop or asyncio.Event())
+
+
+def write_source(source: str = "tags", **descriptions: str) -> str:
+    Path("data").mkdir(exist_ok=True)
+    rows = [{"id": name, "name": name, "description": text} for name, text in descriptions.items()]
+    Path("data/tags.jsonl").write_text("".join(f"{json.dumps(row)}\n" for row in rows))
+    Path("config.yml").write_text(CONFIGURATION.replace("name: tags", f"name: {source}"))
+    return "config.yml"
+
+
+async def fail_pass(app: Application) -> None:
+    config = write_source()
+    Path("data/tags.jsonl").unlink()
+    with pytest.raises(ApplyLedgerError):
+        await app.sync(config)
+
+
+async def fail_run(app: Application) -> str:
+    plan = await app.plan(write_source(red="refused"))
+    receipt = await app.commit(plan.run, expected_checksum=plan.plan_checksum)
+    (plan.run_dir / "plan/operations.jsonl").write_text("")
+    return (await app.wait(receipt)).run_id
+
+
+async def test_waiting_plan_is_reported_once(app: Application, webhook: Webhook) -> None:
+    destination = DestinationSettings(**dict(app.settings.destination[0].binding), require_approval="always")
+    async with Application.open(app.settings.model_copy(update={"destination": (destination,)})) as strict:
+        run = (await strict.sync(write_source(red="1"))).run
+        await asyncio.gather(poll(app), poll(app), poll(app))
+        await strict.sync(write_source(red="1"))
+        await poll(app)
+    [sent] = webhook.drain()
+    assert run is not None
+    assert sent["title"] == "Approval needed: tags"
+    assert sent["message"].endswith(f"{DASHBOARD}/bindings/1/runs/{run.run_id}/review")
+
+
+async def test_backlog_leaves_out_superseded_request(app: Application, webhook: Webhook) -> None:
+    destination = DestinationSettings(**dict(app.settings.destination[0].binding), require_approval="always")
+    webhook.status = 503
+    async with Application.open(app.settings.model_copy(update={"destination": (destination,)})) as strict:
+        for description in ("first", "second"):
+            run = (await strict.sync(write_source(red=description))).run
+            assert not await poll(app)
+    webhook.drain()
+    webhook.status = 200
+    assert await poll(app)
+    assert run is not None
+    assert [sent["message"].split()[-1] for sent in webhook.drain()] == [
+        f"{DASHBOARD}/bindings/1/runs/{run.run_id}/review"
+    ]
+
+
+async def test_old_and_repeated_run_failures_are_not_reported(app: Application, webhook: Webhook) -> None:
+    await fail_run(app)
+    await poll(app)
+    first = await fail_run(app)
+    await fail_run(app)
+    await app.sync(write_source(red="1"))
+    second = await fail_run(app)
+    await poll(app, subjects=["run_failed"])
+    assert [(sent["title"], sent["message"].split()[-1]) for sent in webhook.drain()] == [
+        ("Run failed: tags", f"{DASHBOARD}/bindings/1/runs/{run_id}") for run_id in (first, second)
+    ]
+
+
+async def test_only_new_conflicts_are_reported_without_values(app: Application, webhook: Webhook) -> None:
+    await app.sync(write_source("netbox", a="1", b="1", c="1"))
+    for b, c in (("private", "1"), ("changed", "1"), ("changed", "2")):
+        await app.sync(write_source("cmdb", a="private", b=b, c=c))
+        await poll(app)
+    text = "cmdb disagrees with netbox on BuiltinTag.description"
+    assert [sent["message"].splitlines() for sent in webhook.drain()] == [
+        ["2 new, 2 open.", f"{text} (2)", f"{DASHBOARD}/conflicts"],
+        ["1 new, 3 open.", f"{text} (1)", f"{DASHBOARD}/conflicts"],
+    ]
+
+
+async def test_failing_sync_is_reported_once_per_outage(app: Application, webhook: Webhook) -> None:
+    await poll(app)
+    for _outage in range(2):
+        for _pass in range(2):
+            await fail_pass(app)
+            await poll(app)
+        assert [sent["title"] for sent in webhook.drain()] == ["Sync failing: tags"]
+        await app.sync(write_source(red="1"))
+
+
+async def test_message_is_kept_until_delivered(app: Application, webhook: Webhook) -> None:
+    await poll(app)
+    await fail_pass(app)
+    webhook.status = 503
+    assert not await poll(app)
+    [refused] = webhook.drain()
+    assert SECRET not in str(await (await app.get_ledger()).read_outbox("ops"))
+    await app.sync(write_source(red="1"))
+    webhook.status = 200
+    assert await poll(app)
+    assert await poll(app)
+    assert webhook.drain() == [refused]
+
+
+async def test_hanging_receiver_blocks_nothing(app: Application, webhook: Webhook) -> None:
+    stop = asyncio.Event()
+    with Webhook() as hanging:
+        hanging.responding.clear()
+        Path("url").write_text(hanging.url)
+        await asyncio.gather(poll(app), poll(app, name="slow"))
+        await fail_pass(app)
+        stuck = asyncio.create_task(poll(app, stop, name="slow", url_file="url"))
+        message = await asyncio.to_thread(hanging.received.get, timeout=60)
+        await poll(app, name="slow")
+        assert not webhook.drain(), "another worker is sending this message"
+        await poll(app)
+        assert webhook.drain() == [message]
+        stop.set()
+        assert not await stuck
+    await poll(app, name="slow")
+    assert webhook.drain() == [message]
+
+
+async def test_message_of_killed_worker_is_sent_when_its_lock_expires(
+    app: Application, webhook: Webhook, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ledger.app.notifications.LOCK_SECONDS", 0)
+    await poll(app)
+    await fail_pass(app)
+    webhook.responding.clear()
+    killed = asyncio.create_task(poll(app))
+    message = await asyncio.to_thread(webhook.received.get, timeout=60)
+    killed.cancel()
+    webhook.responding.set()
+    await poll(app)
+    assert webhook.drain() == [message]
+
+
+@pytest.mark.rules("G12")
+@pytest.mark.parametrize("url", ["", SECRET, f"nope://{SECRET}", f"tgram://{SECRET}", f"json://a json://{SECRET}"])
+def test_invalid_url_is_not_quoted(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("APPRISE_URL", url)
+    with pytest.raises(ConfigurationError, match="APPRISE_URL") as caught:
+        create_notifier()
+    assert SECRET not in str(caught.value)
+
+
+@pytest.mark.parametrize("key", ["url", "url_env", "url_file"])
+def test_url_in_settings_is_rejected_and_not_quoted(key: str, tmp_path: Path) -> None:
+    (tmp_path / "settings.toml").write_text(f'[[notification]]\nname = "ops"\n{key} = "slack://{SECRET}"')
+    with pytest.raises(ConfigurationError, match="set url_env or url_file") as caught:
+        load_settings(config=tmp_path / "settings.toml")
+    assert SECRET not in str(caught.value)
+
+
+def test_missing_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "apprise", None)
+    with pytest.raises(ConfigurationError, match="not installed") as caught:
+        create_notifier()
+    assert "apply-ledger[notifications]" in caught.value.next_action

@@ -1,0 +1,375 @@
+"""Scheduled passes, their status and their directories, with a real ledger and the sandbox."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import pytest
+from pydantic import SecretStr
+
+from ledger.app import Application, ApplyLedgerError, Policy
+from ledger.app import schedules as service
+from ledger.app.reviews import Reviews
+from ledger.app.runs import list_bindings
+from ledger.app.schedules import (
+    Scheduler,
+    SyncStatus,
+    declare_sync,
+    forget_sync,
+    list_syncs,
+    pause_sync,
+    record_sync_error,
+    run_pass,
+    trigger_sync,
+    unpause_sync,
+)
+from ledger.app.settings import DestinationSettings
+from ledger.app.submit import decide_plan
+from ledger.app.tokens import Role, create_token
+from ledger.events.policy import ApprovalRules
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
+from tests.schedules.conftest import NAME
+from tests.support.harness.cli import CommandLine
+from tests.support.web.api import BASE, served
+from tests.support.web.visitors import visitor
+
+
+@dataclass
+class Installation:
+    app: Application
+    cli: CommandLine
+
+    def write(self, names: str = "abc", description: str = "old") -> None:
+        self.cli.source(*({"name": name, "description": description} for name in names))
+
+    def read(self) -> dict[str, str]:
+        nodes = self.cli.sandbox.store.branches[self.cli.branch].nodes.values()
+        return {node.values["name"]: node.values["description"] for node in nodes if len(node.values["name"]) == 1}
+
+    def list_directories(self) -> list[Path]:
+        return list(self.cli.folder.glob("runs/tags/2*"))
+
+    async def get_status(self) -> SyncStatus:
+        return (await list_syncs(self.app))[0]
+
+    async def plan(self, **changes: Any) -> SyncStatus:
+        await run_pass(self.app, self.app.settings.sync[0].model_copy(update=changes))
+        return await self.get_status()
+
+    async def sync(self, **changes: Any) -> SyncStatus:
+        """Run a pass, and a writer for its plan."""
+        if (status := await self.plan(**changes)).applying:
+            await self.app.wait(str(status.last_run))
+        return await self.get_status()
+
+
+@pytest.fixture
+def site(app: Application, cli: CommandLine) -> Installation:
+    installation = Installation(app, cli)
+    installation.write()
+    return installation
+
+
+async def test_idle_passes_grow_neither_log_nor_cache(site: Installation) -> None:
+    assert (await site.get_status()).state == "pending"
+    first = await site.sync()
+    assert (first.state, first.source, first.last_change_run) == ("in_sync", "tags", first.last_run)
+    bindings = await list_bindings(site.app)
+    for _ in range(3):
+        last = await site.sync()
+    assert await list_bindings(site.app) == bindings
+    assert len(site.list_directories()) == 2
+    assert last.last_change == first.last_change
+    assert last.last_success != first.last_success
+
+
+async def test_delete_waits_unless_sync_opts_out(site: Installation) -> None:
+    await site.sync()
+    site.write("ab")
+    waiting = await site.sync()
+    assert (waiting.state, waiting.waiting_run, len(site.read())) == ("waiting", waiting.last_run, 3)
+    commit = await (await site.app.get_ledger()).get_run_commit(1, str(waiting.last_run))
+    assert commit is not None
+    assert (commit.actor, commit.authenticated) == ("scheduler", True)
+    site.cli.sandbox.store.create("BuiltinTag", {"name": "added by hand"}, branch=site.cli.branch)
+    assert (await site.sync()).waiting_run == waiting.waiting_run
+    # The repeated pass leaves an uncommitted plan, which must not get around the request.
+    [copy] = await Reviews(await site.app.get_ledger(), site.app.settings).list_saved()
+    await site.app.commit(copy, expected_checksum=None, policy=Policy(allow_deletes=True))
+    assert (await site.app.wait(copy)).duplicate_of == waiting.waiting_run
+    assert (await site.sync(approve_deletes=False)).state == "in_sync"
+    assert len(site.read()) == 2
+
+
+async def test_status_says_why_run_was_refused(site: Installation) -> None:
+    await site.sync()
+    site.write(description="new")
+    queued = await site.plan()
+    (site.cli.folder / f"runs/tags/{queued.last_run}/plan/operations.jsonl").write_text("")
+    run = await site.app.wait(str(queued.last_run))
+    assert f"was refused. {run.findings[0].message}" in str((await site.get_status()).error)
+
+
+async def test_rejected_or_reopened_plan_is_pending_until_next_pass(site: Installation) -> None:
+    await site.sync()
+    site.write("ab")
+    run = str((await site.sync()).waiting_run)
+    token = SecretStr((await create_token(site.app, "grace", Role.APPROVER)).text)
+    await decide_plan(site.app, "reject", run, reason="in use", token=token)
+    assert (await site.get_status()).state == "pending"
+    status = await site.sync()
+    assert (status.state, status.skipped) == ("in_sync", 1)
+    await record_sync_error(site.app, NAME, "The source is down.")
+    assert (await site.get_status()).skipped == 1
+    await site.sync()
+    await decide_plan(site.app, "reopen", run, reason="retired", token=token)
+    assert (await site.get_status()).state == "pending"
+
+
+@pytest.mark.parametrize("file", ["config.yml", "data/tags.jsonl"])
+async def test_broken_input_fails_until_it_is_fixed(site: Installation, file: str) -> None:
+    (site.cli.folder / file).write_text("{")
+    for _ in range(2):
+        status = await site.sync()
+    assert (status.state, status.last_success) == ("failing", None)
+    assert Path(file).name in str(status.error)
+    assert len(site.list_directories()) <= 1
+    site.write()
+    await site.sync()
+    assert [status.state for status in await list_syncs(site.app)] == ["in_sync"]
+
+
+async def test_failing_plan_backs_off(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
+    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAUTHORISED_401, count=None))
+    for _ in range(3):
+        await trigger_sync(site.app, NAME, retry=False)
+        status = await site.sync()
+    assert (status.state, status.last_success, len(await site.app.list_runs())) == ("failing", None, 2)
+    monkeypatch.setattr(service, "MAX_BACKOFF", 0)
+    assert (await site.sync()).last_run != status.last_run
+    monkeypatch.setattr(service, "MAX_BACKOFF", 3600)
+    site.cli.sandbox.faults.clear()
+    await trigger_sync(site.app, NAME)
+    assert (await site.sync()).state == "in_sync"
+
+
+async def test_next_pass_heals_interrupted_run(site: Installation) -> None:
+    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.DROP, nth=2, count=None))
+    assert "interrupted" in str((await site.sync()).error)
+    site.cli.sandbox.faults.clear()
+    assert (await site.sync()).state == "in_sync"
+    assert len(site.read()) == 3
+
+
+async def test_pass_waits_for_queued_run_and_stop_pauses(site: Installation) -> None:
+    queued = await site.plan()
+    assert queued.state == "syncing"
+    await trigger_sync(site.app, NAME)
+    ledger = await site.app.get_ledger()
+    assert not await ledger.claim_pass(NAME, "a", 60, datetime(2999, 1, 1, tzinfo=UTC))
+    await site.app.acting_as("ada").stop(str(queued.last_run))
+    await site.app.wait(str(queued.last_run))
+    status = await site.get_status()
+    assert (status.paused_by, status.error) == ("ada", None)
+
+
+async def test_revert_pauses_sync(site: Installation, caplog: pytest.LogCaptureFixture) -> None:
+    await site.sync()
+    site.write(description="new")
+    with caplog.at_level(logging.INFO, "ledger.app"):
+        revert = await site.app.revert(str((await site.sync()).last_run))
+    assert f"pauses the sync '{NAME}'" in caplog.text
+    receipt = await site.app.acting_as("ada").commit(revert.run, expected_checksum=None)
+    site.write(description="newer")
+    assert (await site.plan()).last_run == revert.run_id
+    await site.app.wait(receipt)
+    status = await site.sync()  # A pass that was claimed before the revert.
+    assert (status.state, status.paused_by, site.read()["a"]) == ("paused", "ada", "old")
+    await unpause_sync(site.app, NAME)
+    assert ((await site.sync()).state, site.read()["a"]) == ("in_sync", "newer")
+
+
+async def test_pass_that_commits_after_revert_is_stale(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
+    revert = await site.app.revert(str((await site.sync()).last_run))
+
+    async def revert_first(*_: object) -> bool:
+        await site.app.apply(revert.run, expected_checksum=None, policy=Policy(allow_deletes=True))
+        return False
+
+    site.write("abcd")
+    with monkeypatch.context() as patched:
+        patched.setattr("ledger.app.schedules._is_backing_off", revert_first)
+        assert "refused" in str((await site.sync()).error)
+    assert site.read() == {}
+    await unpause_sync(site.app, NAME)
+    assert (await site.sync()).state == "in_sync"
+
+
+async def test_renamed_sync_stays_paused(site: Installation) -> None:
+    await site.sync()
+    await pause_sync(site.app, NAME, reason="bad data")
+    renamed = await declare_sync(site.app, site.app.settings.sync[0].model_copy(update={"name": "renamed"}))
+    assert renamed.pause_reason == "bad data"
+    await forget_sync(site.app, "renamed")
+    assert [status.last_check is not None for status in await list_syncs(site.app)] == [True]
+
+
+async def test_guard_names_the_command_that_passes_it(site: Installation) -> None:
+    await site.sync()
+    site.write("a")
+    assert "config.yml --prune --allow-deletes`" in str((await site.sync()).error)
+
+
+async def test_guard_names_misspelt_filter(site: Installation) -> None:
+    await site.sync()
+    config = site.cli.folder / "config.yml"
+    config.write_text(config.read_text() + '    filters: [{field: nmae, operation: "==", value: a}]\n')
+    assert "Its filter uses 'nmae', which no row of tags has." in str((await site.sync(prune=False)).error)
+
+
+async def test_status_counts_the_warnings_that_it_omits(site: Installation) -> None:
+    config = site.cli.folder / "config.yml"
+    config.write_text(config.read_text() + "".join(f"key{number}: 1\n" for number in range(25)))
+    warnings = (await site.sync()).warnings
+    assert (len(warnings), warnings[-1].split(".")[0]) == (20, "6 more warnings")
+
+
+async def test_conflict_is_not_counted_as_skipped(site: Installation) -> None:
+    other = site.cli.folder / "other.yml"
+    other.write_text((site.cli.folder / "config.yml").read_text().replace("name: tags", "name: other"))
+    await site.app.sync(other)
+    site.write(description="new")
+    status = await site.sync()
+    assert (status.state, status.conflicts, status.skipped) == ("conflicts", 3, 0)
+
+
+async def test_sync_without_url_uses_the_only_destination(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("INFRAHUB_ADDRESS")
+    monkeypatch.delenv("INFRAHUB_DEFAULT_BRANCH")
+    destination = DestinationSettings(url=site.cli.sandbox.url, branch=site.cli.branch)
+    async with Application.open(site.app.settings.model_copy(update={"destination": (destination,)})) as app:
+        assert (await Installation(app, site.cli).sync()).state == "in_sync"
+    assert len(site.read()) == 3
+
+
+async def test_misspelt_approval_kind_fails_the_pass(site: Installation) -> None:
+    rules = ApprovalRules(kinds=["BuiltinTags"])
+    destination = DestinationSettings(url=site.cli.sandbox.url, branch=site.cli.branch, require_approval=rules)
+    async with Application.open(site.app.settings.model_copy(update={"destination": (destination,)})) as app:
+        status = await Installation(app, site.cli).plan()
+    assert (status.state, status.last_run) == ("failing", None)
+    assert "did you mean BuiltinTag?" in str(status.error)
+
+
+async def test_home_links_to_the_plan_that_skipped_objects(site: Installation, private_dsns: dict[str, str]) -> None:
+    site.cli.source({"name": "a"}, {"name": "b"}, {"description": "has no name"})
+    async with served(private_dsns) as server, visitor(server, Role.READER) as user:
+        committed = await site.sync(continue_on_error=True)
+        assert f'/runs/{committed.last_run}/review?category=skip"' in (await user.get("/")).text
+        await site.sync(continue_on_error=True)
+        attention = (await user.get("/")).text.partition('id="attention-title"')[2]
+    assert ('href="/plans"' in attention, "category=skip" in attention) == (True, False)
+
+
+async def test_operator_sees_warnings_until_they_are_fixed(site: Installation, private_dsns: dict[str, str]) -> None:
+    warning = "schema_mapping.0 (BuiltinTag).description: no row of tags has description"
+    site.cli.source({"name": "a", "descripton": "misspelt"})
+    for _ in range(2):  # The second pass commits nothing.
+        status = await site.sync()
+        assert (status.state, status.warnings) == ("in_sync", (warning,))
+    async with served(private_dsns) as server:
+        for role, text in ((Role.OPERATOR, warning), (Role.READER, "The last pass had warnings.")):
+            async with visitor(server, role) as user:
+                assert text in (await user.get("/")).text
+    site.write()
+    assert (await site.sync()).warnings == ()
+
+
+async def test_manual_sync_has_status(site: Installation) -> None:
+    config = site.cli.folder / "config.yml"
+    await site.app.sync(config)
+    (site.cli.folder / "data/tags.jsonl").unlink()
+    with pytest.raises(ApplyLedgerError):
+        await site.app.sync(config)
+    _, status = await list_syncs(site.app)
+    assert (status.name, status.state, status.schedule) == ("tags", "failing", None)
+    assert status.last_success is not None
+    with pytest.raises(ApplyLedgerError, match="not scheduled"):
+        await pause_sync(site.app, "tags")
+    await forget_sync(site.app, "tags")
+    assert [status.name for status in await list_syncs(site.app)] == [NAME]
+    site.write(description="new")
+    await site.app.apply((await site.app.plan(config)).run, expected_checksum=None)
+    assert (await list_syncs(site.app))[1].state == "in_sync"
+
+
+async def test_retention_keeps_what_can_be_applied(site: Installation) -> None:
+    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAUTHORISED_401, count=None))
+    failed = await site.sync()
+    site.cli.sandbox.faults.clear()
+    applied = await site.sync()
+    site.write("ab", "new")
+    waiting = await site.sync()
+    saved = await site.app.plan(site.cli.folder / "config.yml")
+    (saved.run_dir.parent / "20200101T0000-00000000").mkdir()
+    old = site.list_directories()
+    for path in old:
+        os.utime(path, (0, 0))
+    await site.sync()
+    assert {path.name for path in old if path.exists()} == {failed.last_run, waiting.last_run, saved.run_id}
+    assert (await site.app.revert(str(applied.last_run))).deletes_count == 3
+
+
+def test_syncs_command_lists_and_controls_a_schedule(site: Installation) -> None:
+    cli = site.cli
+    assert "No worker runs this schedule" in cli.expect(0, "syncs", "trigger", NAME)
+    cli.expect(0, "syncs", "pause", NAME, "--reason", "freeze", "--actor", "ada")
+    assert f"{NAME}: Paused by ada. freeze" in cli.expect(0, "syncs")
+    assert f"syncs unpause {NAME}" in cli.expect(1, "syncs", "trigger", NAME)
+    cli.expect(0, "syncs", "unpause", NAME)
+    assert f"Try '{NAME}'" in cli.expect(1, "syncs", "unpause", "hourli")
+    assert "still in the settings" in cli.expect(1, "syncs", "forget", NAME)
+
+
+async def test_pass_that_exceeds_its_timeout_is_killed_and_reported(site: Installation) -> None:
+    entry = site.app.settings.sync[0].model_copy(update={"timeout": 0.001})
+    await trigger_sync(site.app, NAME)
+    stop = asyncio.Event()
+    async with (
+        Application.open(site.app.settings.model_copy(update={"sync": (entry,)})) as app,
+        asyncio.TaskGroup() as tasks,
+    ):
+        for component in Scheduler(app).build_components().values():
+            tasks.create_task(component(stop))
+        while (status := await site.get_status()).error is None:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+        stop.set()
+    assert "did not end within 0.001 s" in str(status.error)
+
+
+async def test_webhook_token_can_only_trigger(site: Installation, private_dsns: dict[str, str]) -> None:
+    path = f"{BASE}/syncs/{NAME}"
+    body = {"event": "updated", "model": "tag", "data": {"id": 1}, "snapshots": {"prechange": None}}
+    async with (
+        served(private_dsns, commands=site.app) as api,
+        api.client(Role.TRIGGER) as webhook,
+        api.client(Role.OPERATOR) as operator,
+        api.client(Role.READER) as reader,
+    ):
+        assert (await webhook.post(f"{path}/trigger", json=body)).status_code == 202
+        assert (await webhook.post(f"{path}x/trigger")).status_code == 404
+        for denied in (f"{BASE}/commits", f"{path}/pause", f"{path}/unpause"):
+            assert (await webhook.post(denied, json={})).status_code == 403
+        assert (await webhook.post("/login", data={"token": api.tokens[Role.TRIGGER]})).status_code == 401
+        assert (await webhook.get(f"{BASE}/runs")).status_code == 403
+        assert (await operator.post(f"{path}/pause", json={"reason": "freeze"})).json()["pause_reason"] == "freeze"
+        assert (await webhook.post(f"{path}/trigger")).status_code == 409
+        assert (await operator.post(f"{path}/unpause")).json()["triggered"]
+        await record_sync_error(site.app, NAME, "internal detail")
+        assert (await reader.get(f"{BASE}/syncs")).json()[0]["error"] == "The last pass failed."

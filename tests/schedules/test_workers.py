@@ -1,0 +1,58 @@
+"""Schedules in real worker processes."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import pytest
+
+from tests.support.harness.cli import SHORT_LEASE_VARIABLES, CommandLine, make_tags
+
+pytestmark = pytest.mark.slow
+
+
+def wait_until(condition: Callable[[], bool]) -> None:
+    while not condition():
+        time.sleep(0.3)
+
+
+@contextmanager
+def run_worker(cli: CommandLine) -> Iterator[subprocess.Popen[str]]:
+    with cli.start("work") as worker:
+        try:
+            yield worker
+        finally:
+            worker.terminate()
+            worker.communicate(timeout=60)
+
+
+def test_two_workers_share_a_schedule_and_survive_a_kill_and_a_hanging_source(cli: CommandLine) -> None:
+    cli.variables |= SHORT_LEASE_VARIABLES
+    name = cli.branch
+    cli.source(*make_tags("a"))
+    os.mkfifo(cli.folder / "pipe")
+    cli.declare(
+        f'[[sync]]\nname = "{name}"\nconfig_file = "config.yml"\nschedule = "0 0 29 2 *"',
+        f'[[sync]]\nname = "{name}-hangs"\ndocument = "pipe"\nschedule = "0 0 29 2 *"\ntimeout = 3',
+    )
+
+    def read_status(sync: str) -> Any:
+        return next(status for status in cli.read(0, "syncs") if status["name"] == sync)
+
+    with run_worker(cli) as first, run_worker(cli) as second:
+        cli.expect(0, "syncs", "trigger", f"{name}-hangs")
+        cli.expect(0, "syncs", "trigger", name)
+        wait_until(lambda: read_status(name)["state"] == "in_sync")
+        wait_until(lambda: "did not end within 3 s" in str(read_status(f"{name}-hangs")["error"]))
+
+        first.kill()
+        cli.source(*make_tags("ab"))
+        cli.expect(0, "syncs", "trigger", name)
+        wait_until(lambda: cli.mutations() == 2 and read_status(name)["state"] == "in_sync")
+    assert second.returncode == 0
+    assert sum(cli.branch in run["destination"] for run in cli.read(0, "runs")) == 2
