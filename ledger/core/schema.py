@@ -18,9 +18,6 @@ BOOLEAN_KINDS = frozenset({"Boolean", "Checkbox"})
 SECRET_KINDS = frozenset({"Password", "HashedPassword"})
 """Attribute kinds whose values are never stored or shown (G12)."""
 
-NODE_SECTIONS = ("nodes", "profiles", "templates")
-"""The sections of a schema document whose kinds have objects."""
-
 TEMPLATE_FIELD = "object_template"
 PROFILES_FIELD = "profiles"
 

@@ -5,7 +5,7 @@ including its error messages, codes and quirks. The contract tests compare it wi
 
 Simulated:
 
-* ``/api/schema``, ``/api/config`` and ``/api/info``.
+* ``/api/schema`` and ``/api/info``.
 * Create, Update, Upsert and Delete for each kind.
 * List queries with ids, human-friendly ids, filters, pagination and counts.
 * Creating, deleting, merging and rebasing branches, including conflicts.

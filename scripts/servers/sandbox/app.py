@@ -47,7 +47,6 @@ class Sandbox:
                 Route("/graphql/{branch:path}", endpoint, methods=["POST"]),
                 Route("/api/schema", self._get_schema, methods=["GET"]),
                 Route("/api/schema/summary", self._get_summary, methods=["GET"]),
-                Route("/api/config", self._get_config, methods=["GET"]),
                 Route("/api/info", self._get_info, methods=["GET"]),
                 *admin.build_routes(),
             ],
@@ -71,9 +70,6 @@ class Sandbox:
             return build_error_response(401, "Invalid token")
         branch = request.query_params.get("branch", DEFAULT_BRANCH)
         return None if branch in self.store.branches else build_error_response(400, f"Branch: {branch} not found.")
-
-    async def _get_config(self, _request: Request) -> Response:
-        return JSONResponse({"main": {"docs_index_path": None}, "logging": {}, "analytics": {"enable": False}})
 
     async def _get_info(self, _request: Request) -> Response:
         return JSONResponse({"deployment_id": self.store.deployment_id, "version": self._version})

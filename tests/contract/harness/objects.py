@@ -25,9 +25,3 @@ def create_port(t: Session) -> tuple[str, str]:
     """Create port ``p1`` on a new device, and return both ids."""
     device = create_device(t)
     return t.write("ProbePortUpsert", {**values(name="p1"), "device": peer(device)}).id, device
-
-
-def create_vlan(t: Session) -> str:
-    """Create VLAN 7 at a new site."""
-    site = create_site(t)
-    return t.write("ProbeVlanUpsert", {**values(vid=7), "site": peer(site)}).id
