@@ -29,7 +29,7 @@ async def create_concurrently(session: Session, kind: str, inputs: Sequence[Mapp
     bodies = [{"query": text, "variables": {"data": data}} for data in inputs]
     headers = {"X-INFRAHUB-KEY": session.target.token}
     async with httpx.AsyncClient(base_url=session.target.url, headers=headers, trust_env=False, timeout=120) as client:
-        await asyncio.gather(*(client.get("/api/config") for _ in bodies))
+        await asyncio.gather(*(client.get("/api/info") for _ in bodies))
         path = f"/graphql/{session.target.branch}"
         responses = await asyncio.gather(*(client.post(path, json=body) for body in bodies))
     return sum("errors" not in response.json() for response in responses)
