@@ -27,9 +27,7 @@ class AppendTimer:
         """Claim the binding."""
         async with await Ledger.open(dsns.writer) as ledger:
             binding_id = await ledger.register_binding(binding)
-        lease = await writer.claim(
-            binding_id, owner="bench", ttl=3600, settle=0, body_host="host", body_process_id="process"
-        )
+        lease = await writer.claim(binding_id, owner="bench", ttl=3600, settle=0, host="host")
         return cls(writer, lease, count)
 
     async def append(self) -> float:

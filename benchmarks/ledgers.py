@@ -43,9 +43,7 @@ async def record_runs(dsns: Dsns, *, runs: int, operations: int, binding: Destin
         open_connection(dsns.admin) as admin,
     ):
         binding_id = await ledger.register_binding(binding)
-        lease = await writer.claim(
-            binding_id, owner="bench", ttl=3600, settle=0, body_host="host", body_process_id="process"
-        )
+        lease = await writer.claim(binding_id, owner="bench", ttl=3600, settle=0, host="host")
         for number in range(runs):
             await _record_run(ledger, writer, admin, lease, _Plan.build(number, binding, lines))
         await writer.release(lease)

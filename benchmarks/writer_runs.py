@@ -65,7 +65,7 @@ class WriterRuns:
     async def _apply(self, run_id: str) -> None:
         settings = WriterSettings(artifact_root=self._root, request_timeout=REQUEST_TIMEOUT)
         writer = BindingWriter(self._dsn, self._binding, self._opener, settings)
-        outcome = await writer.drain(run_id, by="bench")
+        outcome = await writer.drain(run_id, actor="bench")
         if outcome.ending != "run.applied":
             raise RuntimeError(f"The benchmark run ended with {outcome.ending}: {outcome.findings}")
 

@@ -1592,33 +1592,27 @@ $$;
 -- =====================================================================================================================
 -- Workers
 --
--- Heartbeats, which only serve to balance the load. The lease alone decides who writes.
+-- Heartbeats, which tell other processes that a binding is served. The lease alone decides who writes.
 
 create table ledger.worker (
     worker_id text collate "C" primary key check (octet_length(worker_id) between 1 and 128),
     host text not null check (octet_length(host) <= 255),
     serves text[] collate "C" not null check (cardinality(serves) <= 10000),
-    held integer not null check (held >= 0),
     expires_at timestamptz not null
 ) with (fillfactor = 10);
 
--- Record a heartbeat, and return the other workers.
-create function ledger.worker_beat(
-    p_worker_id text, p_host text, p_serves text[], p_held integer, p_ttl double precision)
-returns table (worker_id text, serves text[], held integer)
+-- Record a heartbeat.
+create function ledger.worker_beat(p_worker_id text, p_host text, p_serves text[], p_ttl double precision)
+returns void
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
     delete from ledger.worker w
     where w.worker_id in (
         select e.worker_id from ledger.worker e where e.expires_at < clock_timestamp() for update skip locked);
-    insert into ledger.worker (worker_id, host, serves, held, expires_at)
-    values (p_worker_id, p_host, p_serves, p_held, ledger.seconds_from_now(p_ttl))
+    insert into ledger.worker (worker_id, host, serves, expires_at)
+    values (p_worker_id, p_host, p_serves, ledger.seconds_from_now(p_ttl))
     on conflict on constraint worker_pkey do update
-    set host = excluded.host, serves = excluded.serves, held = excluded.held, expires_at = excluded.expires_at;
-    return query
-        select w.worker_id, w.serves, w.held from ledger.worker w
-        where w.worker_id <> p_worker_id and w.expires_at >= clock_timestamp()
-        order by w.worker_id;
+    set host = excluded.host, serves = excluded.serves, expires_at = excluded.expires_at;
 end
 $$;
 

@@ -98,7 +98,7 @@ class _Inventory:
         )
         await self._ledger.submit_commit(binding_id, commit)
         writer = BindingWriter(self._dsns.writer, binding, self._destination, WriterSettings(artifact_root=root))
-        outcome = await writer.drain(commit.run_id, by="bench")
+        outcome = await writer.drain(commit.run_id, actor="bench")
         if outcome.ending != "run.applied":
             raise RuntimeError(f"The benchmark run ended with {outcome.ending}: {outcome.findings}")
         async with await ProjectionStore.open(self._dsns.projector) as projections:

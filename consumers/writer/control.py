@@ -1,112 +1,170 @@
-"""Signals that end a run early: a stop command, a user interrupt or a shutdown."""
+"""Requests to end a run early: a stop command, Ctrl-C or a shutdown.
+
+A write is never abandoned, so a run stops only between operations. A read is safe to abandon, so a destination that
+hangs does not hold up a request.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass
-from typing import Any
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, TypeVar
 
 import structlog
+from tenacity import AsyncRetrying, retry_if_exception_type, stop_after_attempt, wait_exponential
 
-from consumers.writer.lease import Clock, suspend_clock
-from consumers.writer.ports import StopCommandPort
+from consumers.writer.errors import LeaseExpiringError
+from consumers.writer.lease import LeaseKeeper, read_clock
+from ledger.infrahub.errors import DestinationUnavailableError
+from ledger.infrahub.objects import FieldSelection, NodeReader, ObservedObject
 from ledger.store.errors import StoreError
+from ledger.store.inbox import RunCommand
+from ledger.store.ledger import Ledger
 
 _log = structlog.get_logger(__name__)
+_T = TypeVar("_T")
+
+TRANSIENT_READ_ERRORS = (DestinationUnavailableError, LeaseExpiringError)
+"""Errors after which a read is tried again."""
+
+
+class StopRequested(Exception):
+    """Somebody asked to stop the run. ``inbox_id`` is that of the stop command, if there is one."""
+
+    def __init__(self, actor: str, reason: str, inbox_id: int | None = None) -> None:
+        super().__init__(reason)
+        self.actor = actor
+        self.reason = reason
+        self.inbox_id = inbox_id
+
+
+class ShutdownRequested(Exception):
+    """The process is shutting down. The run stays open for the next writer."""
 
 
 @dataclass(frozen=True, slots=True)
-class StopRequest:
-    """A request to stop a run between operations. ``inbox_id`` is set if it came from a stop command."""
+class Signals:
+    """The events with which a process ends its own writer.
 
-    by: str
-    reason: str
-    inbox_id: int | None = None
+    Attributes:
+        shutdown: Leaves the current run open.
+        interrupt: Stops the run ``own_run`` in the name of ``actor``. Anybody else's run is left open.
+    """
+
+    shutdown: asyncio.Event
+    interrupt: asyncio.Event = field(default_factory=asyncio.Event)
+    own_run: str | None = None
+    actor: str = ""
+
+    def is_set(self) -> bool:
+        """Return whether either event is set."""
+        return self.shutdown.is_set() or self.interrupt.is_set()
 
 
 class RunControl:
-    """Tracks whether a run should end. The inbox is polled in the background, so checks add no latency."""
+    """Watches for requests to end one run."""
 
-    def __init__(
-        self,
-        ledger: StopCommandPort,
-        binding_id: int,
-        run_id: str,
-        *,
-        shutdown: asyncio.Event,
-        interrupt: StopRequest | None = None,
-        interrupted: asyncio.Event | None = None,
-        poll_interval: float = 0.0,
-        clock: Clock = suspend_clock,
-    ) -> None:
-        """Watch one run.
-
-        Setting ``shutdown`` leaves the run open for the next writer. Setting ``interrupted`` stops it with the request
-        ``interrupt``. If ``interrupt`` is None, the run belongs to another user and is left open instead.
-        """
+    def __init__(self, ledger: Ledger, keeper: LeaseKeeper, run_id: str, signals: Signals) -> None:
         self._ledger = ledger
-        self._binding_id = binding_id
+        self._keeper = keeper
         self._run_id = run_id
-        self._shutdown = shutdown
-        self._interrupt = interrupt
-        self._interrupted = interrupted
-        self._poll_interval = poll_interval
-        self._clock = clock
-        self._polled_at: float | None = None
-        self._poll: asyncio.Task[StopRequest | None] | None = None
+        self._signals = signals
+        self._next_poll_at = 0.0
 
-    @property
-    def is_shutting_down(self) -> bool:
-        """Whether the writer should exit and leave the run open."""
-        interrupted = self._interrupted is not None and self._interrupted.is_set()
-        return self._shutdown.is_set() or (interrupted and self._interrupt is None)
+    async def raise_if_stopped(self) -> None:
+        """Raise :class:`StopRequested` after a stop command or an interrupt."""
+        if self._signals.interrupt.is_set() and self._signals.own_run == self._run_id:
+            raise StopRequested(self._signals.actor, "interrupted while waiting for the run")
+        command = await self._poll_stop_command()
+        if command is not None:
+            raise StopRequested(command.body["actor"], command.body["reason"], command.inbox_id)
 
-    def start_poll(self) -> None:
-        """Start polling for a stop command if a poll is due. :meth:`get_stop_request` reads the result."""
-        due = self._polled_at is None or self._clock() - self._polled_at >= self._poll_interval
-        if self._poll is None and due:
-            self._polled_at = self._clock()
-            self._poll = asyncio.create_task(self._fetch_stop_request(), name=f"stop poll for {self._run_id}")
+    async def raise_if_requested(self) -> None:
+        """Raise :class:`StopRequested` or :class:`ShutdownRequested` if the run should not go on."""
+        await self.raise_if_stopped()
+        if self._signals.is_set():
+            await self.raise_if_stopped()  # The interrupt may have arrived during the poll.
+            raise ShutdownRequested
 
-    async def get_stop_request(self) -> StopRequest | None:
-        """Return the request to stop this run, if there is one."""
-        if self._interrupted is not None and self._interrupted.is_set():
-            return self._interrupt
-        self.start_poll()
-        if self._poll is None:
-            return None
-        poll, self._poll = self._poll, None
-        return await poll
+    async def sleep(self, seconds: float, *, until: asyncio.Future[Any] | None = None) -> None:
+        """Sleep for ``seconds``, but no longer than until a signal arrives or ``until`` completes."""
+        await wait_for_any([self._signals.shutdown, self._signals.interrupt], seconds, until)
 
-    async def wait(self, seconds: float, *, task: asyncio.Future[Any] | None = None) -> None:
-        """Sleep for ``seconds``, or until a shutdown, an interrupt or the completion of ``task``."""
-        events = [self._shutdown] if self._interrupted is None else [self._shutdown, self._interrupted]
-        waiters = [asyncio.create_task(event.wait()) for event in events]
-        awaited = waiters if task is None else [*waiters, task]
-        try:
-            await asyncio.wait(awaited, timeout=max(seconds, 0.0), return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            for waiter in waiters:
-                waiter.cancel()
-            await asyncio.gather(*waiters, return_exceptions=True)
+    async def read(self, read: Callable[[], Awaitable[_T]]) -> _T:
+        """Return the result of a read from the destination, trying again during an outage.
 
-    async def close(self) -> None:
-        """Cancel any poll in progress."""
-        if self._poll is not None:
-            self._poll.cancel()
-            await asyncio.gather(self._poll, return_exceptions=True)
-            self._poll = None
+        Raises:
+            StopRequested, ShutdownRequested: The read was abandoned.
+            DestinationUnavailableError, LeaseExpiringError: Every attempt failed.
+        """
+        settings = self._keeper.settings
 
-    async def _fetch_stop_request(self) -> StopRequest | None:
-        try:
-            command = await self._ledger.get_pending_stop(self._binding_id, self._run_id)
-        except StoreError as exc:
-            # A failed poll must not stop the run. If the ledger is down, the next append fails.
-            _log.warning("could not poll for a stop command", run_id=self._run_id, error=str(exc))
-            return None
-        if command is None:
-            return None
-        body = command.body
-        return StopRequest(
-            by=str(body.get("actor", body.get("by"))), reason=str(body["reason"]), inbox_id=command.inbox_id
+        async def attempt() -> _T:
+            await self._keeper.renew_if_needed()
+            return await read()
+
+        retrying = AsyncRetrying(
+            retry=retry_if_exception_type(TRANSIENT_READ_ERRORS),
+            stop=stop_after_attempt(settings.read_attempts),
+            wait=wait_exponential(multiplier=settings.read_retry_wait),
+            reraise=True,
         )
+        task: asyncio.Future[_T] = asyncio.ensure_future(retrying(attempt))
+        try:
+            while not task.done():
+                await self.sleep(settings.poll_interval, until=task)
+                if not task.done() or isinstance(task.exception(), DestinationUnavailableError):
+                    await self.raise_if_requested()
+            return task.result()
+        finally:
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)
+
+    async def _poll_stop_command(self) -> RunCommand | None:
+        if read_clock() < self._next_poll_at:
+            return None
+        self._next_poll_at = read_clock() + self._keeper.settings.stop_poll_interval
+        try:
+            return await self._ledger.get_pending_stop(self._keeper.lease.binding_id, self._run_id)
+        except StoreError as error:
+            # A failed poll must not stop the run. If the ledger is down, the next append fails.
+            _log.warning("could not poll for a stop command", run_id=self._run_id, error=str(error))
+            return None
+
+
+@dataclass(frozen=True, slots=True)
+class ControlledReader:
+    """A :class:`NodeReader` that makes each read through :meth:`RunControl.read`."""
+
+    reader: NodeReader
+    control: RunControl
+
+    async def counts(self, kinds: Sequence[str]) -> Mapping[str, int]:
+        """Return the current number of objects of each kind."""
+        return await self.control.read(partial(self.reader.counts, kinds))
+
+    async def find(
+        self, kind: str, fields: FieldSelection, filters: Mapping[str, Sequence[Any]]
+    ) -> list[ObservedObject]:
+        """Return the objects that match all filters."""
+        return await self.control.read(partial(self.reader.find, kind, fields, filters))
+
+    async def is_default_branch(self) -> bool:
+        """Return whether the branch is the default one."""
+        return await self.control.read(self.reader.is_default_branch)
+
+
+async def wait_for_any(
+    events: Sequence[asyncio.Event], seconds: float, future: asyncio.Future[Any] | None = None
+) -> None:
+    """Return after ``seconds``, or as soon as one of the events is set or ``future`` completes."""
+    waiters = [asyncio.create_task(event.wait()) for event in events]
+    awaited = waiters if future is None else [*waiters, future]
+    try:
+        await asyncio.wait(awaited, timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for waiter in waiters:
+            waiter.cancel()
+        await asyncio.gather(*waiters, return_exceptions=True)

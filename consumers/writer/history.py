@@ -6,6 +6,7 @@ Resumption, takeover and attempt numbers depend only on this state, so they surv
 from __future__ import annotations
 
 import json
+from collections import Counter
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 
@@ -15,85 +16,98 @@ from ledger.events.catalog import CRASH_ERRORS, OUTCOME_KINDS, TERMINAL_KINDS, U
 
 @dataclass(slots=True)
 class RunHistory:
-    """The recorded progress of one run.
+    """The recorded progress of one run. Operations are given by their ids.
 
     Attributes:
-        episodes: The number of terminal events, which is also the index of the current start or resumption.
-        applied: The ids of applied operations, in stored order.
-        node_ids: The node id that each applied operation returned, by operation id.
-        skipped: The ids of skipped operations, in stored order.
-        in_doubt: The ids of operations with an unknown outcome and no later success.
-        refusal: The findings of the last terminal event, if it is ``plan.refused``.
+        started: Whether the run has ever started.
+        operations_count: The number of operations in its plan, once it has started.
+        open: Whether it has started or resumed since its last terminal event.
+        endings: The number of terminal events.
+        last_terminal: The kind of the last one.
+        ended_at: The position of the last one that was read from the ledger, or 0.
+        refusal: The findings of the last one, if it is ``plan.refused``.
         unapproved: Whether the plan is waiting for approval, rejected or superseded.
-        ended_at: The ledger position of the last stored terminal event, or 0.
+        node_ids: The applied operations, each with the node id that it returned.
+        skipped: The skipped operations.
+        in_doubt: The operations with an unknown outcome and no later success.
+        attempts: The number of attempts at each operation.
+        unknown_since_start: The number of unknown outcomes of each operation since the last start or resumption.
+        interrupted_by_crash: Whether the last outcome is unknown because its writer died or was cancelled.
+        last_ordinal: The ordinal of the last outcome.
     """
 
     run_id: str
     started: bool = False
-    episodes: int = 0
+    operations_count: int = 0
     open: bool = False
+    endings: int = 0
     last_terminal: str | None = None
-    applied: list[str] = field(default_factory=list)
-    node_ids: dict[str, str] = field(default_factory=dict)
-    skipped: list[str] = field(default_factory=list)
-    attempts: dict[str, int] = field(default_factory=dict)
-    unknown_in_episode: dict[str, int] = field(default_factory=dict)
-    in_doubt: set[str] = field(default_factory=set)
-    interrupted_by_crash: bool = False
-    last_ordinal: int | None = None
+    ended_at: int = 0
     refusal: tuple[Finding, ...] = ()
     unapproved: bool = False
-    ended_at: int = 0
+    node_ids: dict[str, str] = field(default_factory=dict)
+    skipped: set[str] = field(default_factory=set)
+    in_doubt: set[str] = field(default_factory=set)
+    attempts: Counter[str] = field(default_factory=Counter)
+    unknown_since_start: Counter[str] = field(default_factory=Counter)
+    interrupted_by_crash: bool = False
+    last_ordinal: int | None = None
 
-    _done: set[str] = field(default_factory=set, repr=False)
+    @property
+    def done(self) -> int:
+        """The number of applied and skipped operations. A run keeps their order, so this is also the next ordinal."""
+        return len(self.node_ids) + len(self.skipped)
 
     def has_success(self, operation_id: str) -> bool:
         """Return whether the operation was applied or skipped in this run."""
-        return operation_id in self._done
+        return operation_id in self.node_ids or operation_id in self.skipped
 
     def fold(self, event: StoredEvent | NewEvent) -> None:
         """Update the state with the run's next event."""
         if event.kind in OUTCOME_KINDS and event.operation_id is not None:
             self._fold_outcome(event, event.operation_id)
         elif event.kind in ("run.started", "run.resumed"):
-            self._fold_start()
+            self._fold_start(event)
         elif event.kind == "plan.approved":
+            # An approval that comes after the plan was superseded has no effect.
             self.unapproved = self.last_terminal != "approval.requested"
         elif event.kind in TERMINAL_KINDS:
-            self.unapproved |= event.kind in UNAPPROVED_KINDS
-            self.last_terminal = event.kind
-            self.refusal = _parse_findings(event) if event.kind == "plan.refused" else ()
-            self.episodes += 1
-            self.open = False
-            self.ended_at = event.position if isinstance(event, StoredEvent) else self.ended_at
+            self._fold_ending(event)
+
+    def _fold_start(self, event: StoredEvent | NewEvent) -> None:
+        self.started = True
+        self.open = True
+        self.interrupted_by_crash = False
+        self.unknown_since_start.clear()
+        if event.kind == "run.started":
+            self.operations_count = json.loads(event.body)["operations_count"]
 
     def _fold_outcome(self, event: StoredEvent | NewEvent, operation_id: str) -> None:
         self.last_ordinal = event.ordinal
         self.interrupted_by_crash = False
         if event.kind == "operation.skipped":
-            self.skipped.append(operation_id)
-            self._done.add(operation_id)
+            self.skipped.add(operation_id)
             return
-        self.attempts[operation_id] = max(self.attempts.get(operation_id, 0), event.attempt or 0)
+        self.attempts[operation_id] = max(self.attempts[operation_id], event.attempt or 0)
         if event.kind == "operation.applied":
-            self.applied.append(operation_id)
             self.node_ids[operation_id] = json.loads(event.body).get("node_id")
-            self._done.add(operation_id)
             self.in_doubt.discard(operation_id)
         elif event.kind == "operation.unknown":
             self.in_doubt.add(operation_id)
-            self.unknown_in_episode[operation_id] = self.unknown_in_episode.get(operation_id, 0) + 1
+            self.unknown_since_start[operation_id] += 1
             self.interrupted_by_crash = json.loads(event.body).get("error") in CRASH_ERRORS
 
-    def _fold_start(self) -> None:
-        self.started = True
-        self.open = True
-        self.interrupted_by_crash = False
-        self.unknown_in_episode.clear()
-
-
-def _parse_findings(event: StoredEvent | NewEvent) -> tuple[Finding, ...]:
-    return tuple(Finding.model_validate(finding) for finding in json.loads(event.body)["findings"])
+    def _fold_ending(self, event: StoredEvent | NewEvent) -> None:
+        self.open = False
+        self.endings += 1
+        self.last_terminal = event.kind
+        self.refusal = ()
+        if event.kind == "plan.refused":
+            self.refusal = tuple(Finding.model_validate(finding) for finding in json.loads(event.body)["findings"])
+        if event.kind in UNAPPROVED_KINDS:
+            self.unapproved = True
+        if isinstance(event, StoredEvent):
+            self.ended_at = event.position
 
 
 async def read_history(run_id: str, events: AsyncIterator[StoredEvent]) -> RunHistory:

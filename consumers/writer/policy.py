@@ -1,47 +1,49 @@
-"""The record of the writer's settings in the log, which holds for later writers that lack them."""
+"""The record of the writer's policy in the log.
+
+Planners on other hosts read it from there, and it holds for a later writer whose settings have none.
+"""
 
 from __future__ import annotations
 
 import structlog
 
-from consumers.writer.errors import WriterConfigurationError
 from consumers.writer.lease import LeaseKeeper, run_to_completion
-from consumers.writer.ports import LedgerPort
 from consumers.writer.settings import WriterSettings
-from ledger.approvals.rules import validate_approval_kinds
-from ledger.core.errors import ConfigurationError
+from ledger.approvals import validate_approval_kinds
 from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import PolicyChanged, new_event
+from ledger.events.policy import ApprovalRules
 from ledger.ownership.precedence import resolve_precedence
+from ledger.store.ledger import Ledger
 
 _log = structlog.get_logger(__name__)
 
 
-async def record_policy(
-    ledger: LedgerPort, keeper: LeaseKeeper, settings: WriterSettings, schema: DestinationSchema
-) -> PolicyChanged:
+def needs_schema(settings: WriterSettings) -> bool:
+    """Return whether the settings name kinds or fields, which only the destination's schema can resolve."""
+    if isinstance(settings.require_approval, ApprovalRules) and settings.require_approval.kinds:
+        return True
+    return settings.precedence is not None and settings.precedence.needs_schema
+
+
+async def record_policy(ledger: Ledger, keeper: LeaseKeeper, schema: DestinationSchema) -> PolicyChanged:
     """Append ``policy.changed`` if the settings differ from the last recorded ones, and return the policy in force.
 
     Raises:
-        WriterConfigurationError: The settings do not match the schema.
+        ConfigurationError: The settings do not match the schema.
     """
-    try:
-        validate_approval_kinds(settings.require_approval, schema)
-        precedence = settings.precedence and resolve_precedence(settings.precedence, schema)
-    except ConfigurationError as exc:
-        raise WriterConfigurationError(
-            exc.message, checked=exc.checked, expected=exc.expected, found=exc.found, next_action=exc.next_action
-        ) from exc
-    lease = keeper.lease
+    settings, lease = keeper.settings, keeper.lease
+    validate_approval_kinds(settings.require_approval, schema)
+    declared = {
+        "precedence": settings.precedence and resolve_precedence(settings.precedence, schema),
+        "max_deletes": settings.max_deletes,
+        "require_approval": settings.require_approval,
+    }
     position, recorded = await ledger.get_last_policy(lease.binding_id)
-    body = PolicyChanged(
-        precedence=precedence or recorded.precedence,
-        max_deletes=recorded.max_deletes if settings.max_deletes is None else settings.max_deletes,
-        require_approval=settings.require_approval or recorded.require_approval,
-    )
-    if body != recorded:
-        event = new_event("policy.changed", body, url=lease.url, branch=lease.branch, n=position)
+    policy = recorded.model_copy(update={name: value for name, value in declared.items() if value is not None})
+    if policy != recorded:
+        event = new_event("policy.changed", policy, url=lease.url, branch=lease.branch, n=position)
         await run_to_completion(keeper.append([event]))
-        if recorded.precedence.source_names and not body.precedence.source_names:
+        if recorded.precedence.source_names and not policy.precedence.source_names:
             _log.warning("the recorded precedence was removed, because this writer's settings have none")
-    return body
+    return policy

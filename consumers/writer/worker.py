@@ -1,43 +1,203 @@
-"""A worker: one process that runs a writer task for each of its bindings."""
+"""The worker: a long-running process that serves several bindings.
+
+It claims a binding only while that has commands to execute. Whichever worker is first takes the next one, so several
+workers share the load without coordinating.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import socket
+import uuid
 from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
 
 import structlog
 
-from consumers.writer.writer import BindingWriter
+from consumers.writer.commands import list_run_commands
+from consumers.writer.control import Signals, wait_for_any
+from consumers.writer.errors import LeaseExpiringError, LeaseLostError
+from consumers.writer.hooks import WriterProgress
+from consumers.writer.lease import read_clock
+from consumers.writer.run import POSTPONING_ERRORS, RunOutcome, WriterSession, execute_command
+from consumers.writer.writer import BindingWriter, publish_policy
+from ledger.core.binding import DestinationBinding
 from ledger.core.cancellation import wait_unless_stopped
-from ledger.core.resources import find_resource_error
+from ledger.core.errors import ApplyLedgerError, ConfigurationError
+from ledger.store.errors import (
+    IntegrityError,
+    LeaseHeldError,
+    LedgerPermissionError,
+    LedgerUnavailableError,
+    StoreError,
+)
+from ledger.store.ledger import Ledger
+from ledger.store.notifications import CommandListener
 
 _log = structlog.get_logger(__name__)
 
-_RESTART_DELAY = 5.0
+_HEARTBEAT_INTERVAL = 1.0
+_HEARTBEAT_TTL = 5.0
+_MAX_RESTART_DELAY = 300.0
+_MAX_POSTPONE_DELAY = 60.0
+_MAX_LOGGED_FINDINGS = 3
+
+_PERMANENT_ERRORS = (ConfigurationError, IntegrityError, LedgerPermissionError)
+"""Errors of a claim or of the ledger that only an operator can fix."""
 
 
 class Worker:
-    """Runs several writers and restarts any that fails, without affecting the others."""
+    """Runs a writer for each of its bindings. A writer that fails does not affect the others."""
 
-    def __init__(self, writers: Sequence[BindingWriter], *, restart_delay: float = _RESTART_DELAY) -> None:
-        """Set up the worker. ``restart_delay`` is in seconds."""
-        self._writers = tuple(writers)
-        self._restart_delay = restart_delay
+    def __init__(self, dsn: str, writers: Sequence[BindingWriter]) -> None:
+        """Set up the worker without connecting. ``dsn`` is for listening to notifications of new commands."""
+        self._dsn = dsn
+        self._id = uuid.uuid4().hex
+        self._supervisors = [_Supervisor(writer) for writer in writers]
 
-    async def run_until(self, stop: asyncio.Event) -> None:
-        """Serve all bindings until ``stop`` is set and every lease is released."""
-        async with asyncio.TaskGroup() as group:
-            for writer in self._writers:
-                group.create_task(self._supervise(writer, stop))
+    @property
+    def problems(self) -> dict[DestinationBinding, str]:
+        """The bindings that this worker cannot serve now, each with the reason."""
+        return {item.writer.binding: item.problem for item in self._supervisors if item.problem}
 
-    async def _supervise(self, writer: BindingWriter, stop: asyncio.Event) -> None:
+    async def run_until(self, ledger: Ledger, stop: asyncio.Event) -> None:
+        """Serve the bindings until ``stop`` is set. Operations in flight are finished, and their runs stay open.
+
+        Raises:
+            ApplyLedgerError: Every writer has stopped after an error that a restart cannot fix. This is the first.
+        """
+        listener = CommandListener(self._dsn)
+        finished = asyncio.Event()
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(listener.run_until(finished))
+            tasks.create_task(self._send_heartbeats(ledger, finished))
+            await asyncio.gather(*(item.run_until(ledger, listener, stop) for item in self._supervisors))
+            finished.set()
+        errors = [item.permanent_error for item in self._supervisors if item.permanent_error]
+        if errors and not stop.is_set():
+            raise errors[0]
+
+    async def _send_heartbeats(self, ledger: Ledger, stop: asyncio.Event) -> None:
+        """Tell other processes which bindings are served. Only the lease decides who writes."""
+        host = socket.gethostname()[:255]
         while not stop.is_set():
+            serves = [item.writer.binding for item in self._supervisors if item.permanent_error is None]
+            with suppress(StoreError):  # The writers report a ledger that does not respond.
+                await ledger.send_heartbeat(self._id, host=host, serves=serves, ttl=_HEARTBEAT_TTL)
+            await wait_unless_stopped(stop, _HEARTBEAT_INTERVAL)
+        with suppress(StoreError):  # The heartbeat expires anyway.
+            await ledger.remove_worker(self._id)
+
+
+class _Supervisor:
+    """Starts one binding's writer whenever there is work for it.
+
+    Attributes:
+        problem: Why the binding is not served now, or "".
+        permanent_error: The error after which it is no longer served at all.
+    """
+
+    def __init__(self, writer: BindingWriter) -> None:
+        self.writer = writer
+        self.problem = "starting"
+        self.permanent_error: ApplyLedgerError | None = None
+        self._log = _log.bind(url=writer.binding.url, branch=writer.binding.branch)
+        self._has_published_policy = False
+        self._forward_progress = writer.hooks.on_progress
+        writer.hooks = replace(writer.hooks, on_progress=self._note_progress)
+
+    async def run_until(self, ledger: Ledger, listener: CommandListener, stop: asyncio.Event) -> None:
+        restart_delay = self.writer.settings.poll_interval
+        while True:
             try:
-                await writer.run_until(stop)
-            except Exception as exc:  # noqa: BLE001 - one binding must not take down the others
-                exhaustion = find_resource_error(exc)
-                if exhaustion is None:
-                    _log.exception("writer failed and will restart")
-                else:
-                    _log.error("writer ran out of resources and will restart", error=str(exhaustion))
-                await wait_unless_stopped(stop, self._restart_delay)
+                await self._wait_for_work(ledger, listener, stop)
+                if stop.is_set():
+                    return
+                async with self.writer.claim() as session:
+                    await self._work(session, stop)
+            except LeaseHeldError:
+                await wait_unless_stopped(stop, self.writer.settings.poll_interval)  # Another worker was first.
+            except Exception as exception:  # noqa: BLE001 - one binding must not take down the others
+                self._report(exception)
+                if isinstance(exception, _PERMANENT_ERRORS):
+                    self.permanent_error = exception
+                    self._log.error("writer stopped until the worker is restarted")
+                    return
+                # Every claim appends an event, so a writer that keeps failing must not restart in a tight loop.
+                await wait_unless_stopped(stop, restart_delay)
+                restart_delay = min(2 * restart_delay, _MAX_RESTART_DELAY)
+            else:
+                restart_delay = self.writer.settings.poll_interval
+
+    async def _wait_for_work(self, ledger: Ledger, listener: CommandListener, stop: asyncio.Event) -> None:
+        """Return when the binding is free and there is something to do, or when ``stop`` is set."""
+        while not stop.is_set():
+            notified = asyncio.Event()
+            try:
+                row = await ledger.get_binding(self.writer.binding)
+                if row is None:
+                    return  # The first claim registers it.
+                notified = listener.subscribe(row.id)
+                notified.clear()
+                has_work = not self._has_published_policy or bool(await ledger.list_open_commands(row.id))
+                if has_work and not row.has_live_lease:
+                    return
+                self.problem = ""
+            except LedgerUnavailableError as error:
+                self._report(error)
+            await wait_for_any([stop, notified], self.writer.settings.poll_interval)
+
+    async def _work(self, session: WriterSession, stop: asyncio.Event) -> None:
+        """Execute commands until the inbox is empty."""
+        if not self._has_published_policy:
+            await self._publish_policy(session)
+        while not stop.is_set():
+            session.keeper.raise_if_lost()
+            commands = await list_run_commands(session.ledger, session.keeper)
+            if not commands:
+                break
+            started_at = read_clock()
+            try:
+                self._log_outcome(await execute_command(session, commands[0], Signals(stop)))
+                self.problem = ""
+            except StoreError:
+                raise
+            except POSTPONING_ERRORS as error:
+                self._report(error)
+                # Wait as long as the attempt took: a plan too large for memory must not be read without a pause.
+                delay = min(read_clock() - started_at, _MAX_POSTPONE_DELAY)
+                await wait_unless_stopped(stop, max(delay, self.writer.settings.poll_interval))
+
+    async def _publish_policy(self, session: WriterSession) -> None:
+        try:
+            await publish_policy(session)
+        except (StoreError, LeaseLostError, LeaseExpiringError):
+            raise
+        except ApplyLedgerError as error:  # The next run tries again.
+            self._log.error("policy not recorded", error=str(error))
+        self._has_published_policy = True
+        self.problem = ""
+
+    def _note_progress(self, progress: WriterProgress) -> None:
+        if progress.phase == "applying":  # The writer has recovered, although its run may take hours to end.
+            self.problem = ""
+        self._forward_progress(progress)
+
+    def _report(self, error: Exception) -> None:
+        """Set :attr:`problem`, and log it unless it is a repeat."""
+        if not isinstance(error, ApplyLedgerError):
+            self.problem = f"internal error: {type(error).__name__}"  # Its text may contain secrets (G12).
+            self._log.error("writer failed", exc_info=error)
+        elif error.message != self.problem:
+            self.problem = error.message
+            self._log.error("writer failed", error=str(error))
+
+    def _log_outcome(self, outcome: RunOutcome) -> None:
+        fields = {"run_id": outcome.run_id, "ending": outcome.ending}
+        if outcome.findings:
+            fields["findings"] = " ".join(finding.message for finding in outcome.findings[:_MAX_LOGGED_FINDINGS])
+        if outcome.ending in ("run.applied", "left_open", "plan.superseded"):
+            self._log.info("run ended", **fields)
+        else:
+            self._log.warning("run ended", **fields)

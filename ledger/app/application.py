@@ -12,7 +12,7 @@ from ledger.app.revert import plan_revert
 from ledger.app.runs import WaitOptions
 from ledger.app.settings import Settings, load_settings
 from ledger.app.sync import run_sync
-from ledger.approvals.model import Approval
+from ledger.approvals import Approval
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import Policy, PolicyChanges
 from producers.planner.request import PlanOptions

@@ -3,37 +3,30 @@
 from __future__ import annotations
 
 import asyncio
-import math
 import time
-from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-from consumers.freshness.replan import Replanner
-from consumers.writer.balancing import LoadBalancer
-from consumers.writer.errors import DispatchRefusedError, LeaseLostError
-from consumers.writer.progress import AppendObserver, WriterObserver, WriterProgress, ignore_events
+from consumers.writer.errors import LeaseExpiringError, LeaseLostError
+from consumers.writer.hooks import WriterHooks, WriterProgress
 from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.app.context import Context, ProgressCallback, Reporter
 from ledger.app.destinations import build_infrahub_settings, get_schema_cache
 from ledger.app.queries.runs import Run, SummaryView, build_open_command
-from ledger.app.replan import SourceReplanner
 from ledger.app.settings import DestinationSettings
-from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import shorten_text
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.plan.files import MANIFEST_FILE
 from ledger.plan.manifest import decode_manifest, parse_manifest
 from ledger.store.errors import FencedError, LeaseHeldError
 from ledger.store.ledger import Ledger
-from ledger.store.notifications import CommandListener
 from producers.planner.row_counts import count_snapshot_rows
 from producers.run_directory import finish_run, write_rowcounts
 
 POLL_INTERVAL = 0.5
-"""Seconds between attempts to claim a destination that another writer holds."""
+"""Seconds between looks at a run that another process writes."""
 
 
 @dataclass
@@ -45,6 +38,9 @@ class RunWaiter:
     binding_id: int
     run_id: str
     report_progress: ProgressCallback
+    _last_notice: str = ""
+    _position: int = 0
+    _finished_operations: set[str] = field(default_factory=set)
 
     async def is_pending(self) -> bool:
         """Return whether a commit or resume command for the run is open."""
@@ -74,99 +70,71 @@ class RunWaiter:
     async def wait(
         self, writer: BindingWriter | None, *, actor: str, stop: asyncio.Event, detach: asyncio.Event
     ) -> None:
-        """Write the run, or follow it until the lease is free. Without a ``writer``, only follow it."""
-        last_notice, position = "", 0
-        operations: set[str] = set()
-        while not (stop.is_set() or detach.is_set()):
-            try:
-                if writer is not None:
-                    await writer.drain(self.run_id, by=actor, interrupted=stop, shutdown=detach)
-                    return
-            except (LeaseHeldError, FencedError, LeaseLostError, DispatchRefusedError) as exc:
-                notice, countdown = _describe_wait(exc)
-                if notice != last_notice:
-                    last_notice = notice
-                    self.reporter.info(notice + countdown)
-            if not await self.is_pending():
+        """Write the run, or follow it for as long as another process does. Without a ``writer``, only follow it."""
+        while not (stop.is_set() or detach.is_set()) and await self.is_pending():
+            if writer is not None and await self._try_writing(writer, actor, stop, detach):
                 return
-            async for event in self.ledger.iter_events(self.binding_id, after=position, run_id=self.run_id):
-                position = event.position
-                if event.operation_id is not None:
-                    operations.add(event.operation_id)
-            if operations:  # A separate phase keeps the other writer's work out of this process's rate.
-                self.report_progress("following", len(operations), None)
+            await self._report_followed_progress()
             await asyncio.sleep(POLL_INTERVAL)
 
-
-def _describe_wait(error: ApplyLedgerError) -> tuple[str, str]:
-    """Return the reason for a wait, and separately the part that changes with every attempt."""
-    if not isinstance(error, LeaseHeldError):
-        return f"Waiting for the next writer. {error.message}", ""
-    notice = f"The writer on {error.facts.get('host')} (running since {error.facts.get('since')}) applies this run."
-    seconds = error.facts.get("seconds")
-    if not isinstance(seconds, int | float):
-        return notice, ""
-    return notice, f" Should it stop, this process takes over in {max(seconds, 0):.0f} s."
-
-
-class WaitNoticeFilter:
-    """Suppresses repeated notices about the same wait."""
-
-    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
-        self._clock = clock
-        self._deadline = -math.inf
-
-    def is_new(self, seconds: float) -> bool:
-        """Return whether a wait of ``seconds`` from now ends at least a second later than the last reported one."""
-        deadline = self._clock() + seconds
-        if seconds <= 0 or deadline < self._deadline + 1.0:
+    async def _try_writing(self, writer: BindingWriter, actor: str, stop: asyncio.Event, detach: asyncio.Event) -> bool:
+        """Write the run and return True, or return False if that is up to another process."""
+        # An idle worker holds no lease. It still goes first, because its settings are the destination's policy.
+        for worker in await self.ledger.list_live_workers():
+            if str(writer.binding) in worker.serves:
+                self._notify(f"The worker on {worker.host} applies this run.")
+                return False
+        try:
+            await writer.drain(self.run_id, actor=actor, interrupted=stop, shutdown=detach)
+        except LeaseHeldError as error:
+            if "host" in error.facts:
+                notice = f"The writer on {error.facts['host']} (running since {error.facts['since']}) applies this run."
+                self._notify(notice, f" Should it stop, this process takes over in {error.facts['seconds']:.0f} s.")
             return False
-        self._deadline = deadline
+        except (FencedError, LeaseLostError, LeaseExpiringError) as error:
+            self._notify(f"Waiting for the next writer. {error.message}")
+            return False
         return True
 
+    def _notify(self, notice: str, countdown: str = "") -> None:
+        if notice != self._last_notice:
+            self._last_notice = notice
+            self.reporter.info(notice + countdown)
 
-def create_writer(
-    context: Context,
-    dsn: str,
-    destination: DestinationSettings,
-    *,
-    observe: WriterObserver,
-    on_append: AppendObserver = ignore_events,
-    balancer: LoadBalancer | None = None,
-    listener: CommandListener | None = None,
-    replan: Replanner | None = None,
-) -> BindingWriter:
-    """Return a writer for a declared destination. It announces settle periods through the reporter."""
-    settings, binding, notices = context.settings, destination.binding, WaitNoticeFilter()
+    async def _report_followed_progress(self) -> None:
+        async for event in self.ledger.iter_events(self.binding_id, after=self._position, run_id=self.run_id):
+            self._position = event.position
+            if event.operation_id is not None:
+                self._finished_operations.add(event.operation_id)
+        if self._finished_operations:  # A separate phase keeps the other writer's work out of this process's rate.
+            self.report_progress("following", len(self._finished_operations), None)
+
+
+def create_writer(context: Context, dsn: str, destination: DestinationSettings, hooks: WriterHooks) -> BindingWriter:
+    """Return a writer for a declared destination. It announces each settle period once, through the reporter."""
+    settings, binding = context.settings, destination.binding
+    announced_until = 0.0
 
     def report(progress: WriterProgress) -> None:
-        observe(progress)
-        if progress.phase in ("settling", "taking_over") and notices.is_new(progress.seconds):
+        nonlocal announced_until
+        hooks.on_progress(progress)
+        settled_at = time.monotonic() + progress.seconds
+        if progress.phase == "settling" and settled_at > announced_until + 1:
+            announced_until = settled_at
             context.reporter.info(f"Waiting {progress.seconds:.0f} s for an earlier request to {binding} to settle.")
 
-    return BindingWriter(
-        dsn,
-        binding,
-        InfrahubOpener(
-            lambda _: build_infrahub_settings(settings, destination),
-            schema_cache=get_schema_cache(),
-        ),
-        WriterSettings(
-            artifact_root=settings.artifact_root,
-            **settings.get_declared_policy(binding),
-            **settings.writer.model_dump(),
-        ),
+    opener = InfrahubOpener(lambda _: build_infrahub_settings(settings, destination), schema_cache=get_schema_cache())
+    writer_settings = WriterSettings(
+        artifact_root=settings.artifact_root,
         aliases=destination.alias_bindings,
-        replan=replan or SourceReplanner(context, destination),
-        observe=report,
-        on_append=on_append,
-        balancer=balancer,
-        listener=listener,
+        **settings.get_declared_policy(binding),
+        **settings.writer.model_dump(),
     )
+    return BindingWriter(dsn, binding, opener, writer_settings, replace(hooks, on_progress=report))
 
 
 def update_run_directory(run_dir: Path, run: Run) -> None:
-    """Write the result to ``run.json``, and the row-count baseline if the run was applied (P122)."""
+    """Write the result to ``run.json``, and the row-count baseline if the run was applied."""
     summary = {key: getattr(run, key) for key in SummaryView.model_fields}
     finish_run(run_dir, status="open" if run.is_pending else run.state, summary=summary, finished_at=datetime.now(UTC))
     if run.state == "applied":

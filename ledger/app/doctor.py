@@ -17,7 +17,7 @@ from ledger.app.destinations import build_infrahub_settings, open_infrahub_conne
 from ledger.app.inputs import ResolvedSource, Source, get_scheduled_source, resolve_source
 from ledger.app.notifications import create_client
 from ledger.app.settings import DestinationSettings, NotificationSettings
-from ledger.approvals.rules import validate_approval_kinds
+from ledger.approvals import validate_approval_kinds
 from ledger.core.errors import ApplyLedgerError, SafeText, format_sentence
 from ledger.core.text import format_count
 from ledger.infrahub import health

@@ -4,20 +4,23 @@ from __future__ import annotations
 
 from pydantic import BaseModel
 
-from consumers.freshness.monitor import FreshnessMonitor
-from consumers.writer.admission.admit import Admission, read_committed_plan
-from consumers.writer.errors import RunRefusedError, get_refusal_exit_code
+from consumers.freshness import FreshnessMonitor
+from consumers.writer.admission import Admission, read_committed_plan
+from consumers.writer.errors import get_refusal_exit_code
 from consumers.writer.history import read_history
 from ledger.app.context import Context
 from ledger.app.destinations import Target, build_infrahub_settings, get_schema_cache
 from ledger.app.policy import predict_policy
 from ledger.app.submit import prepare_commit
-from ledger.approvals.rules import list_approval_reasons
+from ledger.approvals import list_approval_reasons
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import Finding
+from ledger.core.errors import ErrorGroup, Finding
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.infrahub.destination import InfrahubOpener
+
+_UNREGISTERED = 0
+"""An id that no binding has. Its log is empty, like that of a destination before its first run."""
 
 
 class DryRunResult(BaseModel):
@@ -41,7 +44,9 @@ class DryRunResult(BaseModel):
         return get_refusal_exit_code(self.findings) if self.findings else ExitCode.DONE
 
 
-class _ReadOnlyGuard:
+class _NoLease:
+    """The dispatch guard of a dry run, which only reads."""
+
     def before_send(self, *, write: bool = True) -> None:
         pass
 
@@ -62,26 +67,26 @@ async def dry_run(
     enforced = await predict_policy(context, destination.binding)
     ledger = await context.get_ledger()
     row = await ledger.get_binding(destination.binding)
-    binding_id = 0 if row is None else row.id
+    binding_id = _UNREGISTERED if row is None else row.id
     history = await read_history(commit.run_id, ledger.iter_events(binding_id, run_id=commit.run_id))
-    admission = Admission(
-        ledger=ledger,
-        binding_id=binding_id,
-        binding=destination.binding,
-        commit=commit,
-        policy=policy,
-        history=history,
-        aliases=destination.alias_bindings,
-        max_deletes=enforced.max_deletes,
-        freshness=FreshnessMonitor(commit, node_ids=history.node_ids, in_doubt=history.in_doubt),
-    )
     opener = InfrahubOpener(lambda _: build_infrahub_settings(settings, destination), schema_cache=get_schema_cache())
     findings, reasons = [], []
-    async with opener(destination.binding, run_id=commit.run_id, guard=_ReadOnlyGuard()) as opened:
+    async with opener(destination.binding, run_id=commit.run_id, guard=_NoLease()) as opened:
+        admission = Admission(
+            ledger=ledger,
+            binding_id=binding_id,
+            bindings=(destination.binding, *destination.alias_bindings),
+            destination=opened,
+            commit=commit,
+            policy=policy,
+            history=history,
+            freshness=FreshnessMonitor(history),
+            max_deletes=enforced.max_deletes,
+        )
         try:
-            admitted = await admission.admit(read_committed_plan(settings.cache_dir, commit), opened)
+            admitted = await admission.admit(read_committed_plan(settings.cache_dir, commit))
             reasons = list_approval_reasons(admitted.artifact, opened.schema, enforced.require_approval, policy)
-        except RunRefusedError as refusal:
+        except ErrorGroup as refusal:
             findings = list(refusal.findings)
     return DryRunResult(
         run_id=commit.run_id,

@@ -24,7 +24,7 @@ from ledger.app.lookup import get_run_name, require_kind
 from ledger.app.ownership import read_ownership, warn_about_misspelt_source
 from ledger.app.plans import Plan
 from ledger.app.policy import predict_policy
-from ledger.approvals.rules import list_approval_reasons, validate_approval_kinds
+from ledger.approvals import list_approval_reasons, validate_approval_kinds
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
 from ledger.infrahub.errors import IncompleteExtractionError

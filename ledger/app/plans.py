@@ -9,8 +9,8 @@ from typing import Literal
 
 from pydantic import BaseModel, ConfigDict
 
-from consumers.writer.admission.staleness import check_staleness
 from consumers.writer.history import read_history
+from consumers.writer.staleness import check_staleness
 from ledger.app.context import Context, Reporter, get_embedded_server, is_occupied, ledger_exists
 from ledger.app.lookup import (
     find_run_binding,

@@ -1,139 +1,153 @@
-"""Fresh plans for ``--freshness replan``.
+"""``apply --replan``: commit a reviewed plan only if a fresh plan is equivalent to it (document 003).
 
-A sync's file can send any environment variable to any address, so a commit never selects the file. It is one that the
-settings list, or the one from which this process's user planned the run that they are applying (ADR 0028).
+Plans are compared by the final value that they give to each field. Their checksums, tiers and steps also depend on
+objects that neither plan writes.
 """
 
 from __future__ import annotations
 
-import asyncio
-import json
 import os
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
-from tempfile import TemporaryDirectory, gettempdir
+from tempfile import TemporaryDirectory
 
-from consumers.freshness.errors import FreshnessUnavailableError
+from consumers.writer.errors import StalePlanError
 from ledger.app.context import Context
-from ledger.app.destinations import read_destination
+from ledger.app.destinations import Target, read_destination, resolve_run_destination
 from ledger.app.inputs import ResolvedSource
-from ledger.app.settings import DestinationSettings
-from ledger.core.errors import ApplyLedgerError
-from ledger.events.commit import PlanCommit
-from ledger.infrahub.errors import DestinationUnavailableError
-from ledger.plan.files import resolve_inside
-from ledger.plan.model import PlannedOperation
-from ledger.plan.read import PlanArtifact, parse_artifact, read_raw_artifact
-from ledger.store.errors import StoreError
-from producers.config.loader import LoadedConfiguration, load_configuration
-from producers.documents.reader import DocumentFile, compute_digest, read_files
+from ledger.app.lookup import find_run_directory
+from ledger.app.planning import read_ledger_state, run_planner
+from ledger.core.errors import ErrorGroup, Finding, UsageError
+from ledger.core.exit_codes import ExitCode
+from ledger.plan.canonical import object_key, same_bytes
+from ledger.plan.describe import SecretFields, format_field, format_object
+from ledger.plan.model import PlannedOperation, group_steps, merge_steps
+from ledger.plan.read import PlanArtifact, load_plan_artifact
+from producers.config.loader import load_configuration
 from producers.planner.request import PlanOptions, PlanRequest
 from producers.run_directory import read_run_record
 
-_Input = LoadedConfiguration | tuple[Path, list[DocumentFile]]
+_NO_CHANGE = "no change"
 
 
-@dataclass(frozen=True, slots=True)
-class SourceReplanner:
-    """Implements :data:`consumers.freshness.replan.Replanner` for one destination.
+class PlanNotEquivalentError(ErrorGroup):
+    """A fresh plan differs from the reviewed one."""
 
-    Attributes:
-        own_run: The id of the run that this process's user asked for. A worker has none.
-        config_file: The configuration that this user named for it, if it has moved.
+    exit_code = ExitCode.STALE
+
+
+async def require_equivalent_plan(context: Context, run: str, target: Target = Target()) -> None:
+    """Plan a saved plan's source again, without saving the result, and compare the two.
+
+    Raises:
+        PlanNotEquivalentError: The fresh plan would do something else. The error lists every difference.
+        UsageError: The plan's configuration or document is not known.
+        ApplyLedgerError: Planning failed.
     """
+    run_dir = find_run_directory(context.settings.cache_dir, run)
+    reviewed = load_plan_artifact(run_dir)
+    source = _resolve_source(context, run_dir, reviewed, target)
+    # The baseline guards a plan that will be applied. Here, a drop in rows shows as a difference.
+    state = replace(await read_ledger_state(context, source, PlanOptions()), baseline=None)
+    if reviewed.claims is None:
+        state = replace(state, ownership=None)
+    async with read_destination(context.settings, source.destination) as reader:
+        with TemporaryDirectory(prefix="apply-ledger-replan-") as root:
+            planned = await run_planner(context, source, PlanRequest(reader, Path(root), _get_options(reviewed), state))
+            fresh = load_plan_artifact(planned.run_dir)
+        secrets = SecretFields(await reader.schema())
 
-    context: Context
-    destination: DestinationSettings
-    own_run: str | None = None
-    config_file: Path | None = None
-
-    async def __call__(self, commit: PlanCommit, reviewed: PlanArtifact) -> Sequence[PlannedOperation]:
-        """Return the operations of a fresh plan, which is not saved.
-
-        Raises:
-            FreshnessUnavailableError: No trusted file has the plan's configuration, or planning failed.
-            DestinationUnavailableError, StoreError: A later attempt may succeed.
-        """
-        loaded = await asyncio.to_thread(self._load_input, commit)
-        try:
-            return await self._plan(commit.source, loaded, reviewed)
-        except (DestinationUnavailableError, StoreError):
-            raise
-        except ApplyLedgerError as exc:
-            raise _build_error(commit, str(exc.findings[0]), "fix that and resume the run") from exc
-
-    def _load_input(self, commit: PlanCommit) -> _Input:
-        problems = [f"this writer has no configuration with version {commit.config_version}"]
-        for path, overrides in self._iter_trusted_files(commit):
-            with suppress(ApplyLedgerError):
-                if compute_digest(files := read_files(path)) == commit.config_version:
-                    return path, files
-            try:
-                loaded = load_configuration(path, source_settings=overrides)
-            except ApplyLedgerError as exc:
-                problems.append(exc.message)
-                continue
-            if (loaded.config.name, loaded.config_version) == (commit.source, commit.config_version):
-                return loaded
-        advice = "list the unchanged file in the writer's `replan_configs` and plan without --source-setting"
-        raise _build_error(commit, "; ".join(problems), advice)
-
-    def _iter_trusted_files(self, commit: PlanCommit) -> Iterator[tuple[Path, Mapping[str, str]]]:
-        """Yield each file that this process may run, with the overrides of its source settings."""
-        settings = self.context.settings
-        if commit.run_id == self.own_run:
-            with suppress(ApplyLedgerError, OSError):  # The run may have been planned on another host.
-                run_dir = resolve_inside(settings.cache_dir, commit.artifact)
-                record = read_run_record(run_dir)
-                if (path := record.find_input(run_dir)) and run_dir.stat().st_uid == os.getuid():
-                    yield self.config_file or path, record.source_settings
-            if self.config_file:
-                yield self.config_file, {}
-        yield from ((path, {}) for path in settings.replan_configs)
-
-    async def _plan(self, name: str, loaded: _Input, reviewed: PlanArtifact) -> Sequence[PlannedOperation]:
-        from ledger.app.planning import read_ledger_state, run_planner
-
-        # These guards protect a plan that will be applied. Here, whatever they let through shows as a difference.
-        options = PlanOptions(
-            continue_on_error=True,
-            allow_rowcount_drop=True,
-            confirm_renames=True,
-            confirm_prune=True,
-            use_cache=False,
-            prune=reviewed.manifest.prune is not None,
-            prune_adopted=reviewed.manifest.prune == "adopted",
-            rebind_rows=reviewed.manifest.rebind_rows,
-            force_conflicts=await asyncio.to_thread(_has_forced_conflict, reviewed),
+    findings = list(_compare_plans(reviewed.operations, fresh.operations, secrets))
+    if findings:
+        raise PlanNotEquivalentError(
+            f"A fresh plan differs from run {run_dir.name}, so nothing was committed.",
+            findings=findings,
+            next_action="create and review a new plan",
         )
-        source = ResolvedSource(
-            name, self.destination, loaded if isinstance(loaded, LoadedConfiguration) else loaded[0]
+
+
+def _resolve_source(context: Context, run_dir: Path, reviewed: PlanArtifact, target: Target) -> ResolvedSource:
+    record, manifest = read_run_record(run_dir), reviewed.manifest
+    path, overrides = target.config_file, {}
+    # A sync's file can send any environment variable to any address, so another user's run must not choose it.
+    if run_dir.stat().st_uid == os.getuid():
+        path, overrides = path or record.find_input(run_dir), dict(record.source_settings)
+    if path is None or manifest.source is None or manifest.destination_binding is None:
+        raise UsageError(
+            f"Run {run_dir.name} cannot be planned again, because it is not known what it was planned from.",
+            next_action="name its configuration or document with --config-file, or omit --replan",
         )
-        state = replace(await read_ledger_state(self.context, source, PlanOptions()), baseline=None)
-        if reviewed.claims is None:
-            state = replace(state, ownership=None)
-        async with read_destination(self.context.settings, self.destination) as reader:
-            with TemporaryDirectory(prefix="replan-", dir=gettempdir()) as root:
-                planned = await run_planner(self.context, source, PlanRequest(reader, Path(root), options, state))
-                return await asyncio.to_thread(_read_operations, planned.run_dir)
+    destination = resolve_run_destination(context, manifest.destination_binding, run_dir.name, target)
+    content = path if record.document else load_configuration(path, source_settings=overrides)
+    return ResolvedSource(manifest.source, destination, content)
 
 
-def _has_forced_conflict(artifact: PlanArtifact) -> bool:
-    records = (json.loads(line) for line in artifact.raw.coverage_lines or () if b'"forced"' in line)
-    return any(conflict["status"] == "forced" for record in records for conflict in record.get("conflicts", ()))
-
-
-def _read_operations(run_dir: Path) -> list[PlannedOperation]:
-    return list(parse_artifact(read_raw_artifact(run_dir)).operations)
-
-
-def _build_error(commit: PlanCommit, reason: str, advice: str) -> FreshnessUnavailableError:
-    return FreshnessUnavailableError(
-        f"The writer cannot make a fresh plan for source {commit.source}.",
-        checked=f"--freshness replan for source {commit.source}",
-        expected="a source that the writer can read",
-        found=reason,
-        next_action=f"{advice}, or use --freshness objects",
+def _get_options(reviewed: PlanArtifact) -> PlanOptions:
+    """Return the options of the reviewed plan, without the confirmations that a person has already given."""
+    statuses: set[str] = set()
+    for line in reviewed.coverage or ():
+        statuses.update(conflict.status for conflict in line.conflicts)
+    return PlanOptions(
+        continue_on_error=True,
+        allow_rowcount_drop=True,
+        confirm_renames=True,
+        confirm_prune=True,
+        use_cache=False,
+        prune=reviewed.manifest.prune is not None,
+        prune_adopted=reviewed.manifest.prune == "adopted",
+        rebind_rows=reviewed.manifest.rebind_rows,
+        force_conflicts="forced" in statuses,
     )
+
+
+def _compare_plans(
+    reviewed: Sequence[PlannedOperation], fresh: Sequence[PlannedOperation], secrets: SecretFields
+) -> Iterator[Finding]:
+    old_changes, new_changes = _merge_by_object(reviewed), _merge_by_object(fresh)
+    for key, operation in (old_changes | new_changes).items():
+        old, new = old_changes.get(key), new_changes.get(key)
+        label = format_object(operation.kind, operation.identity, secrets=secrets)
+        if old is None or new is None or _describe_action(old) != _describe_action(new):
+            yield _report(label, _describe_action(old), _describe_action(new))
+            continue
+        old_values, new_values = old.field_values, new.field_values
+        for name in sorted(old_values.keys() | new_values.keys()):
+            in_both = name in old_values and name in new_values
+            if not (in_both and same_bytes(old_values[name], new_values[name])):
+                yield _report(
+                    f"{name} of {label}", _describe_value(old, name, secrets), _describe_value(new, name, secrets)
+                )
+
+
+def _merge_by_object(operations: Sequence[PlannedOperation]) -> dict[tuple[bool, bytes], PlannedOperation]:
+    """Return the first operation on each object, with the values that its steps write. A delete has its own key."""
+    steps = group_steps(operations)
+    merged: dict[tuple[bool, bytes], PlannedOperation] = {}
+    for operation in operations:
+        key = operation.action == "delete", object_key(operation.kind, operation.identity)
+        merged.setdefault(key, merge_steps(operation, steps.get(operation.target, ())))
+    return merged
+
+
+def _describe_action(operation: PlannedOperation | None) -> str:
+    if operation is None:
+        return _NO_CHANGE
+    return f"{operation.action} of node {operation.destination_id}" if operation.destination_id else operation.action
+
+
+def _describe_value(operation: PlannedOperation, name: str, secrets: SecretFields) -> str:
+    if name not in operation.field_values:
+        return _NO_CHANGE
+    return format_field(operation.kind, name, operation.field_values[name], secrets=secrets)
+
+
+def _report(subject: str, reviewed: str, fresh: str) -> Finding:
+    error = StalePlanError(
+        f"A fresh plan differs in {subject}.",
+        checked=subject,
+        expected=f"{reviewed} (reviewed plan)",
+        found=f"{fresh} (fresh plan)",
+        next_action="create a new plan",
+    )
+    return error.findings[0]

@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from consumers.writer.hooks import WriterHooks
 from ledger.app.context import Context
 from ledger.app.destinations import Target, resolve_run_destination
 from ledger.app.lookup import find_run_binding, find_run_directory, parse_run_id
@@ -178,7 +179,6 @@ async def _write_or_follow(
 ) -> bool:
     """Drive a run to its end, and return whether it had anything left to do."""
     from ledger.app.apply import RunWaiter, create_writer  # Reading runs does not need the writer.
-    from ledger.app.replan import SourceReplanner
 
     ledger = await context.get_ledger()
     with context.reporter.progress("operations") as report_progress:
@@ -189,11 +189,8 @@ async def _write_or_follow(
         writer = None
         if not ledger.is_committer:
             destination = resolve_run_destination(context, row.binding, run_id, target)
-            # A committer's configuration could send the approver's token anywhere.
-            own_run = None if context.settings.approver_token and await ledger.get_approval(row.id, run_id) else run_id
-            replan = SourceReplanner(context, destination, own_run, target.config_file)
             dsns = await context.get_dsns()
-            writer = create_writer(context, dsns.writer, destination, observe=waiter.observe, replan=replan)
+            writer = create_writer(context, dsns.writer, destination, WriterHooks(on_progress=waiter.observe))
         elif was_pending and not await is_served(ledger, row):
             context.reporter.warning(f"This login cannot write. Waiting for `apply-ledger work` on {row.binding}.")
         await waiter.wait(writer, actor=context.actor, stop=stop, detach=detach)

@@ -10,7 +10,7 @@ from functools import partial
 from consumers.checkpoints import CheckpointScheduler
 from consumers.intake import Intake
 from consumers.relay import Relay
-from consumers.writer.balancing import LoadBalancer
+from consumers.writer.hooks import WriterHooks
 from consumers.writer.worker import Worker
 from ledger.app.apply import create_writer
 from ledger.app.context import Context
@@ -22,7 +22,6 @@ from ledger.audit.keys import KeyFolder
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.core.http_server import get_listener_url, open_listener, serve_until
 from ledger.store.ledger import Ledger
-from ledger.store.notifications import CommandListener
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,30 +81,21 @@ async def run_service(context: Context, options: ServiceOptions, stop: asyncio.E
 async def _build_writers(context: Context) -> list[Component]:
     """Return the writers, and the components that follow their work: projections and checkpoints."""
     dsns = await context.get_dsns()
-    bindings = [destination.binding for destination in context.settings.destination]
     projector = OwnershipProjector()
-    balancer = LoadBalancer(bindings)
-    listener = CommandListener(dsns.writer)
     writers = []
     for destination in context.settings.destination:
-        writer = create_writer(
-            context,
-            dsns.writer,
-            destination,
-            balancer=balancer,
-            listener=listener,
-            observe=lambda _progress: None,
-            on_append=projector.notice,
-        )
-        writers.append(writer)
+        writers.append(create_writer(context, dsns.writer, destination, WriterHooks(on_append=projector.notice)))
         context.reporter.info(f"Serving {destination.binding}")
+    worker = Worker(dsns.writer, writers)
 
-    async def share_work(stop: asyncio.Event) -> None:
-        await asyncio.gather(balancer.run_until(await context.get_ledger(), stop), listener.run_until(stop))
+    async def run_worker(stop: asyncio.Event) -> None:
+        await worker.run_until(await context.get_ledger(), stop)
+
+    def describe_problems() -> str:
+        return "; ".join(f"{binding}: {problem}" for binding, problem in worker.problems.items())
 
     components = [
-        Component("writers", Worker(writers).run_until),
-        Component("sharing", share_work),
+        Component("writers", run_worker, describe_problems),
         Component("projections", partial(projector.run_until, dsns.projector)),
     ]
     settings = context.settings

@@ -29,7 +29,7 @@ from pydantic_settings import (
     SettingsError,
 )
 
-from consumers.writer.settings import WriterTimes
+from consumers.writer.settings import WriterTimeouts
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ConfigurationError, format_sentence
 from ledger.core.logs import LogLevel
@@ -230,10 +230,9 @@ class Settings(BaseSettings):
     checkpoint_dir: Path = Path("checkpoints")
     checkpoint_events: int | None = Field(default=None, ge=1)
     checkpoint_seconds: float | None = Field(default=None, gt=0, allow_inf_nan=False)
-    writer: WriterTimes = WriterTimes()
+    writer: WriterTimeouts = WriterTimeouts()
     kafka: KafkaSettings = KafkaSettings()
     api: ApiSettings = ApiSettings()
-    replan_configs: tuple[Path, ...] = ()
     require_reason: bool = False
     log_level: LogLevel = "warning"
     destination: tuple[DestinationSettings, ...] = ()
@@ -344,7 +343,7 @@ class Settings(BaseSettings):
 
 
 _TABLES: Mapping[str, type[BaseModel]] = {
-    "writer": WriterTimes,
+    "writer": WriterTimeouts,
     "kafka": KafkaSettings,
     "api": ApiSettings,
     "destination": DestinationSettings,

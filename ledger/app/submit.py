@@ -16,7 +16,7 @@ from uuid import UUID
 
 from pydantic import SecretStr
 
-from consumers.writer.errors import AliasRecordedError, DestinationBindingMismatchError
+from consumers.writer.aliases import require_single_binding
 from consumers.writer.history import read_history
 from ledger.app.context import Context, ledger_exists
 from ledger.app.destinations import Target, get_default_address, resolve_run_destination
@@ -25,10 +25,10 @@ from ledger.app.queries.models import Receipt
 from ledger.app.queries.runs import build_open_command, is_served
 from ledger.app.settings import DestinationSettings
 from ledger.app.tokens import TOKEN_PATTERN, parse_token_id
-from ledger.approvals.model import Approval
+from ledger.approvals import Approval
 from ledger.core import tracing
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ConfigurationError, ConflictError, NotFoundError, UsageError
+from ledger.core.errors import ConfigurationError, ConflictError, NotFoundError, RefusalError, UsageError
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
 from ledger.plan.errors import DeletesNotAllowedError
 from ledger.store import inbox
@@ -127,7 +127,8 @@ async def resume_run(
     selection = replace(target, url=target.url or get_default_address(context.environ))
     row = await select_run_binding(context, run_id, selection)
     ledger = await context.get_ledger()
-    await _require_single_binding(ledger, resolve_run_destination(context, row.binding, run, target))
+    destination = resolve_run_destination(context, row.binding, run, target)
+    await require_single_binding(ledger, destination.binding, destination.alias_bindings)
     commit = await ledger.get_run_commit(row.id, run_id)  # If there is none, the inbox rejects the command.
     merged = policy.apply_to(Policy() if commit is None else commit.policy)
     stored = await ledger.submit_resume(
@@ -298,7 +299,7 @@ def _select_other_binding(
             context.reporter.warning(f"No other destination is named, so the plan goes to {original}.")
         return None
     if not policy.allow_destination_change:
-        raise DestinationBindingMismatchError(
+        raise RefusalError(
             f"The plan was created for {original}, not for {other}.",
             checked="the plan's destination",
             expected=str(other),
@@ -331,7 +332,7 @@ async def _deliver(context: Context, commit: PlanCommit, destination: Destinatio
     if use_kafka and not ledger_exists(context.settings):
         return await _publish(context, commit, None)
     ledger = await context.get_ledger()
-    await _require_single_binding(ledger, destination)
+    await require_single_binding(ledger, destination.binding, destination.alias_bindings)
     row = await ledger.get_binding(commit.binding)
     earlier = None if row is None else await ledger.get_run_commit(row.id, commit.run_id)
     if use_kafka and earlier is None:
@@ -388,13 +389,6 @@ async def _upload(context: Context, commit: PlanCommit) -> None:
         return
     if await asyncio.to_thread(store_run, store, context.settings.cache_dir, commit):
         context.reporter.info(f"Run {commit.run_id} is stored at {store}/{commit.artifact}")
-
-
-async def _require_single_binding(ledger: Ledger, destination: DestinationSettings) -> None:
-    """Check that a destination is not also recorded under an alias, with a second writer (G2)."""
-    for alias in destination.alias_bindings:
-        if await ledger.get_binding(alias) is not None:
-            raise AliasRecordedError(destination.binding, alias)
 
 
 async def _register_binding(ledger: Ledger, binding: DestinationBinding) -> BindingRow:

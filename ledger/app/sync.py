@@ -19,8 +19,7 @@ from ledger.app.policy import has_unrecorded_policy
 from ledger.app.queries.runs import Run
 from ledger.app.runs import WaitOptions, get_run, wait_for_run
 from ledger.app.submit import commit_plan, validate_reason
-from ledger.approvals.fingerprint import fingerprint_plan
-from ledger.approvals.model import Approval
+from ledger.approvals import Approval, fingerprint_plan
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.events.commit import Policy
 from ledger.plan import SavedPlan

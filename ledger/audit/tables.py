@@ -11,7 +11,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from ledger.approvals.model import APPROVAL_KINDS, Approval, fold_approval
+from ledger.approvals import APPROVAL_KINDS, Approval, fold_approval
 from ledger.audit.records import get_text, parse_commit, try_parse_json
 from ledger.audit.verify import PlanFiles
 from ledger.events.catalog import StoredEvent

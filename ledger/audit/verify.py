@@ -16,8 +16,7 @@ from typing import NamedTuple
 
 from pydantic import BaseModel, Field, ValidationError, computed_field
 
-from ledger.approvals.model import APPROVAL_KINDS, fold_approval
-from ledger.approvals.rules import PlanContent, list_approval_reasons
+from ledger.approvals import APPROVAL_KINDS, PlanContent, fold_approval, list_approval_reasons
 from ledger.audit import Progress
 from ledger.audit.checkpoint import find_signers
 from ledger.audit.keys import PublicKey

@@ -177,6 +177,9 @@ def apply(
     target: TargetOptions,
     wait_timeout: WaitTimeoutOption = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Run the writer's checks, and stop there.")] = False,
+    replan: Annotated[
+        bool, typer.Option("--replan", help="Plan again, and stop unless the result is equivalent.")
+    ] = False,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Commit a reviewed plan and wait for the result. If no worker serves the destination, this process writes it.
@@ -188,13 +191,21 @@ def apply(
     if name is not None and target.config_file is None:
         target = replace(target, config_file=_find_moved_configuration(context, saved, name))
 
+    async def compare_with_fresh_plan(app: Context) -> None:
+        if replan:
+            from ledger.app.replan import require_equivalent_plan  # Loads the planner.
+
+            await require_equivalent_plan(app, saved, target)
+
     async def commit_and_wait(app: Context) -> int:
+        await compare_with_fresh_plan(app)
         receipt = await commit_plan(app, saved, expected_checksum=checksum, reason=reason, policy=policy, target=target)
         return await _wait_and_print(app, receipt, saved, target, wait_timeout, output)
 
     async def check(app: Context) -> int:
         from ledger.app.dry_run import dry_run as check_plan  # Only this command needs the writer's checks.
 
+        await compare_with_fresh_plan(app)
         result = await check_plan(app, saved, policy=policy, expected_checksum=checksum, target=target)
         _print_dry_run(result, output)
         return result.exit_code

@@ -111,7 +111,7 @@ def _build_table_row(run: RunView) -> dict[str, Any]:
 if TYPE_CHECKING:
     from ledger.app.queries.models import BindingHead
     from ledger.app.queries.runs import Run
-    from ledger.approvals.model import Approval
+    from ledger.approvals import Approval
 
 STATUS_STYLES = {
     "applied": "green",

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Annotated, Literal, NamedTuple
 
-from pydantic import AliasChoices, BaseModel, ConfigDict, Field
+from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding, Remedy
@@ -216,7 +216,7 @@ class PlanDecided(Body):
     """The body of ``plan.approved``, ``plan.rejected`` and ``plan.reopened``. ``actor`` is the name of the token."""
 
     plan_checksum: str
-    actor: str = Field(validation_alias=AliasChoices("actor", "by"))
+    actor: str
     token_id: str
     reason: str
 
@@ -267,7 +267,7 @@ UNAPPROVED_KINDS = frozenset({"approval.requested", "plan.rejected", "plan.super
 """The terminal events after which a resume command cannot start a run."""
 TERMINAL_KINDS = UNAPPROVED_KINDS | {"run.stopped", "run.applied", "run.failed", "run.interrupted", "plan.refused"}
 
-BY_WRITER = "writer"
+WRITER_ACTOR = "writer"
 """The actor recorded when the writer stops or resumes a run without a command."""
 
 WRITER_DIED = "WriterDiedError"

@@ -24,7 +24,7 @@ SourceName = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$")
 LedgerPosition = Annotated[int, Field(ge=0, lt=2**63)]
 """A position in a binding's log. 0 precedes the first event."""
 
-FreshnessMode = Literal["objects", "replan", "none"]
+FreshnessMode = Literal["objects", "none"]
 
 
 class Policy(BaseModel):

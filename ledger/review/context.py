@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from ledger.approvals.model import Approval
+from ledger.approvals import Approval
 from ledger.core.errors import Finding
 from ledger.core.text import sanitize_message
 from ledger.plan.describe import SENSITIVE, format_name, is_secret_name

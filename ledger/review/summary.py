@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from rich.table import Table
 from rich.text import Text
 
-from ledger.approvals.model import Approval
+from ledger.approvals import Approval
 from ledger.core.errors import Finding
 from ledger.core.text import format_count, sanitize_message, shorten_text
 from ledger.plan.coverage import COVERAGE_ACTIONS, CoverageAction

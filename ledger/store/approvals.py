@@ -5,8 +5,7 @@ from __future__ import annotations
 import asyncio
 from itertools import groupby
 
-from ledger.approvals.fingerprint import fingerprint_parts, iter_changes
-from ledger.approvals.model import Approval, fold_approval
+from ledger.approvals import Approval, fingerprint_parts, fold_approval, iter_changes
 from ledger.plan.model import PlannedOperation
 from ledger.store.pages import LifecycleEvent
 from ledger.store.plans import PlanQueries

@@ -108,7 +108,6 @@ class LiveWorker:
     worker_id: str
     host: str
     serves: tuple[str, ...]
-    held: int
     expires_in: float
 
 

@@ -3,31 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass
 
 from ledger.core.binding import DestinationBinding
 from ledger.store.log import BindingQueries
-
-
-@dataclass(frozen=True, slots=True)
-class OtherWorker:
-    """Another live worker, the bindings it serves and the number of leases it holds."""
-
-    worker_id: str
-    serves: frozenset[str]
-    held: int
 
 
 class WorkerQueries(BindingQueries):
     """The worker methods of ``Ledger``."""
 
     async def send_heartbeat(
-        self, worker_id: str, *, host: str, serves: Collection[DestinationBinding], held: int, ttl: float
-    ) -> list[OtherWorker]:
-        """Register a worker as alive for ``ttl`` seconds and return the other live workers."""
+        self, worker_id: str, *, host: str, serves: Collection[DestinationBinding], ttl: float
+    ) -> None:
+        """Register a worker as alive for ``ttl`` seconds."""
         names = sorted(str(binding) for binding in serves)
-        rows = await self._session.fetch_all("send_heartbeat", worker_id, host, names, held, ttl)
-        return [OtherWorker(row["worker_id"], frozenset(row["serves"]), row["held"]) for row in rows]
+        await self._session.fetch_value("send_heartbeat", worker_id, host, names, ttl)
 
     async def count_other_sessions(self, own_name: str) -> dict[str, int]:
         """Count the database's connections by application name, excluding ``own_name``."""

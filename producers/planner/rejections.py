@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from ledger.approvals.fingerprint import fingerprint_parts
+from ledger.approvals import fingerprint_parts
 from ledger.core.text import format_count
 from ledger.plan.model import PlannedOperation
 from producers.planner.extract.records import Node

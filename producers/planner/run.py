@@ -15,7 +15,7 @@ from typing import Any, Literal
 
 import structlog
 
-from ledger.approvals.model import REJECTED_BY
+from ledger.approvals import REJECTED_BY
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.plan.coverage import CoverageLine, Providers, count_by_action
 from ledger.plan.describe import format_object

@@ -145,7 +145,7 @@ order by recorded_at desc, topic desc, partition desc, "offset" desc limit $5;
 
 -- name: live_workers
 -- Workers with a current heartbeat.
-select worker_id, host, serves, held, extract(epoch from expires_at - clock_timestamp())::float8 as expires_in
+select worker_id, host, serves, extract(epoch from expires_at - clock_timestamp())::float8 as expires_in
 from ledger.worker where expires_at >= clock_timestamp() order by worker_id;
 
 -- name: projection_positions

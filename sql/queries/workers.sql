@@ -1,7 +1,7 @@
 -- name: send_heartbeat
 -- action: send the worker heartbeat
--- Record a heartbeat and return the other live workers.
-select worker_id, serves, held from ledger.worker_beat($1, $2, $3, $4, $5);
+-- Record a heartbeat.
+select ledger.worker_beat($1, $2, $3, $4);
 
 -- name: remove_worker
 -- action: unregister the worker

@@ -63,7 +63,7 @@ class Scene:
 
     async def apply(self, run_id: str, *operations: PlannedOperation) -> str:
         await self.real.commit(run_id, operations, policy=ALLOW, position=await self.real.head())
-        return (await self.real.writer().drain(run_id, by="ada")).ending
+        return (await self.real.writer().drain(run_id, actor="ada")).ending
 
     async def find(self, kind_name: str | None, **identity: str) -> list[ObjectHistory]:
         return await require_histories(self.real.ledger, await self.real.ledger.list_bindings(), kind_name, [identity])
@@ -92,7 +92,7 @@ async def scene(private_dsns: dict[str, str], sandbox: RunningSandbox, tmp_path:
     async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
         real = RealWriter(dsn=dsn, ledger=ledger, sandbox=sandbox, branch=name, root=tmp_path)
         await real.commit("first", [*CREATES, add("LabCampus", "ams", 2, many("hosts", "LabHost", {"name": "sw1"}))])
-        await real.writer().drain("first", by="ada")
+        await real.writer().drain("first", actor="ada")
         ids = {node.values["name"]: node.id for node in branch.nodes.values()}
         fields = {"name": "manual", "note": "by hand", "key": "hunter2", "host": ids["sw1"]}
         ids["manual"] = sandbox.store.create("LabPort", fields, branch=name)
@@ -172,7 +172,7 @@ async def test_lost_delete_is_in_doubt_until_it_is_confirmed(
     assert (await scene.read_state())["eth0"]["in_doubt"][0]["delete"] is True
     assert (await scene.find("LabPort", name="eth0"))[0].owners
     await scene.real.resume("second", ALLOW)
-    await scene.real.writer().drain("second", by="ada")
+    await scene.real.writer().drain("second", actor="ada")
     (port,) = await scene.find("LabPort", name="eth0")
     assert ([item.result for item in port.assertions], port.owners) == (["applied", "unknown", "applied"], {})
     assert "Verification passed" in await command.run("verify")

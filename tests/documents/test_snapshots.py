@@ -72,7 +72,7 @@ def on_new_branch(pipeline: Pipeline) -> Pipeline:
 
 
 async def plan(pipeline: Pipeline, text: str) -> PlannedRun:
-    ledger = LedgerState(ownership=await pipeline.ledger.read_ownership(1))
+    ledger = LedgerState(ownership=await pipeline.read_ownership())
     async with open_reader(pipeline.settings()) as reader:
         document = parse_document([DocumentFile("doc.ndjson", text.encode())], await reader.schema())
         return await make_document_plan(
@@ -82,8 +82,8 @@ async def plan(pipeline: Pipeline, text: str) -> PlannedRun:
 
 async def sync(pipeline: Pipeline, text: str) -> PlannedRun:
     run, policy = await plan(pipeline, text), Policy(on_unknown="converge", allow_deletes=True)
-    outcome = await pipeline.apply(run, policy=policy, ledger_position=len(pipeline.ledger.log))
-    assert outcome.exit_code is ExitCode.DONE, pipeline.ledger.log[-2:]
+    outcome = await pipeline.apply(run, policy=policy, ledger_position=len(pipeline.log))
+    assert outcome.exit_code is ExitCode.DONE, pipeline.log[-2:]
     return run
 
 
@@ -161,7 +161,6 @@ async def test_resumed_run_finds_keyless_peer(lab: Lab) -> None:
     pipeline.sandbox.faults.add(FaultRule(answer=FaultAnswer.DROP, write=False, kind="LabHost", branch=pipeline.branch))
     run = await plan(pipeline, text)
     assert await lab.apply(run) is ExitCode.STOPPED_MAYBE_WRITTEN
-    pipeline.ledger.resume(run.run_id)
-    await pipeline.writer().drain(run.run_id, by="ada")
+    await pipeline.resume(run.run_id)
     assert lab.get_peers("h", "tags") == {"memo"}
     assert is_settled(await plan(pipeline, text))

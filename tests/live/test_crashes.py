@@ -86,7 +86,7 @@ async def assert_outcomes_accurate(writer: LiveWriter, operations: list[PlannedO
 
 async def apply_until_crash(writer: LiveWriter) -> int | None:
     """Apply until the server is killed, and return the ordinal of the write in flight, if any."""
-    ending = (await writer.writer().drain("run-1", by="ada")).ending
+    ending = (await writer.writer().drain("run-1", actor="ada")).ending
     assert ending == "run.interrupted", "the crash did not interrupt the run"
     ordinal, outcome, _ = (await writer.outcomes("run-1"))[-1]
     assert outcome == "unknown"
@@ -98,7 +98,7 @@ async def finish(writer: LiveWriter, operations: list[PlannedOperation]) -> None
     ending = "run.interrupted"
     while ending == "run.interrupted":
         await writer.resume("run-1")
-        ending = (await writer.writer().drain("run-1", by="ada")).ending
+        ending = (await writer.writer().drain("run-1", actor="ada")).ending
         await assert_outcomes_accurate(writer, operations)
     assert ending == "run.applied"
     assert_written_once(writer, operations)

@@ -40,7 +40,7 @@ async def apply_with_resumes(writer: LiveWriter, stored: list[PlannedOperation])
     """Resume a run until it finishes, checking its outcomes each time, and return its end events."""
     endings: list[str] = []
     while True:
-        endings.append((await writer.writer().drain("run-1", by="ada")).ending)
+        endings.append((await writer.writer().drain("run-1", actor="ada")).ending)
         for ordinal, recorded, _ in await writer.outcomes("run-1"):
             assert recorded in ("applied", "unknown"), "a lost response proves nothing"
             if recorded == "applied":

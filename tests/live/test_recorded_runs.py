@@ -20,7 +20,7 @@ def count_mutations(relay: HttpProxy) -> int:
 
 
 async def apply_run(writer: LiveWriter) -> str:
-    ending: str = (await writer.writer().drain("run-1", by="ada")).ending
+    ending: str = (await writer.writer().drain("run-1", actor="ada")).ending
     return ending
 
 

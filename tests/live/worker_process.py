@@ -7,16 +7,17 @@ import signal
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
-from functools import partial
 from multiprocessing.connection import Connection
 from pathlib import Path
+from typing import Any
 
 import structlog
 
-from consumers.writer.ports import postgres_connector
-from consumers.writer.progress import WriterProgress
+from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
+from ledger.infrahub.transport import DispatchGuard
+from ledger.store.ledger import Ledger
 from tests.support.harness.real_writer import build_writer_settings, opener_for
 
 
@@ -40,20 +41,20 @@ def run(config: WorkerConfig, connection: Connection) -> None:
 
 async def _serve(config: WorkerConfig, connection: Connection) -> None:
     settings = build_writer_settings(Path(config.root), **config.timeouts)
+    opener = opener_for(config.url, config.branch, config.token, settings.request_timeout)
+
+    def open_and_report(binding: DestinationBinding, *, run_id: str, guard: DispatchGuard) -> Any:
+        """Report a run during its admission, when this worker holds the lease but has not written yet."""
+        connection.send(run_id)
+        return opener(binding, run_id=run_id, guard=guard)
+
     writer = BindingWriter(
         config.dsn,
         DestinationBinding(url=config.url, branch=config.branch),
-        opener_for(config.url, config.branch, config.token, settings.request_timeout),
+        open_and_report,
         settings,
-        connect=postgres_connector(settings, allow_unsafe_fsync=True),
-        observe=partial(_report_run, connection),
     )
     stop = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
-    await writer.run_until(stop)
-
-
-def _report_run(connection: Connection, progress: WriterProgress) -> None:
-    """Report a run during verification, when this worker holds the lease but has not written yet."""
-    if progress.phase == "verifying":
-        connection.send(progress.run_id)
+    async with await Ledger.open(config.dsn, allow_unsafe_fsync=True) as ledger:
+        await Worker(config.dsn, [writer]).run_until(ledger, stop)

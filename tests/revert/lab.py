@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 from ledger.app.revert import save_revert_plan
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.infrahub.reader import open_reader
 from ledger.plan import read_saved_plan
-from ledger.store.ledger import Ledger
 from producers.planner.request import PlanRequest
 from producers.planner.run import PlannedRun
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
@@ -27,7 +26,7 @@ class RevertLab(DocumentLab):
 
     async def execute(self, run: PlannedRun, *, fail_at: int = 0, write: bool = True) -> PlannedRun:
         """Apply a plan. The outcome of operation number ``fail_at`` is unknown, and ends the run."""
-        pipeline, log = self.pipeline, self.pipeline.ledger.log
+        pipeline, log = self.pipeline, self.pipeline.log
         if fail_at:
             pipeline.sandbox.faults.add(
                 FaultRule(answer=FaultAnswer.TEXT_500, branch=pipeline.branch, nth=fail_at, write=write)
@@ -38,9 +37,11 @@ class RevertLab(DocumentLab):
         return run
 
     async def plan_revert(self, run: PlannedRun | Path) -> PlannedRun:
-        ledger, run_id = cast(Ledger, self.pipeline.ledger), run.name if isinstance(run, Path) else run.run_id
-        async with open_reader(self.pipeline.settings()) as reader:
-            return await save_revert_plan(ledger, 1, run_id, PlanRequest(reader, self.pipeline.root))
+        run_id = run.name if isinstance(run, Path) else run.run_id
+        async with open_reader(self.pipeline.settings()) as reader, self.pipeline.open_ledger() as ledger:
+            return await save_revert_plan(
+                ledger, self.pipeline.binding_id, run_id, PlanRequest(reader, self.pipeline.root)
+            )
 
     async def revert(self, run: PlannedRun | Path) -> PlannedRun:
         return await self.execute(await self.plan_revert(run))

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from ledger.core.errors import UnavailableError, UsageError
+from ledger.events.commit import Policy
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.files import COVERAGE_FILE
 from ledger.plan.manifest import PlanHeader
@@ -186,7 +187,8 @@ async def test_run_must_have_started_and_ended(lab: RevertLab) -> None:
     with pytest.raises(UsageError, match="never started"):
         await lab.plan_revert(run)
     await lab.execute(run, fail_at=1)
-    lab.pipeline.ledger.resume(run.run_id)
+    async with lab.pipeline.open_ledger() as ledger:
+        await ledger.submit_resume(lab.pipeline.binding_id, run_id=run.run_id, by="ada", reason="", policy=Policy())
     with pytest.raises(UnavailableError):
         await lab.plan_revert(run)
 

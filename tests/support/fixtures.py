@@ -12,7 +12,7 @@ import structlog
 
 from ledger.core.binding import DestinationBinding
 from tests.live.infrahub import LiveBranch, LiveInfrahub, get_live_infrahub
-from tests.support.servers.postgres import PostgresServer
+from tests.support.servers.postgres import PostgresServer, get_shared_dsns, get_shared_server
 
 
 def pytest_configure() -> None:
@@ -37,20 +37,18 @@ def _reset_logging() -> Iterator[None]:
 
 
 @pytest.fixture(scope="session")
-def postgres() -> Iterator[PostgresServer]:
+def postgres() -> PostgresServer:
     """Run a cluster of the embedded PostgreSQL version."""
-    server = PostgresServer.start()
-    yield server
-    server.stop()
+    return get_shared_server()
 
 
 @pytest.fixture(scope="session")
-def ledger_dsns(postgres: PostgresServer) -> dict[str, str]:
+def ledger_dsns() -> dict[str, str]:
     """Return the DSNs of the shared ledger, by role: ``admin``, ``writer``, ``committer``, ``projector``, ``reader``.
 
     Other tests use it too, so touch only your own ``binding``.
     """
-    return postgres.get_dsns(postgres.create_ledger())
+    return get_shared_dsns()
 
 
 @pytest.fixture

@@ -69,7 +69,7 @@ async def record_dashboard_scenario(recording: Recorder) -> None:
     for offset, text in enumerate(HOSTILE):
         location = MessageLocation("plan-commits", 0, offset)
         await ledger.refuse_message(location, digest=bytes(32), findings=[_make_finding(text)], binding=None)
-    await ledger.send_heartbeat("worker-1", host=PICTURE, serves=[other_binding], held=1, ttl=86_400.0)
+    await ledger.send_heartbeat("worker-1", host=PICTURE, serves=[other_binding], ttl=86_400.0)
     row = next(row for row in await ledger.list_bindings() if row.id == recording.binding_id)
     with TemporaryDirectory() as folder:
         keys = KeyFolder(Path(folder))

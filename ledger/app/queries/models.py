@@ -182,7 +182,6 @@ class WorkerView(View):
     worker_id: str
     host: str
     serves: list[str]
-    held: int = Field(description="The number of leases it holds.")
     expires_in: float = Field(description="Seconds until its heartbeat expires.")
 
 

@@ -16,7 +16,7 @@ from pydantic import Field, PlainSerializer
 
 from consumers.writer.errors import get_refusal_exit_code
 from ledger.app.queries.models import InFlightView, Position, Sha256, View
-from ledger.approvals.model import Approval, fold_approval
+from ledger.approvals import Approval, fold_approval
 from ledger.audit.history.timeline import build_timeline
 from ledger.audit.records import try_parse_object
 from ledger.core.errors import Finding, Remedy

@@ -13,7 +13,7 @@ from functools import cached_property, partial
 from operator import itemgetter
 from typing import Any, Literal, TypeVar
 
-from ledger.approvals.model import Approval, Decision
+from ledger.approvals import Approval, Decision
 from ledger.audit.history.lookup import describe_missing_object, find_objects
 from ledger.audit.history.nodes import Node, NodeFinder
 from ledger.audit.history.outcomes import find_relationships, get_written_fields

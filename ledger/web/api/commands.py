@@ -13,7 +13,7 @@ from ledger.app.queries.models import Receipt
 from ledger.app.schedules import SyncStatus
 from ledger.app.submit import Decision
 from ledger.app.tokens import Permission
-from ledger.approvals.model import Approval
+from ledger.approvals import Approval
 from ledger.web.auth import CAN_APPROVE, CAN_OPERATE, CAN_TRIGGER, CurrentCaller
 from ledger.web.parameters import BindingId, RunId, SyncName
 from ledger.web.requests import (

@@ -124,7 +124,7 @@ def find_differences(lab: Pipeline, inventory: Inventory) -> set[str]:
 async def sync(lab: Pipeline, inventory: Inventory, **options: Any) -> PlannedRun:
     """Plan and apply once, and check that exactly the rows reported as skipped still differ."""
     run = await plan(lab, inventory, **options)
-    assert (await lab.apply(run)).exit_code is ExitCode.DONE, lab.ledger.log[-2:]
+    assert (await lab.apply(run)).exit_code is ExitCode.DONE, lab.log[-2:]
     assert find_differences(lab, inventory) == {line.identity["name"] for line in read_lines(run, "skip")}
     return run
 

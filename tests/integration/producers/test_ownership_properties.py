@@ -11,20 +11,19 @@ import os
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass, field, replace
+from itertools import count
 from random import Random
 from typing import Any
 
 import pytest
 
-from consumers.writer.errors import StoppedBeforeStartError
-from consumers.writer.runs import RunOutcome
+from consumers.writer.errors import LeaseLostError, StoppedBeforeStartError
+from consumers.writer.hooks import Failpoint, WriterHooks
+from consumers.writer.run import RunOutcome
 from ledger.core.exit_codes import ExitCode
 from ledger.events.policy import Precedence
-from ledger.projections.ownership.documents import MemoryStore
-from ledger.projections.ownership.fold import fold_event
 from producers.planner.run import PlannedRun
 from tests.integration.producers.ownership_model import SOURCES, TAGS, Cell, Cells, Model, put
-from tests.support.fakes.memory_ledger import MemoryLedger
 from tests.support.harness.lab import Inventory, Lab, is_settled
 
 HOSTS = (0, 1, 2)
@@ -38,24 +37,6 @@ CHOICES: dict[str, tuple[Any, ...]] = {
 SEEDS = range(int(os.environ.get("OWNERSHIP_SEEDS", "3")))
 STEPS = 20
 log = logging.getLogger(__name__)
-
-
-class Crash(BaseException):
-    """The death of a writer."""
-
-
-@dataclass
-class LiveLedger(MemoryLedger):
-    """Folds each event once, as the stored projection does."""
-
-    live: MemoryStore = field(default_factory=MemoryStore)
-    folded: int = 0
-
-    async def fold_ownership(self) -> MemoryStore:
-        for event in self.log[self.folded :]:
-            await fold_event(self, 1, event, self.live)
-            self.folded += 1
-        return self.live
 
 
 @dataclass
@@ -108,7 +89,6 @@ class History:
 
     def __init__(self, lab: Lab, seed: int) -> None:
         self.lab, self.pipeline, self.random, self.model = lab, lab.pipeline, Random(seed), Model()
-        self.pipeline.ledger = self.ledger = LiveLedger(url=self.pipeline.sandbox.url, branch=self.pipeline.branch)
         self.waiting: dict[str, Pass] = {}
         self.sources = {
             source: Source(
@@ -192,17 +172,24 @@ class History:
     async def crash(self, planned: Pass) -> None:
         """Kill the writer at one of its appends. Its successor finishes the run, or is told to stop it."""
         survived = self.random.randint(1, 2 + planned.run.counts["create"] + planned.run.counts["update"])
-        self.ledger.fail_next_append = [*[None] * survived, *[Crash()] * 9]
-        with suppress(Crash):
+        appends = count()
+
+        def die(point: Failpoint) -> None:
+            if point is Failpoint.INSIDE_APPEND and next(appends) == survived:
+                raise LeaseLostError("Simulated death.", next_action="wait")
+
+        self.pipeline.hooks = WriterHooks(on_failpoint=die)
+        with suppress(LeaseLostError):
             await self.commit(planned)
-        self.ledger.fail_next_append = []
-        self.ledger.expire()
+        self.pipeline.hooks = WriterHooks()
+        async with self.pipeline.open_ledger() as ledger:
+            row = await ledger.get_binding(self.pipeline.binding)
         run_id = planned.run.manifest.run_id
-        if self.ledger.in_flight and self.random.random() < 0.6:
-            self.ledger.stop(run_id)
+        if row and row.in_flight and self.random.random() < 0.6:
+            await self.pipeline.stop(run_id)
             planned.is_stopped = True
-        outcome = await self.pipeline.writer().drain(run_id, by="ada")
-        log.info("crashed: %s", self.ledger.kinds(run_id))
+        outcome = await self.pipeline.drain(run_id)
+        log.info("crashed: %s", self.pipeline.kinds(run_id))
         if planned.is_stopped:
             assert {finding.code for finding in outcome.findings} <= {StoppedBeforeStartError.code}
             await self.check_partial(planned)
@@ -214,21 +201,22 @@ class History:
         if any(self.model.values.get((host, "name"), "x") != "x" for host in planned.new_hosts):
             return  # Nothing ties its create to the host that was created and renamed meanwhile.
         if planned.is_stopped:
-            self.ledger.resume(planned.run.manifest.run_id)
-        outcome = await self.commit(planned)
+            outcome = await self.pipeline.resume(planned.run.manifest.run_id)
+        else:
+            outcome = await self.commit(planned)
         log.info("%s applies late: %s", planned.source, outcome)
         if outcome.exit_code is ExitCode.STALE:
             await self.check_equal()
             return
-        assert outcome.exit_code is ExitCode.DONE, self.ledger.log[-1].body.decode()
+        assert outcome.exit_code is ExitCode.DONE, self.pipeline.log[-1].body.decode()
         await self.check_partial(planned)
         assert self.model.claims[planned.source] == {cell: value for cell, value in planned.stated.items() if value}
 
     async def commit(self, planned: Pass) -> RunOutcome:
-        return await self.pipeline.apply(planned.run, ledger_position=len(self.ledger.log))
+        return await self.pipeline.apply(planned.run, ledger_position=len(self.pipeline.log))
 
     async def check_fresh(self, planned: Pass, outcome: RunOutcome) -> None:
-        assert outcome.exit_code is ExitCode.DONE, self.ledger.log[-1].body.decode()
+        assert outcome.exit_code is ExitCode.DONE, self.pipeline.log[-1].body.decode()
         self.model.sync(planned.source, planned.stated, planned.forced)
         await self.check_equal()
 
@@ -305,9 +293,6 @@ async def test_random_history_matches_model_and_settles(lab: Lab, seed: int, cap
     values = (await history.observe()).values
     assert {cell: values.get(cell) for cell in expected} == expected
 
-    rebuilt = await MemoryLedger.fold_ownership(history.ledger)
-    assert rebuilt.changes == history.ledger.live.changes
-
 
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_one_to_one_links_settle_by_precedence(lab: Lab, seed: int, caplog: pytest.LogCaptureFixture) -> None:
@@ -324,7 +309,7 @@ async def test_one_to_one_links_settle_by_precedence(lab: Lab, seed: int, caplog
         run = await lab.plan(source, rows, ownership=ownership, force_conflicts=force)
         if is_settled(run):
             return True
-        assert await lab.apply(run) is ExitCode.DONE, history.ledger.log[-1].body.decode()
+        assert await lab.apply(run) is ExitCode.DONE, lab.pipeline.log[-1].body.decode()
         assert not force or lab.get_peers(host, "twin") == {twin}
         return False
 

@@ -79,8 +79,8 @@ async def prune(lab: Lab, inventory: Inventory, **options: Any) -> PlannedRun:
     pipeline, defaults = lab.pipeline, {"prune": True, "confirm_prune": True, "allow_rowcount_drop": True}
     run = await lab.plan("a", inventory, **defaults | options)
     before = set(pipeline.sandbox.store.branches[pipeline.branch].nodes)
-    outcome = await pipeline.apply(run, policy=Policy(allow_deletes=True), ledger_position=len(pipeline.ledger.log))
-    assert outcome.exit_code is ExitCode.DONE, pipeline.ledger.log[-2:]
+    outcome = await pipeline.apply(run, policy=Policy(allow_deletes=True), ledger_position=len(pipeline.log))
+    assert outcome.exit_code is ExitCode.DONE, pipeline.log[-2:]
     reviewed = [item.id for operation in operations(run) for item in operation.cascade or ()]
     assert sorted(before - set(pipeline.sandbox.store.branches[pipeline.branch].nodes)) == sorted(reviewed)
     return run

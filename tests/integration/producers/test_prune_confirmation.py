@@ -29,7 +29,7 @@ def hide(name: str) -> dict[str, Any]:
 async def test_changed_filter_is_confirmed_once(app: Application, sandbox: RunningSandbox, tmp_path: Path) -> None:
     async def sync(names: str, mapping: dict[str, Any], **options: Any) -> str:
         config = write_config(tmp_path, {"tags": [{"name": name} for name in names]}, [mapping]).path
-        result = await app.sync(config, PlanOptions(**options), policy=Policy(allow_deletes=True, freshness="replan"))
+        result = await app.sync(config, PlanOptions(**options), policy=Policy(allow_deletes=True))
         assert result.run is None or result.run.exit_code == 0
         return result.outcome
 

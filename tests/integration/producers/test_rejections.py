@@ -43,11 +43,13 @@ def extend(**rows: dict[str, dict[str, Any]]) -> Inventory:
 
 async def reject(lab: DocumentLab, run: PlannedRun) -> dict[str, str]:
     """Reject a plan, and return the notes of all rejections."""
-    ledger, policy = lab.pipeline.ledger, Policy(allow_deletes=True, require_approval="always")
-    outcome = await lab.pipeline.apply(run, policy=policy, ledger_position=len(ledger.log))
+    policy = Policy(allow_deletes=True, require_approval="always")
+    outcome = await lab.pipeline.apply(run, policy=policy, ledger_position=len(lab.pipeline.log))
     assert outcome.exit_code is ExitCode.APPROVAL_MISSING
-    ledger.decide("plan.rejected", run.run_id)
-    return {key: item.describe_rejection() for key, item in (await ledger.read_rejected_operations(1, "git")).items()}
+    await lab.pipeline.decide("plan.rejected", run.run_id)
+    async with lab.pipeline.open_ledger() as ledger:
+        rejected = await ledger.read_rejected_operations(lab.pipeline.binding_id, "git")
+    return {key: item.describe_rejection() for key, item in rejected.items()}
 
 
 def get_skips(run: PlannedRun) -> dict[str, str]:
@@ -75,7 +77,7 @@ async def test_rejected_value_stays_rejected_when_another_field_changes(lab: Doc
     rejected = await reject(lab, await lab.plan("git", sites | {"Host": {"h": {"note": "2", "site": None}}}))
     moved = sites | {"Host": {"h": {"note": "2", "site": "s"}}}
     assert get_skips(await lab.plan("git", moved, rejected=rejected)).keys() == {"h"}
-    unaware = await lab.pipeline.apply(await lab.plan("git", moved), ledger_position=len(lab.pipeline.ledger.log))
+    unaware = await lab.pipeline.apply(await lab.plan("git", moved), ledger_position=len(lab.pipeline.log))
     assert (unaware.exit_code, lab.find("h").values["note"]) == (ExitCode.REFUSED, "1")
 
 

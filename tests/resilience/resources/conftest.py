@@ -4,6 +4,5 @@ from __future__ import annotations
 
 from tests.e2e.cli.conftest import service
 from tests.resilience.field_failures.conftest import branch, real, sandbox
-from tests.unit.consumers.conftest import harness
 
-__all__ = ["branch", "harness", "real", "sandbox", "service"]
+__all__ = ["branch", "real", "sandbox", "service"]

@@ -50,9 +50,7 @@ def unknown(*, sent: bool = True, found: str = "HTTP 500", **overrides: Any) -> 
 
 def refused() -> ProvenUnwrittenError:
     """Build an error that proves that nothing was written."""
-    return ProvenUnwrittenError(
-        "Simulated failure.", checked="the peer", expected="one object", found="none", next_action="create it"
-    )
+    return ProvenUnwrittenError("Simulated failure.", next_action="create it")
 
 
 class RememberingResolver:
@@ -79,19 +77,17 @@ class ScriptedDestination(PlannedWriteDestination):
     received: list[str] = field(default_factory=list)
     opened: int = 0
     resolvers: int = 0
-    before_open: Callable[[], None] | None = None
+    before_open: Callable[[], object] | None = None
     surface: object | None = None
     request_timeout: float = 0.0
     reads_first: bool = False
     """Whether an attempt starts with a lookup. The scripted response must then call the guard for the write."""
-    begun: list[str] = field(default_factory=list)
 
     def new_peer_resolver(self) -> RememberingResolver:
         self.resolvers += 1
         return RememberingResolver()
 
     async def apply_planned_operation(self, *, operation: PlannedOperation, peers: PeerResolver) -> str:
-        self.begun.append(operation.operation_id)
         if self.guard is not None:
             self.guard.before_send(write=not self.reads_first)
         self.received.append(operation.operation_id)

@@ -94,7 +94,7 @@ class DocumentLab(Lab):
 
     async def run(self, *operations: Operation, **options: Any) -> PlannedRun:
         """Plan and apply."""
-        run, log = await self.compile(*operations, **options), self.pipeline.ledger.log
+        run, log = await self.compile(*operations, **options), self.pipeline.log
         outcome = await self.pipeline.apply(run, policy=Policy(allow_deletes=True), ledger_position=len(log))
         assert outcome.exit_code is ExitCode.DONE, [event.body for event in log[-3:]]
         return run

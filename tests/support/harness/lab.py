@@ -59,7 +59,7 @@ class Lab:
     pipeline: Pipeline
 
     async def read_ownership(self) -> Ownership:
-        return await self.pipeline.ledger.read_ownership(1)
+        return await self.pipeline.read_ownership()
 
     async def plan(
         self,
@@ -82,12 +82,12 @@ class Lab:
         return await self.pipeline.plan_loaded(loaded, **{"ownership": await self.read_ownership(), **options})
 
     async def apply(self, run: PlannedRun) -> ExitCode:
-        return (await self.pipeline.apply(run, ledger_position=len(self.pipeline.ledger.log))).exit_code
+        return (await self.pipeline.apply(run, ledger_position=len(self.pipeline.log))).exit_code
 
     async def sync(self, source: str, inventory: Inventory, **options: Any) -> PlannedRun:
         """Plan and apply, and check that another pass would neither write nor claim anything."""
         run = await self.plan(source, inventory, **options)
-        assert await self.apply(run) is ExitCode.DONE, self.pipeline.ledger.log[-2:]
+        assert await self.apply(run) is ExitCode.DONE, self.pipeline.log[-2:]
         assert is_settled(await self.plan(source, inventory, **options))
         return run
 

@@ -1,8 +1,9 @@
-"""The real planner, client and writer, with a sandbox and an in-memory ledger."""
+"""The real planner, client and writer, with a sandbox and the shared ledger."""
 
 from __future__ import annotations
 
 import json
+import uuid
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
@@ -11,13 +12,14 @@ from typing import Any
 
 import httpx
 
-from consumers.freshness.replan import Replanner
-from consumers.writer.runs import RunOutcome
-from consumers.writer.settings import WriterSettings
+from consumers.writer.hooks import WriterHooks
+from consumers.writer.run import RunOutcome
 from consumers.writer.writer import BindingWriter
+from ledger.app.tokens import generate_token
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
+from ledger.events.catalog import StoredEvent
 from ledger.events.commit import PlanCommit, Policy, commit_id
 from ledger.events.policy import ApprovalPolicy, Precedence
 from ledger.infrahub.destination import InfrahubOpener
@@ -25,19 +27,22 @@ from ledger.infrahub.peers import InfrahubPeerResolver
 from ledger.infrahub.reader import open_reader
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.infrahub.write_surface import InfrahubWriteSurface
+from ledger.ownership.model import Ownership
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.manifest import artifact_digest
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import load_plan_artifact
+from ledger.store.ledger import Ledger
 from producers.config.loader import LoadedConfiguration
 from producers.planner.run import PlannedRun
 from producers.planner.sync import make_plan
 from scripts.servers.sandbox import JournalEntry
-from tests.support.fakes.memory_ledger import MemoryLedger
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, ScriptedInfrahub
+from tests.support.harness.real_writer import build_writer_settings
 from tests.support.plans.artifacts import manifest_document
 from tests.support.plans.committed import commit_of, in_order, save
 from tests.support.plans.planning import build_request, write_config
+from tests.support.servers.postgres import get_shared_dsns
 from tests.support.servers.sandbox import RunningSandbox, build_settings_lookup, dump_store
 
 Rows = Mapping[str, Sequence[Mapping[str, Any]]]
@@ -50,7 +55,10 @@ class Pipeline:
     folder: Path
     sandbox: RunningSandbox
     branch: str
-    ledger: MemoryLedger = field(init=False)
+    log: list[StoredEvent] = field(default_factory=list)
+    """The binding's events, as of the end of the last run or command."""
+    binding_id: int = 0
+    """The binding's id, once the ledger has been opened."""
     sent: list[dict[str, Any]] = field(default_factory=list)
     """The GraphQL requests of all writers, look-ups included, in order."""
     runs: int = 0
@@ -58,12 +66,9 @@ class Pipeline:
     precedence: Precedence = field(default_factory=Precedence)
     max_deletes: int | None = None
     require_approval: ApprovalPolicy | None = None
-    replan: Replanner | None = None
+    hooks: WriterHooks = field(default_factory=WriterHooks)
     answered_by: ScriptedInfrahub | None = None
     """If set, receives the writes instead of the sandbox."""
-
-    def __post_init__(self) -> None:
-        self.ledger = MemoryLedger(url=self.sandbox.url, branch=self.branch)
 
     @property
     def binding(self) -> DestinationBinding:
@@ -134,13 +139,71 @@ class Pipeline:
 
     # --- applying
 
-    async def apply(self, run: PlannedRun | Path, *, policy: Policy | None = None, **commit: Any) -> RunOutcome:
-        """Commit a plan and apply it."""
+    @asynccontextmanager
+    async def open_ledger(self, role: str = "writer") -> AsyncIterator[Ledger]:
+        """Yield a connection to the shared ledger, and bring ``log`` up to date afterwards."""
+        async with await Ledger.open(get_shared_dsns()[role], allow_unsafe_fsync=True) as ledger:
+            self.binding_id = self.binding_id or await ledger.register_binding(self.binding)
+            try:
+                yield ledger
+            finally:
+                self.log += [event async for event in ledger.iter_events(self.binding_id, after=len(self.log))]
+
+    def build_commit(self, run: PlannedRun | Path, *, policy: Policy | None = None, **commit: Any) -> PlanCommit:
+        """Return the commit of a plan. ``commit`` overrides its fields."""
         run_dir = run if isinstance(run, Path) else run.run_dir
         manifest = load_plan_artifact(run_dir).manifest
         facts = {"config_version": manifest.config_version, "run_id": manifest.run_id, "ledger_position": None}
-        self.ledger.commit(commit_of(self.root, run_dir, binding=self.binding, policy=policy, **(facts | commit)))
-        return await self.writer().drain(manifest.run_id, by="ada")
+        return commit_of(self.root, run_dir, binding=self.binding, policy=policy, **(facts | commit))
+
+    async def commit(self, run: PlannedRun | Path, **options: Any) -> str:
+        """Commit a plan without applying it, and return its run id."""
+        commit = self.build_commit(run, **options)
+        async with self.open_ledger() as ledger:
+            await ledger.submit_commit(self.binding_id, commit)
+        return commit.run_id
+
+    async def apply(self, run: PlannedRun | Path, **options: Any) -> RunOutcome:
+        """Commit a plan and apply it. See :meth:`build_commit` for the options."""
+        return await self._apply_commit(self.build_commit(run, **options))
+
+    async def _apply_commit(self, commit: PlanCommit) -> RunOutcome:
+        async with self.open_ledger() as ledger:
+            await ledger.submit_commit(self.binding_id, commit)
+            return await self.writer().drain(commit.run_id, actor="ada")
+
+    async def drain(self, run_id: str) -> RunOutcome:
+        """Execute commands until the run has ended."""
+        async with self.open_ledger():
+            return await self.writer().drain(run_id, actor="ada")
+
+    async def resume(self, run_id: str, policy: Policy | None = None) -> RunOutcome:
+        """Resume a run and apply it."""
+        async with self.open_ledger() as ledger:
+            await ledger.submit_resume(self.binding_id, run_id=run_id, by="ada", reason="", policy=policy or Policy())
+            return await self.writer().drain(run_id, actor="ada")
+
+    async def stop(self, run_id: str) -> None:
+        """Submit a stop command."""
+        async with self.open_ledger() as ledger:
+            await ledger.submit_stop(self.binding_id, run_id=run_id, by="ada", reason="")
+
+    async def decide(self, kind: str, run_id: str) -> None:
+        """Record an approver's decision, such as ``plan.approved``."""
+        token = generate_token()
+        async with self.open_ledger("admin") as ledger:
+            name = f"grace-{uuid.uuid4().hex[:8]}"
+            await ledger.create_token(token.token_id, name=name, role="approver", digest=token.digest, seconds=None)
+            commit = await ledger.get_run_commit(self.binding_id, run_id)
+            assert commit is not None
+            await ledger.decide_plan(
+                self.binding_id, run_id, kind, commit.plan_checksum, reason="seen", token=token.text
+            )
+
+    async def read_ownership(self) -> Ownership:
+        """Return the ownership of the branch's objects."""
+        async with self.open_ledger() as ledger:
+            return await ledger.read_ownership(self.binding_id)
 
     async def apply_lines(self, lines: bytes, manifest: bytes | None = None) -> RunOutcome:
         """Commit and apply a plan with exactly these bytes."""
@@ -167,30 +230,22 @@ class Pipeline:
             actor="mallory",
             committed_at="2026-11-29T18:05:00.000000+00:00",
         )
-        self.ledger.commit(commit)
-        return await self.writer().drain(run_id, by="ada")
+        return await self._apply_commit(commit)
 
     def writer(self) -> BindingWriter:
         """Create a writer, as a new process would."""
-        settings = WriterSettings(
-            artifact_root=self.root,
-            lease_ttl=60.0,
-            request_timeout=10.0,
-            margin=5.0,
+        settings = build_writer_settings(
+            self.root,
             settle_seconds=0.0,
             converge_wait=0.0,
-            poll_interval=0.001,
-            stop_poll_interval=0.0,
-            open_attempts=1,
+            read_attempts=1,
             freshness_batch_size=self.freshness_batch_size,
             precedence=self.precedence,
             max_deletes=self.max_deletes,
             require_approval=self.require_approval,
         )
         opener = InfrahubOpener(build_settings_lookup(self.settings()), factory=self._wire)
-        return BindingWriter(
-            "memory", self.binding, opener, settings, replan=self.replan, connect=self.ledger, clock=self.ledger.clock
-        )
+        return BindingWriter(get_shared_dsns()["writer"], self.binding, opener, settings, self.hooks)
 
     async def write_alone(self, operation: PlannedOperation, peers: InfrahubPeerResolver | None = None) -> str:
         """Send one operation, bypassing admission."""
@@ -223,11 +278,19 @@ class Pipeline:
 
     def events(self, kind: str) -> list[dict[str, Any]]:
         """Return the bodies of all events of a kind, oldest first."""
-        return [json.loads(event.body) for event in self.ledger.log if event.kind == kind]
+        return [json.loads(event.body) for event in self.log if event.kind == kind]
+
+    def body(self, kind: str) -> dict[str, Any]:
+        """Return the body of the last event of a kind."""
+        return self.events(kind)[-1]
+
+    def kinds(self, run_id: str) -> list[str]:
+        """Return the kinds of a run's events."""
+        return [event.kind for event in self.log if event.run_id == run_id]
 
     def operation_events(self) -> list[str]:
         """Return the kinds of all operation events."""
-        return [event.kind for event in self.ledger.log if event.kind.startswith("operation.")]
+        return [event.kind for event in self.log if event.kind.startswith("operation.")]
 
 
 class _RecordingTransport(httpx.AsyncHTTPTransport):

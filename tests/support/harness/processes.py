@@ -15,14 +15,7 @@ from tests.support.waiting import until
 
 _CONTEXT = multiprocessing.get_context("forkserver")
 # Imported once in the server that the processes are forked from: a writer starts in milliseconds instead of seconds.
-_CONTEXT.set_forkserver_preload(
-    [
-        "tests.resilience.faults.writer_process",
-        "tests.resilience.faults.campaign.writer_process",
-        "tests.resilience.faults.campaign.operator_process",
-        "tests.resilience.resources.program",
-    ]
-)
+_CONTEXT.set_forkserver_preload(["tests.faults.writer_process"])
 
 
 _TIMEOUT = 100.0

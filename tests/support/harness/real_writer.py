@@ -11,7 +11,7 @@ from typing import Any
 
 from pydantic import SecretStr
 
-from consumers.writer.ports import postgres_connector
+from consumers.writer.hooks import WriterHooks
 from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
@@ -43,8 +43,9 @@ def build_writer_settings(root: Path, **changes: Any) -> WriterSettings:
         "converge_wait": 0.05,
         "poll_interval": 0.05,
         "stop_poll_interval": 0.0,
-        "open_attempts": 2,
-        "open_retry_wait": 0.05,
+        "read_attempts": 2,
+        "read_retry_wait": 0.01,
+        "allow_unsafe_fsync": True,
     }
     return WriterSettings(**(values | changes))
 
@@ -93,17 +94,15 @@ class WriterOnLedger:
         return settings_for(self.url, self.branch, self.token, self.settings.request_timeout)
 
     def writer(
-        self, opener: DestinationOpener | None = None, *, dsn: str | None = None, **overrides: Any
+        self, opener: DestinationOpener | None = None, *, dsn: str | None = None, hooks: WriterHooks | None = None
     ) -> BindingWriter:
         """Create a writer in this process, by default with the real client and a direct connection."""
-        settings = self.settings
         return BindingWriter(
             dsn or self.dsn,
             self.binding,
             opener or InfrahubOpener(build_settings_lookup(self.destination)),
-            settings,
-            connect=postgres_connector(settings, allow_unsafe_fsync=True),
-            **overrides,
+            self.settings,
+            hooks,
         )
 
     async def commit(
@@ -133,6 +132,10 @@ class WriterOnLedger:
         await self.ledger.submit_resume(
             await self.binding_id(), run_id=run_id, by="grace", reason="looked at it", policy=policy or Policy()
         )
+
+    async def stop(self, run_id: str) -> None:
+        """Submit a stop command."""
+        await self.ledger.submit_stop(await self.binding_id(), run_id=run_id, by="grace", reason="window closed")
 
     async def head(self) -> int:
         """Return the binding's head position."""

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from consumers.writer.runs import RunOutcome
+from consumers.writer.run import RunOutcome
 from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.reader import open_reader
 from ledger.infrahub.settings import InfrahubSettings
@@ -42,4 +42,4 @@ class SyncHarness:
     async def apply(self, run: PlannedRun, policy: Policy | None = None) -> RunOutcome:
         """Commit the run and apply it."""
         await self.real.submit(self.build_commit(run, policy))
-        return await self.real.writer().drain(run.run_id, by="ada")
+        return await self.real.writer().drain(run.run_id, actor="ada")

@@ -299,9 +299,7 @@ async def recorder(dsns: Mapping[str, str]) -> AsyncIterator[Recorder]:
         await WriterStore.open(dsns["writer"], allow_unsafe_fsync=True) as writer,
     ):
         binding_id = await ledger.register_binding(BINDING)
-        lease = await writer.claim(
-            binding_id, owner="tests", ttl=86_400, settle=0, body_host="host", body_process_id="process"
-        )
+        lease = await writer.claim(binding_id, owner="tests", ttl=86_400, settle=0, host="host")
         yield Recorder(ledger, writer, binding_id, lease)
 
 

@@ -193,9 +193,7 @@ async def connection_to(dsn: str) -> AsyncIterator[Any]:
 
 async def claim(store: WriterStore, binding_id: int, owner: str = "writer-1", *, ttl: float = 86400.0) -> Lease:
     """Claim a lease that does not expire during a test."""
-    return await store.claim(
-        binding_id, owner=owner, ttl=ttl, settle=30.0, body_host="host", body_process_id=f"process of {owner}"
-    )
+    return await store.claim(binding_id, owner=owner, ttl=ttl, settle=30.0, host="host")
 
 
 async def expire_lease(admin: Any, binding_id: int) -> None:

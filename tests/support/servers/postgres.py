@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 from typing import Any, Literal
 from urllib.parse import urlsplit
@@ -176,3 +177,16 @@ def _destroy(cluster: Cluster) -> None:
             time.sleep(0.005)
     shutil.rmtree(cluster.sockets, ignore_errors=True)
     shutil.rmtree(cluster.folder, ignore_errors=True)
+
+
+@cache
+def get_shared_server() -> PostgresServer:
+    """Return the cluster of this test process. It is stopped at exit."""
+    return PostgresServer.start()
+
+
+@cache
+def get_shared_dsns() -> dict[str, str]:
+    """Return the DSNs of the ledger that the tests of this process share."""
+    server = get_shared_server()
+    return server.get_dsns(server.create_ledger())

@@ -27,6 +27,17 @@ from scripts.servers.sandbox.store.store import SandboxStore, utc_now
 
 _START_SECONDS = 30.0
 _STOP_SECONDS = 10.0
+_used_urls: set[str] = set()
+
+
+def _open_new_listener(host: str, port: int) -> socket.socket:
+    """Listen on ``port`` or, for 0, on one that no earlier sandbox had, because its URL may be in the shared ledger."""
+    listener = open_listener(host, port)
+    while port == 0 and get_listener_url(listener) in _used_urls:
+        listener.close()
+        listener = open_listener(host, port)
+    _used_urls.add(get_listener_url(listener))
+    return listener
 
 
 class RunningSandbox:
@@ -86,7 +97,7 @@ class RunningSandbox:
             ConfigurationError: The address is not available.
             TimeoutError: The server did not start.
         """
-        listener = open_listener(*self._address)
+        listener = _open_new_listener(*self._address)
         self._url = get_listener_url(listener)
         ready = threading.Event()
         server = self._server = _ThreadServer(self._sandbox, ready.set)

@@ -1,1 +1,0 @@
-"""Comparison of a plan with the current state of its destination."""

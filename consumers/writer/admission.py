@@ -1,0 +1,287 @@
+"""Admission: the checks that a run must pass before its first write (document 000).
+
+The plan files are read once. The same bytes are verified, parsed and applied, so a file that changes later cannot
+affect the run (G1). All failures are reported together (G11). Admission writes nothing, so a dry run uses it as it is.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from consumers.freshness import FreshnessMonitor, lacks_observed_values
+from consumers.writer.history import RunHistory
+from consumers.writer.ownership import OwnershipResult, check_ownership
+from consumers.writer.staleness import check_staleness
+from ledger.approvals import Approval, fingerprint_parts, iter_changes
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ErrorGroup, Finding, RefusalError, Remedy
+from ledger.core.schema import DestinationSchema
+from ledger.events.catalog import ApprovalRequested
+from ledger.events.commit import PlanCommit, Policy
+from ledger.infrahub.destination import OpenDestination
+from ledger.infrahub.write_surface import PlannedWriteDestination
+from ledger.plan.describe import SecretFields, format_object
+from ledger.plan.errors import DeletesNotAllowedError, PlanArtifactError
+from ledger.plan.files import require_inside, resolve_inside
+from ledger.plan.model import collect_removed
+from ledger.plan.read import (
+    ObservedValues,
+    PlanArtifact,
+    RawPlanArtifact,
+    read_raw_artifact,
+    require_applicable,
+    require_plan_directory,
+)
+from ledger.plan.remote import ObjectStore, fetch_run
+from ledger.plan.validation.validate import validate_operations
+from ledger.plan.verify import check_plan
+from ledger.store.ledger import Ledger
+
+
+@dataclass(frozen=True, slots=True)
+class AdmittedPlan:
+    """A plan that passed admission, with all that the apply loop needs to send it.
+
+    Attributes:
+        observed: The values that the plan's updates replace, if they are partial.
+        notes: A note for the outcome of each create whose object already exists, by operation id.
+        freshness: Checks the destination again during the run.
+    """
+
+    artifact: PlanArtifact
+    destination: PlannedWriteDestination
+    schema: DestinationSchema
+    observed: ObservedValues | None
+    notes: Mapping[str, str]
+    freshness: FreshnessMonitor
+
+
+def read_committed_plan(root: Path | ObjectStore, commit: PlanCommit) -> RawPlanArtifact:
+    """Read each file of the committed plan once.
+
+    Raises:
+        RefusalError: The commit does not point to a run directory below ``root``, or that has no readable plan.
+        UnavailableError: The object store cannot be reached.
+    """
+    if "://" in commit.artifact:
+        raise _build_location_error("a URL")
+    try:
+        require_inside(commit.artifact)
+    except PlanArtifactError as error:
+        raise _build_location_error(error.found) from error
+    with fetch_run(root, commit.artifact) as local_root:
+        run_dir = resolve_inside(local_root, commit.artifact)
+        require_plan_directory(run_dir)
+        return read_raw_artifact(run_dir)
+
+
+def _build_location_error(found: str) -> RefusalError:
+    return RefusalError(
+        "The commit does not point to a run directory below the artifact root.",
+        checked="the artifact's location in the commit",
+        expected="a run directory relative to the writer's artifact root, as <sync name>/<run id>",
+        found=found,
+        next_action="commit the run again from the writer's artifact root",
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class Admission:
+    """The admission of one run.
+
+    Attributes:
+        bindings: The destination's name, followed by its aliases.
+        policy: The policy of the commit, or of the resume command.
+        history: What the run has already done.
+        max_deletes: The number of objects that one plan may delete, cascades included.
+        approved: The run's request, if it has been approved. ``policy`` then cannot relax the checks that it had.
+    """
+
+    ledger: Ledger
+    binding_id: int
+    bindings: Sequence[DestinationBinding]
+    destination: OpenDestination
+    commit: PlanCommit
+    policy: Policy
+    history: RunHistory
+    freshness: FreshnessMonitor
+    max_deletes: int
+    approved: ApprovalRequested | None = None
+
+    async def admit(self, raw: RawPlanArtifact) -> AdmittedPlan:
+        """Run all checks and return the parsed plan.
+
+        Raises:
+            ErrorGroup: At least one check failed. The error lists every failure.
+            ApplyLedgerError: The destination or the ledger cannot be read.
+        """
+        # Hashing and parsing a large plan on the event loop would delay the renewal of the lease.
+        artifact, findings = await asyncio.to_thread(self._check_files, raw)
+        if artifact is None:
+            raise self._build_refusal(findings)
+
+        ownership = OwnershipResult()
+        if not findings:  # These checks interpret the operations, so they need valid ones.
+            ownership = await self._check_ownership(artifact)
+            findings += ownership.findings
+            findings += await self._check_freshness(artifact)
+            findings += await self._check_rejections(artifact)
+        findings += await self._check_staleness(artifact)
+
+        writes = self.destination.writes
+        if findings or not isinstance(writes, PlannedWriteDestination):
+            raise self._build_refusal(findings)
+        if artifact.manifest.lineage and self.destination.with_lineage:
+            writes = self.destination.with_lineage(artifact.manifest.lineage)
+        observed = artifact.read_observed()
+        return AdmittedPlan(artifact, writes, self.destination.schema, observed, ownership.notes, self.freshness)
+
+    def _check_files(self, raw: RawPlanArtifact) -> tuple[PlanArtifact | None, list[Finding]]:
+        """Run the checks that need only the plan's bytes, its commit and the schema."""
+        writes = self.destination.writes
+        artifact, problems = check_plan(
+            raw,
+            run_id=self.commit.run_id,
+            config_version=self.commit.config_version,
+            write_surface_missing_on=None if isinstance(writes, PlannedWriteDestination) else type(writes).__name__,
+        )
+        findings = [*self._check_digest(raw), *problems]
+        if artifact is not None:
+            findings += self._check_format(artifact)
+            findings += self._check_commit(artifact)
+            findings += self._check_destination(artifact)
+            findings += self._check_deletes(artifact)
+            findings += validate_operations(artifact.operations, self.destination.schema)
+        return artifact, findings
+
+    def _check_digest(self, raw: RawPlanArtifact) -> Sequence[Finding]:
+        if raw.artifact_digest == self.commit.artifact_digest:
+            return []
+        return RefusalError(
+            f"The plan files of run {self.commit.run_id} changed after the commit.",
+            checked="the raw bytes of manifest and operations",
+            expected=f"sha256 {self.commit.artifact_digest}, as committed",
+            found=f"sha256 {raw.artifact_digest}",
+            next_action="restore the reviewed files, or create, review and commit a new plan",
+        ).findings
+
+    def _check_format(self, artifact: PlanArtifact) -> Sequence[Finding]:
+        try:
+            require_applicable(artifact)
+        except PlanArtifactError as error:
+            return error.findings
+        return []
+
+    def _check_commit(self, artifact: PlanArtifact) -> Sequence[Finding]:
+        """Compare the fields that the commit copies from the manifest."""
+        names = ["plan_checksum", "format_version", "operations_count"]
+        if artifact.manifest.source is not None:  # The plans of other tools have none.
+            names.append("source")
+        findings: list[Finding] = []
+        for name in names:
+            committed, actual = getattr(self.commit, name), getattr(artifact.manifest, name)
+            if committed != actual:
+                findings += RefusalError(
+                    f"The plan of run {self.commit.run_id} does not have the {name} that was committed.",
+                    checked=f"{name} of the plan",
+                    expected=f"{committed}, as committed",
+                    found=f"{actual} in the manifest",
+                    next_action="restore the plan that was reviewed, or create, review and commit a new one",
+                ).findings
+        return findings
+
+    def _check_destination(self, artifact: PlanArtifact) -> Sequence[Finding]:
+        planned = artifact.manifest.destination_binding
+        if planned is None or self.policy.allow_destination_change:  # An old plan names no destination.
+            return []
+        if any(planned.same_as(binding) for binding in self.bindings):
+            return []
+        return RefusalError(
+            f"The plan was created for {planned.normalised()}, not for {self.bindings[0]}.",
+            checked="the plan's destination",
+            expected=str(self.bindings[0]),
+            found=str(planned.normalised()),
+            next_action="create a plan for this destination, or commit with --allow-destination-change",
+        ).findings
+
+    def _check_deletes(self, artifact: PlanArtifact) -> Sequence[Finding]:
+        """Check the deletes of the whole plan, so that resuming a run cannot get around the limit."""
+        count = len(collect_removed(artifact.operations))
+        findings: list[Finding] = []
+        if count and not self.policy.allow_deletes:
+            findings += DeletesNotAllowedError(self.commit.run_id, count).findings
+        if count > self.max_deletes:
+            findings += RefusalError(
+                f"The plan deletes more objects ({count:,}) than max_deletes allows ({self.max_deletes:,}).",
+                checked="the number of objects to delete, cascades included",
+                expected=f"at most {self.max_deletes:,} (max_deletes)",
+                found=f"{count:,}",
+                next_action="delete fewer objects at a time, or raise max_deletes under [[destination]] in the "
+                "writer's apply-ledger.toml and resume the run",
+            ).findings
+        return findings
+
+    async def _check_ownership(self, artifact: PlanArtifact) -> OwnershipResult:
+        source = self.commit.source
+        # A source on its own has nobody to conflict with, unless a stale plan repeats its earlier creates.
+        if not self.policy.allow_stale and not await self.ledger.has_other_sources(self.binding_id, source):
+            return OwnershipResult()
+        return await check_ownership(self.ledger, self.binding_id, self.destination, artifact, source, self.history)
+
+    async def _check_freshness(self, artifact: PlanArtifact) -> Sequence[Finding]:
+        mode = self.policy.freshness
+        if self.approved and not lacks_observed_values(artifact):
+            mode = "objects"
+        return await self.freshness.check_plan(mode, artifact, self.destination.schema, self.destination.reader)
+
+    async def _check_rejections(self, artifact: PlanArtifact) -> Sequence[Finding]:
+        """Report the operations that repeat a change which an approver has rejected."""
+        rejected = await self.ledger.read_rejected_operations(self.binding_id, self.commit.source)
+        if not rejected:
+            return []
+        return await asyncio.to_thread(_find_rejected_changes, artifact, self.destination.schema, rejected)
+
+    async def _check_staleness(self, artifact: PlanArtifact) -> Sequence[Finding]:
+        if self.policy.allow_stale and (self.approved is None or self.approved.policy.allow_stale):
+            return []
+        error = await check_staleness(
+            self.ledger,
+            self.binding_id,
+            source=self.commit.source,
+            run_id=self.commit.run_id,
+            ledger_position=self.commit.ledger_position,
+            created_at=artifact.manifest.created_at,
+        )
+        return [] if error is None else error.findings
+
+    def _build_refusal(self, findings: Sequence[Finding]) -> ErrorGroup:
+        return ErrorGroup(
+            f"Run {self.commit.run_id} was refused before its first write.",
+            findings=findings,
+            next_action="fix the problems and resume the run, or create and commit a new plan",
+        )
+
+
+def _find_rejected_changes(
+    artifact: PlanArtifact, schema: DestinationSchema, rejected: Mapping[str, Approval]
+) -> list[Finding]:
+    findings: list[Finding] = []
+    secrets = SecretFields(schema)
+    for operation, observed in iter_changes(artifact.operations, artifact.raw.coverage_lines):
+        matches = [rejected[part] for part in fingerprint_parts(operation, observed) if part in rejected]
+        if not matches or matches[0].decision is None:
+            continue
+        run_id, decision = matches[0].run_id, matches[0].decision
+        subject = f"{operation.action} of {format_object(operation.kind, operation.identity, secrets=secrets)}"
+        findings += RefusalError(
+            f"The {subject} was rejected by {decision.actor}.",
+            checked=f"the {subject}",
+            expected="a change that has not been rejected",
+            found=f"rejected by {decision.actor} in run {run_id}: {decision.reason}",
+            next_action=f"create a new plan, or ask an approver to run `apply-ledger reopen {run_id}`",
+            remedy=Remedy.REPLAN,
+        ).findings
+    return findings

@@ -1,1 +1,0 @@
-"""Checks that run before the first write."""

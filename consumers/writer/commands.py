@@ -1,0 +1,94 @@
+"""Selection and parsing of the commands in a binding's inbox."""
+
+from __future__ import annotations
+
+from pydantic import ValidationError
+
+from consumers.writer.history import RunHistory
+from consumers.writer.lease import LeaseKeeper
+from ledger.core.errors import RefusalError
+from ledger.events.commit import PlanCommit, Policy
+from ledger.store.inbox import RunCommand
+from ledger.store.ledger import Ledger
+
+
+async def list_run_commands(ledger: Ledger, keeper: LeaseKeeper) -> list[RunCommand]:
+    """Return the open commit and resume commands, in the order in which they should be executed.
+
+    A stop command is left to its run, or closed if the run has ended. An approved run waits for the queued commits of
+    its source, because they may supersede it.
+    """
+    binding_id = keeper.lease.binding_id
+    commands = await ledger.list_open_commands(binding_id)
+    queued = [command for command in commands if command.kind != "stop"]
+    queued_runs = {command.run_id for command in queued}
+    for command in commands:
+        if command.run_id not in queued_runs:
+            await keeper.close_command(command.inbox_id)
+
+    if all(command.kind == "commit" for command in queued):
+        return queued
+    sources = [command.body.get("source") for command in queued if command.kind == "commit"]
+    approvals = await ledger.list_pending_approvals(binding_id)
+    deferred = {approval.run_id for approval in approvals if approval.request.source in sources}
+    return sorted(queued, key=lambda command: command.run_id in deferred)
+
+
+def is_executed(command: RunCommand, history: RunHistory) -> bool:
+    """Return whether the command has nothing left to do, as when a commit is delivered twice (G7).
+
+    A commit counts as executed once its run has ended, unless a crash of the writer ended it. No command starts a
+    plan that is waiting for approval, rejected or superseded.
+    """
+    if history.last_terminal == "run.applied" or history.unapproved:
+        return True
+    has_ended = history.last_terminal is not None and not history.open
+    return command.kind == "commit" and has_ended and not history.interrupted_by_crash
+
+
+async def load_commit(ledger: Ledger, binding_id: int, command: RunCommand) -> PlanCommit:
+    """Return the commit of the run that a command starts or resumes.
+
+    Raises:
+        RefusalError: The commit is invalid or missing.
+    """
+    try:
+        if command.kind == "commit":
+            return PlanCommit.model_validate(dict(command.body))
+        commit = await ledger.get_run_commit(binding_id, command.run_id)
+    except ValidationError as error:
+        raise build_command_error(command, "the fields of a plan commit", _describe_invalid_fields(error)) from error
+    if commit is None:
+        raise build_command_error(command, "a commit of that run", "none")
+    return commit
+
+
+def parse_policy(command: RunCommand, commit: PlanCommit) -> Policy:
+    """Return the policy of a commit or resume command.
+
+    Raises:
+        RefusalError: The policy is invalid.
+    """
+    if command.kind == "commit":
+        return commit.policy
+    try:
+        return Policy.model_validate(command.body.get("policy", {}))
+    except ValidationError as error:
+        raise build_command_error(command, "the fields of a policy", _describe_invalid_fields(error)) from error
+
+
+def build_command_error(command: RunCommand, expected: str, found: str) -> RefusalError:
+    """Build the refusal of an invalid command."""
+    return RefusalError(
+        f"The {command.kind} command for run {command.run_id} is invalid.",
+        checked=f"command {command.command_id}",
+        expected=expected,
+        found=found,
+        next_action="submit the command again with this version of apply-ledger",
+    )
+
+
+def _describe_invalid_fields(error: ValidationError) -> str:
+    """List the invalid fields without their values, which may be secret."""
+    names = {".".join(map(str, problem["loc"])) for problem in error.errors()}
+    return "invalid fields: " + ", ".join(sorted(names))

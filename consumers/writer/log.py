@@ -1,0 +1,146 @@
+"""The log of one run: its events and its in-flight marker.
+
+An event is first queued, and then appended together with the next marker or with the end of the run. An operation
+therefore costs one transaction, and at most one operation is ever uncertain (G4).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Literal
+
+from consumers.writer.history import RunHistory
+from consumers.writer.hooks import Failpoint
+from consumers.writer.lease import LeaseKeeper, run_to_completion
+from consumers.writer.outcomes import Outcome
+from ledger.events.catalog import (
+    MAX_EVENTS_PER_APPEND,
+    Body,
+    NewEvent,
+    OperationApplied,
+    OperationFailed,
+    OperationSkipped,
+    OperationUnknown,
+    RunEnded,
+    RunStopped,
+    new_event,
+)
+from ledger.store.inbox import CommandState
+from ledger.store.log import InFlight
+
+_OUTCOME_KINDS: dict[type[Body], str] = {
+    OperationApplied: "operation.applied",
+    OperationSkipped: "operation.skipped",
+    OperationFailed: "operation.failed",
+    OperationUnknown: "operation.unknown",
+}
+
+_MAX_QUEUED = MAX_EVENTS_PER_APPEND - 2
+"""Leaves room for the last outcome and the terminal event in the same append."""
+
+
+@dataclass(frozen=True, slots=True)
+class Attempt:
+    """One attempt at an operation. Ordinals start at 0, and ``number`` at 1."""
+
+    operation_id: str
+    ordinal: int
+    number: int
+
+
+class RunLog:
+    """Builds and appends the events of one run.
+
+    Every method that appends finishes even if it is cancelled, and raises the errors of :meth:`LeaseKeeper.append`.
+
+    Attributes:
+        history: The state of the run, including the queued events.
+        in_flight: The attempt whose marker is stored and whose outcome is not known yet.
+    """
+
+    def __init__(self, keeper: LeaseKeeper, history: RunHistory) -> None:
+        self.keeper = keeper
+        self.history = history
+        self.in_flight: Attempt | None = None
+        self._queued: list[NewEvent] = []
+        self._settle: float | None = None
+
+    async def begin(self, attempt: Attempt) -> None:
+        """Append the queued events and the marker of ``attempt`` in one transaction.
+
+        Raises:
+            SettlePeriodError: The database does not allow a write yet. The events stay queued.
+        """
+        await run_to_completion(self._append(attempt, ()))
+
+    def add_outcome(self, attempt: Attempt, outcome: Outcome | OperationSkipped) -> None:
+        """Queue the outcome of an attempt. A request that may still be running starts a settle period."""
+        lease = self.keeper.lease
+        event = new_event(
+            _OUTCOME_KINDS[type(outcome)],
+            outcome,
+            url=lease.url,
+            branch=lease.branch,
+            run_id=self.history.run_id,
+            operation_id=attempt.operation_id,
+            ordinal=attempt.ordinal,
+            attempt=attempt.number,
+            n=attempt.number,
+        )
+        self._queue(event)
+        self.in_flight = None
+        if isinstance(outcome, OperationUnknown) and outcome.sent:
+            self._settle = self.keeper.settings.settle_seconds
+
+    async def skip(self, operation_id: str, ordinal: int) -> None:
+        """Queue the outcome of a recorded delete, which is never sent. Consecutive ones share an append."""
+        self.add_outcome(Attempt(operation_id, ordinal, 1), OperationSkipped(reason="recorded delete"))
+        if len(self._queued) >= _MAX_QUEUED:
+            await self.flush()
+
+    def add_event(self, kind: str, body: Body) -> None:
+        """Queue an event of the run itself."""
+        lease, history = self.keeper.lease, self.history
+        self._queue(new_event(kind, body, url=lease.url, branch=lease.branch, run_id=history.run_id, n=history.endings))
+
+    def add_ending(
+        self, kind: Literal["run.applied", "run.failed", "run.interrupted"], failed_operation: str | None = None
+    ) -> None:
+        """Queue a terminal event that accounts for every operation (G3)."""
+        failed = 0 if failed_operation is None else 1
+        body = RunEnded(
+            applied=len(self.history.node_ids),
+            skipped=len(self.history.skipped),
+            not_attempted=self.history.operations_count - self.history.done - failed,
+            failed_operation=failed_operation,
+            failed_operation_wrote=False if kind == "run.failed" else None,
+            last_ordinal=self.history.last_ordinal,
+        )
+        self.add_event(kind, body)
+
+    def add_stop(self, actor: str, reason: str) -> None:
+        """Queue ``run.stopped``."""
+        self.add_event("run.stopped", RunStopped(actor=actor, reason=reason, last_ordinal=self.history.last_ordinal))
+
+    async def flush(self) -> None:
+        """Append the queued events, if there are any."""
+        if self._queued:
+            await run_to_completion(self._append(None, ()))
+
+    async def finish(self, inbox_ids: Sequence[int], state: CommandState = "done") -> None:
+        """Append the queued events and close commands, in one transaction."""
+        self.keeper.hooks.on_failpoint(Failpoint.BEFORE_TERMINAL)
+        await run_to_completion(self._append(None, [(inbox_id, state) for inbox_id in inbox_ids]))
+        self.keeper.hooks.on_failpoint(Failpoint.AFTER_TERMINAL)
+
+    def _queue(self, event: NewEvent) -> None:
+        self._queued.append(event)
+        self.history.fold(event)
+
+    async def _append(self, attempt: Attempt | None, close_commands: Sequence[tuple[int, CommandState]]) -> None:
+        marker = None if attempt is None else InFlight(self.history.run_id, attempt.ordinal, attempt.number)
+        await self.keeper.append(self._queued, in_flight=marker, settle=self._settle, close_commands=close_commands)
+        self._queued = []
+        self._settle = None
+        self.in_flight = attempt

@@ -1,0 +1,373 @@
+"""Execution of one commit or resume command: admit the plan, store it, start the run and apply its operations."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Literal, cast
+
+from consumers.freshness import FreshnessMonitor
+from consumers.writer.admission import Admission, AdmittedPlan, read_committed_plan
+from consumers.writer.apply import ApplyLoop, Ending, RemainderRefused
+from consumers.writer.approval import GateResult, check_approval
+from consumers.writer.commands import build_command_error, is_executed, load_commit, parse_policy
+from consumers.writer.control import ControlledReader, RunControl, ShutdownRequested, Signals, StopRequested
+from consumers.writer.errors import (
+    LeaseExpiringError,
+    LeaseLostError,
+    StoppedBeforeStartError,
+    find_exhausted_resource,
+    get_refusal_exit_code,
+)
+from consumers.writer.history import RunHistory, read_history
+from consumers.writer.hooks import Failpoint
+from consumers.writer.lease import LeaseGuard, LeaseKeeper, run_to_completion
+from consumers.writer.log import RunLog
+from consumers.writer.policy import record_policy
+from ledger.approvals import Approval
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, RefusalError, UnavailableError
+from ledger.core.exit_codes import ExitCode
+from ledger.core.tracing import Attributes, span
+from ledger.events.catalog import (
+    MAX_BODY_BYTES,
+    MAX_DETAIL_BYTES,
+    WRITER_ACTOR,
+    ApprovalRequested,
+    PlanRefused,
+    PlanSuperseded,
+    RunResumed,
+    RunStarted,
+    Truncation,
+    new_event,
+)
+from ledger.events.commit import PlanCommit, Policy
+from ledger.infrahub.destination import DestinationOpener, OpenDestination
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.store.errors import StoreError
+from ledger.store.inbox import RunCommand
+from ledger.store.ledger import Ledger
+
+POSTPONING_ERRORS = (ConfigurationError, UnavailableError)
+"""Problems of the writer or its surroundings, not of the plan. The command stays open and is tried again."""
+
+CommandEnding = Literal[Ending, "plan.refused", "approval.requested", "plan.rejected", "plan.superseded"]
+
+_EXIT_CODES = {
+    "run.applied": ExitCode.DONE,
+    "run.failed": ExitCode.STOPPED_UNWRITTEN,
+    "run.interrupted": ExitCode.STOPPED_MAYBE_WRITTEN,
+    "run.stopped": ExitCode.INTERRUPTED,
+    "left_open": ExitCode.INTERRUPTED,
+    "approval.requested": ExitCode.APPROVAL_MISSING,
+    "plan.rejected": ExitCode.REFUSED,
+    "plan.superseded": ExitCode.STALE,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class RunOutcome:
+    """The result of a command. ``findings`` are the reasons for a refusal."""
+
+    run_id: str
+    ending: CommandEnding
+    findings: tuple[Finding, ...] = ()
+
+    @classmethod
+    def from_history(cls, history: RunHistory) -> RunOutcome:
+        """Return the recorded outcome of a run that has ended."""
+        return cls(history.run_id, cast("CommandEnding", history.last_terminal), history.refusal)
+
+    @property
+    def exit_code(self) -> ExitCode:
+        """The exit code of a CLI command that waited for this run."""
+        return get_refusal_exit_code(self.findings) if self.ending == "plan.refused" else _EXIT_CODES[self.ending]
+
+
+@dataclass(frozen=True, slots=True)
+class WriterSession:
+    """What a writer has while it holds the lease on ``binding``."""
+
+    binding: DestinationBinding
+    ledger: Ledger
+    keeper: LeaseKeeper
+    opener: DestinationOpener
+
+    @property
+    def binding_id(self) -> int:
+        """The binding's id in the ledger."""
+        return self.keeper.lease.binding_id
+
+    async def read_history(self, run_id: str) -> RunHistory:
+        """Return the recorded state of a run."""
+        return await read_history(run_id, self.ledger.iter_events(self.binding_id, run_id=run_id))
+
+
+async def execute_command(session: WriterSession, command: RunCommand, signals: Signals) -> RunOutcome:
+    """Execute a commit or resume command until its run ends or the process shuts down.
+
+    Raises:
+        StoreError, LeaseLostError: This process cannot record anything more.
+        ApplyLedgerError: One of the :data:`POSTPONING_ERRORS`. The command stays open.
+        Exception: An unexpected error, after it was recorded.
+    """
+    history = await session.read_history(command.run_id)
+    if is_executed(command, history):
+        await session.keeper.close_command(command.inbox_id)
+        return RunOutcome.from_history(history)
+
+    run = _Run(session, command, history, signals)
+    try:
+        commit = await load_commit(session.ledger, session.binding_id, command)
+        policy = parse_policy(command, commit)
+    except RefusalError as error:
+        return await run.refuse(error.findings)
+
+    attributes: Attributes = {"apply_ledger.run_id": command.run_id, "apply_ledger.operations": commit.operations_count}
+    with span("apply", parent=commit.traceparent, attributes=attributes) as run_span:
+        outcome = await run.execute(commit, policy)
+        if outcome.ending not in ("run.applied", "approval.requested", "plan.superseded"):
+            run_span.set_error(outcome.ending)
+        return outcome
+
+
+class _Run:
+    """The execution of one command."""
+
+    def __init__(self, session: WriterSession, command: RunCommand, history: RunHistory, signals: Signals) -> None:
+        self._session = session
+        self._command = command
+        self._history = history
+        self._ledger = session.ledger
+        self._keeper = session.keeper
+        self._log = RunLog(session.keeper, history)
+        self._guard = LeaseGuard(session.keeper)
+        self._control = RunControl(session.ledger, session.keeper, command.run_id, signals)
+        self._freshness = FreshnessMonitor(history, batch_size=session.keeper.settings.freshness_batch_size)
+
+    async def execute(self, commit: PlanCommit, policy: Policy) -> RunOutcome:
+        async with AsyncExitStack() as connections:
+            try:
+                plan, gate = await self._admit(commit, policy, connections)
+            except ShutdownRequested:
+                return RunOutcome(commit.run_id, "left_open")
+            except (StoreError, LeaseLostError, LeaseExpiringError, *POSTPONING_ERRORS):
+                raise
+            except Exception as exception:  # noqa: BLE001 - unexpected ones are raised again
+                return await self._refuse_after(exception)
+
+            self._keeper.hooks.on_failpoint(Failpoint.BEFORE_PLAN_STORED)
+            if gate.superseded is not None:
+                return await self._hold("plan.superseded", gate.superseded)
+            await self._store_plan(plan, commit)
+            for rival in gate.supersedes:
+                await self._supersede(rival)
+            if gate.request is not None:
+                return await self._hold("approval.requested", gate.request)
+
+            await self._start(commit, policy)
+            loop = ApplyLoop(plan, self._log, self._control, self._guard, policy, self._command.inbox_id)
+            try:
+                return RunOutcome(commit.run_id, await loop.run())
+            except RemainderRefused as refusal:
+                return await self.refuse(refusal.findings)
+
+    # Admission
+
+    async def _admit(
+        self, commit: PlanCommit, policy: Policy, connections: AsyncExitStack
+    ) -> tuple[AdmittedPlan, GateResult]:
+        self._keeper.hooks.on_failpoint(Failpoint.BEFORE_ADMISSION)
+        settings, binding_id = self._keeper.settings, self._session.binding_id
+        raw = await asyncio.to_thread(read_committed_plan, settings.artifact_root, commit)
+        destination = await self._control.read(partial(self._open_destination, connections))
+        recorded_policy = await record_policy(self._ledger, self._keeper, destination.schema)
+        approval = await self._get_approval(commit)
+        admission = Admission(
+            ledger=self._ledger,
+            binding_id=binding_id,
+            bindings=(self._session.binding, *settings.aliases),
+            destination=destination,
+            commit=commit,
+            policy=policy,
+            history=self._history,
+            freshness=self._freshness,
+            max_deletes=recorded_policy.max_deletes,
+            approved=approval,
+        )
+        plan = await admission.admit(raw)
+        if approval is not None:
+            return plan, GateResult()
+        gate = await check_approval(admission, plan.artifact, recorded_policy.require_approval)
+        if gate.request is not None or gate.superseded is not None:
+            await self._control.raise_if_stopped()  # Otherwise an approval would undo the stop.
+        return plan, gate
+
+    async def _open_destination(self, connections: AsyncExitStack) -> OpenDestination:
+        opening = self._session.opener(self._session.binding, run_id=self._command.run_id, guard=self._guard)
+        destination = await connections.enter_async_context(opening)
+        timeout = self._keeper.settings.request_timeout
+        if destination.request_timeout > timeout:
+            # A request that outlives the lease could overlap with the next writer's (G2).
+            raise ConfigurationError(
+                f"The client's timeout of {destination.request_timeout:g} s exceeds the writer's {timeout:g} s.",
+                next_action="configure the same timeout for both",
+            )
+        if destination.reader is None:
+            return destination
+        return replace(destination, reader=ControlledReader(destination.reader, self._control))
+
+    async def _get_approval(self, commit: PlanCommit) -> ApprovalRequested | None:
+        """Return the run's approved request, or None if the run has never asked for approval."""
+        if not self._history.endings:
+            return None
+        approval = await self._ledger.get_approval(self._session.binding_id, commit.run_id)
+        if approval is None:
+            return None
+        if approval.state != "approved" or approval.request.plan_checksum != commit.plan_checksum:
+            raise build_command_error(self._command, "an approval of the committed plan", "none")
+        return approval.request
+
+    # Endings without an operation
+
+    async def refuse(self, findings: Sequence[Finding]) -> RunOutcome:
+        """Record ``plan.refused`` and close the command in the same transaction."""
+        # A command that has already started the run is attributed in that event.
+        has_started = self._history.open or self._command.position < self._history.ended_at
+        actor, reason = (None, None) if has_started else self._get_requester()
+        kept, truncation = await _truncate_findings(self._ledger, findings)
+        body = PlanRefused(
+            findings=kept, truncation=truncation, actor=actor, reason=reason, freshness=self._freshness.result
+        )
+        self._log.add_event("plan.refused", body)
+        await self._log.finish([self._command.inbox_id], "refused")
+        return RunOutcome(self._command.run_id, "plan.refused", tuple(findings))
+
+    async def _refuse_after(self, exception: Exception) -> RunOutcome:
+        """Refuse the run after its admission has raised, so that its command does not block the inbox (G10)."""
+        exhausted = find_exhausted_resource(exception)
+        if exhausted is not None:  # The plan is not at fault.
+            raise UnavailableError(
+                f"Run {self._command.run_id} cannot be checked now: {exhausted}.",
+                next_action="free that resource or raise its limit; the run stays queued",
+            ) from exception
+        if isinstance(exception, StopRequested):
+            return await self.refuse(_describe_stop(self._command.run_id, exception))
+        if isinstance(exception, ApplyLedgerError):
+            return await self.refuse([_complete_finding(finding) for finding in exception.findings])
+        await self.refuse(_describe_internal_error(exception))
+        raise exception
+
+    async def _hold(self, kind: CommandEnding, body: ApprovalRequested | PlanSuperseded) -> RunOutcome:
+        """Close the command without starting the run, so that it blocks nobody."""
+        if self._history.open:  # Ownership takes in a run's writes only when it ends.
+            self._log.add_stop(WRITER_ACTOR, "the policy has changed")
+        self._log.add_event(kind, body)
+        await self._log.finish([self._command.inbox_id])
+        return RunOutcome(self._command.run_id, kind)
+
+    # The start of the run
+
+    async def _store_plan(self, plan: AdmittedPlan, commit: PlanCommit) -> None:
+        """Store the plan before the run starts, so that an audit needs only the database."""
+        await self._ledger.store_plan(self._session.binding_id, plan.artifact, source=commit.source)
+        reverted = plan.artifact.manifest.reverts
+        if reverted is not None:  # The next scheduled pass would undo the revert.
+            reason = f"Run {commit.run_id} reverts {reverted}."
+            await self._ledger.pause_source(self._session.binding_id, commit.run_id, by=commit.actor, reason=reason)
+
+    async def _supersede(self, rival: Approval) -> None:
+        """Withdraw another run's request. This also voids an approval that arrives at the same moment."""
+        lease = self._keeper.lease
+        body = PlanSuperseded(plan_checksum=rival.request.plan_checksum, superseded_by=self._command.run_id)
+        event = new_event("plan.superseded", body, url=lease.url, branch=lease.branch, run_id=rival.run_id, n=0)
+        await run_to_completion(self._keeper.append([event]))
+
+    async def _start(self, commit: PlanCommit, policy: Policy) -> None:
+        """Record ``run.started`` or ``run.resumed``, unless the last writer left the run open."""
+        self._keeper.hooks.on_failpoint(Failpoint.BEFORE_RUN_STARTED)
+        if not self._history.started:
+            self._log.add_event("run.started", self._build_started(commit, policy))
+        elif not self._history.open:
+            self._log.add_event("run.resumed", self._build_resumed(policy))
+        await self._log.flush()
+        self._keeper.hooks.on_failpoint(Failpoint.AFTER_RUN_STARTED)
+
+    def _build_started(self, commit: PlanCommit, policy: Policy) -> RunStarted:
+        actor, reason = self._get_requester()
+        return RunStarted(
+            plan_checksum=commit.plan_checksum,
+            operations_count=commit.operations_count,
+            policy=policy,
+            source=commit.source,
+            actor=actor,
+            reason=reason,
+            freshness=self._freshness.result,
+        )
+
+    def _build_resumed(self, policy: Policy) -> RunResumed:
+        actor, reason = self._get_requester()
+        # A command that is older than the last terminal event did not ask for this resumption: a crash interrupted it.
+        if actor is None or reason is None or self._command.position < self._history.ended_at:
+            actor, reason = WRITER_ACTOR, "takeover from the previous writer"
+        return RunResumed(
+            actor=actor, reason=reason, from_ordinal=self._history.done, policy=policy, freshness=self._freshness.result
+        )
+
+    def _get_requester(self) -> tuple[str, str] | tuple[None, None]:
+        """Return the actor and reason of a resume command. A commit has its own event for them."""
+        if self._command.kind == "resume":
+            return self._command.body["actor"], self._command.body["reason"]
+        return None, None
+
+
+async def _truncate_findings(ledger: Ledger, findings: Sequence[Finding]) -> tuple[list[Finding], Truncation | None]:
+    """Return the findings that fit into an event. If some do not, store the full list and refer to it (G11)."""
+    encoded = [canonical_json_bytes(finding.model_dump(mode="json")) for finding in findings]
+    kept = _count_fitting(encoded, MAX_BODY_BYTES // 2)
+    if kept == len(findings):
+        return list(findings), None
+    stored = encoded[: _count_fitting(encoded, MAX_DETAIL_BYTES - 1)]
+    digest = await ledger.store_detail(b"[" + b",".join(stored) + b"]")
+    return list(findings[:kept]), Truncation(total=len(findings), sha256=digest)
+
+
+def _count_fitting(encoded: Sequence[bytes], limit: int) -> int:
+    size = 0
+    for count, item in enumerate(encoded):
+        size += len(item) + 1  # One separator each.
+        if size > limit:
+            return count
+    return len(encoded)
+
+
+def _complete_finding(finding: Finding) -> Finding:
+    """Give all four parts of a refusal (G11) to a general error, such as a rejected token."""
+    if finding.checked:
+        return finding
+    parts = {"checked": "the plan and its destination", "expected": "both to be readable", "found": finding.code}
+    return finding.model_copy(update=parts)
+
+
+def _describe_stop(run_id: str, stop: StopRequested) -> Sequence[Finding]:
+    return StoppedBeforeStartError(
+        f"Run {run_id} was stopped by {stop.actor} before it started.",
+        checked=f"run {run_id}, while connecting to its destination",
+        expected="no stop request",
+        found=f"stopped by {stop.actor}: {stop.reason}",
+        next_action="use `apply-ledger resume` to start it again",
+    ).findings
+
+
+def _describe_internal_error(exception: Exception) -> Sequence[Finding]:
+    """Describe an internal error without its text, which may contain secrets (G12)."""
+    return RefusalError(
+        "An internal error occurred while the plan was being checked.",
+        checked="the plan, before the first write",
+        expected="a completed check",
+        found=f"internal error: {type(exception).__name__}",
+        next_action="report the traceback in the log, then resume the run with a fixed version",
+    ).findings

@@ -1,0 +1,283 @@
+"""Approvals: which plans need one, how equal changes are recognised, and the state of a request (ADR 0032)."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from datetime import datetime
+from typing import Any, Literal, NamedTuple, Protocol
+
+from pydantic import BaseModel, ConfigDict, Field, ValidationError
+
+from ledger.core.errors import ConfigurationError
+from ledger.core.schema import DestinationSchema
+from ledger.core.text import format_count, shorten_text, with_close_match
+from ledger.events.catalog import ApprovalRequested, PlanDecided, PlanSuperseded
+from ledger.events.commit import Policy
+from ledger.events.policy import ApprovalPolicy, ApprovalRules
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.claims import ClaimChange
+from ledger.plan.coverage import read_observed_values
+from ledger.plan.model import PlannedOperation, collect_removed, group_steps, merge_steps
+from ledger.plan.read import PlanArtifact
+
+APPROVAL_KINDS = frozenset({"approval.requested", "plan.approved", "plan.rejected", "plan.reopened", "plan.superseded"})
+REJECTED_BY = "rejected by "
+
+
+# Which plans need an approval. A plan is judged by its operations and claims, never by its summary.
+
+
+class PlanContent(NamedTuple):
+    """The parts of a plan that the rules read, for callers without its files."""
+
+    operations: Sequence[PlannedOperation] = ()
+    claims: Sequence[ClaimChange] = ()
+
+
+def list_approval_reasons(
+    plan: PlanArtifact | PlanContent,
+    schema: DestinationSchema | None,
+    required: ApprovalPolicy,
+    policy: Policy | None = None,
+) -> list[str]:
+    """Return why a verified plan needs an approval, as clauses such as "it deletes 2 objects". Empty if it needs none.
+
+    Args:
+        plan: The plan.
+        schema: The destination's schema. Without it, ``kinds`` matches neither generics nor the far ends of links.
+        required: The destination's setting.
+        policy: The commit's policy, which can only add reasons.
+    """
+    requested = None if policy is None else policy.require_approval
+    reasons = []
+    if required == "always" and has_changes(plan):
+        reasons.append("the destination requires it for every change")
+    elif requested == "always" and has_changes(plan):
+        reasons.append("its commit asks for it")
+
+    removed = collect_removed(plan.operations)
+    deletes_need_approval = requested == "deletes" or (isinstance(required, ApprovalRules) and required.deletes)
+    if removed and deletes_need_approval:
+        reasons.append(f"it deletes {format_count(len(removed), 'object')}")
+    if isinstance(required, ApprovalRules):
+        reasons += _match_rules(plan, schema, required)
+    return reasons
+
+
+def _match_rules(
+    plan: PlanArtifact | PlanContent, schema: DestinationSchema | None, rules: ApprovalRules
+) -> Iterator[str]:
+    forced = list_forced_fields(plan)
+    if rules.forced_conflicts and forced:
+        yield f"it forces {format_count(len(forced), 'conflict')}"
+
+    if rules.more_than is not None:
+        written = {operation.target for operation in plan.operations if operation.action != "delete"}
+        total = len(written.union(collect_removed(plan.operations)))
+        if total > rules.more_than:
+            yield f"it changes {format_count(total, 'object')}, more than {rules.more_than:,}"
+
+    if rules.kinds:
+        guarded: set[str] = set()
+        for name in rules.kinds:
+            guarded.update(schema.concrete_kinds(name) if schema else [name])
+        changed = guarded & _collect_changed_kinds(plan.operations, schema)
+        if changed:
+            yield f"it changes {', '.join(sorted(changed))}"
+
+
+def _collect_changed_kinds(operations: Sequence[PlannedOperation], schema: DestinationSchema | None) -> set[str]:
+    kinds: set[str] = set()
+    for operation in operations:
+        if not operation.is_recorded_delete:
+            kinds.update(operation.affected_kinds)
+            if schema is not None:
+                kinds.update(_iter_relinked_kinds(operation, schema))
+    return kinds
+
+
+def _iter_relinked_kinds(operation: PlannedOperation, schema: DestinationSchema) -> Iterator[str]:
+    """Yield the kinds that change at the far end: writing the devices of a rack changes the rack of each device."""
+    for reference in operation.relationships or ():
+        if operation.action == "create" and not reference.peers:
+            continue
+        relationship = schema.kinds[operation.kind].relationships[reference.field]
+        for kind in schema.concrete_kinds(relationship.peer):
+            reverse = schema.find_reverse(relationship, kind)
+            if reverse is not None and reverse.cardinality == "one":
+                yield kind
+
+
+def validate_approval_kinds(required: ApprovalPolicy | None, schema: DestinationSchema) -> None:
+    """Raise ``ConfigurationError`` if a rule names a kind that the schema lacks, and so could never match."""
+    kinds = required.kinds if isinstance(required, ApprovalRules) else ()
+    unknown = [with_close_match(kind, schema.kinds) for kind in kinds if kind not in schema.kinds]
+    if unknown:
+        raise ConfigurationError(
+            f"The destination's require_approval names a kind that its schema lacks: {', '.join(unknown)}.",
+            next_action="correct or remove the entry in apply-ledger.toml, and restart the worker",
+        )
+
+
+def has_changes(plan: PlanArtifact | PlanContent) -> bool:
+    """Return whether a plan writes to the destination or forces a conflict."""
+    writes = any(not operation.is_recorded_delete for operation in plan.operations)
+    return writes or bool(list_forced_fields(plan))
+
+
+def list_forced_fields(plan: PlanArtifact | PlanContent) -> list[str]:
+    """Return the fields that a plan takes from their owners, as ``node.field``. Admission refuses unlisted ones."""
+    return sorted(f"{change.node}.{name}" for change in plan.claims or () for name in change.forced)
+
+
+# Fingerprints recognise the same change in different plans. A checksum cannot, because it also covers unchanged rows.
+
+
+def fingerprint_plan(artifact: PlanArtifact) -> str:
+    """Return the SHA-256 hex digest of a verified plan's writes, observed values and forced conflicts."""
+    changes = iter_changes(artifact.operations, artifact.raw.coverage_lines)
+    fingerprints = sorted(fingerprint_operation(operation, observed) for operation, observed in changes)
+    return _hash([fingerprints, list_forced_fields(artifact)])
+
+
+def fingerprint_operation(operation: PlannedOperation, observed: Mapping[str, Any] | None = None) -> str:
+    """Return the SHA-256 hex digest of a change to one object, regardless of its place in a plan.
+
+    Args:
+        operation: The object's main operation, merged with its steps. A delete contains its observed values.
+        observed: The previous value of each field that an update changes.
+    """
+    cascade = {removed.id: [removed.values, removed.links] for removed in operation.cascade or ()}
+    return _hash([operation.operation_id, operation.destination_id, operation.field_values, cascade, observed or {}])
+
+
+def fingerprint_parts(operation: PlannedOperation, observed: Mapping[str, Any] | None = None) -> list[str]:
+    """Return the digests by which a rejected change is recognised: its own, and one per field of an update.
+
+    A rejected value therefore stays rejected when another field of the object changes too.
+    """
+    values = operation.field_values
+    parts = [fingerprint_operation(operation, observed)]
+    for name, old_value in (observed or {}).items():
+        parts.append(_hash([operation.destination_id, name, old_value, values.get(name)]))
+    return parts
+
+
+def iter_changes(
+    operations: Sequence[PlannedOperation], coverage_lines: Iterable[bytes] | None
+) -> Iterator[tuple[PlannedOperation, Mapping[str, Any] | None]]:
+    """Yield each write, merged with its steps, and its observed values. A recorded delete is not a write."""
+    observed = read_observed_values(coverage_lines or ())
+    steps = group_steps(operations)
+    for operation in operations:
+        if operation.step is None and not operation.is_recorded_delete:
+            yield merge_steps(operation, steps.get(operation.target, ())), observed.get(operation.target)
+
+
+def _hash(value: object) -> str:
+    return hashlib.sha256(canonical_json_bytes(value)).hexdigest()
+
+
+# The state of a request
+
+
+class RunEvent(Protocol):
+    """A stored event of a run."""
+
+    @property
+    def position(self) -> int: ...  # noqa: D102
+
+    @property
+    def kind(self) -> str: ...  # noqa: D102
+
+    @property
+    def recorded_at(self) -> datetime: ...  # noqa: D102
+
+    @property
+    def body(self) -> bytes: ...  # noqa: D102
+
+
+class Decision(PlanDecided):
+    """An approver's decision and its place in the log."""
+
+    position: int
+    at: datetime = Field(strict=False)
+
+
+class Approval(BaseModel):
+    """A request for approval and what became of it. A run has at most one."""
+
+    model_config = ConfigDict(extra="forbid", frozen=True)
+
+    run_id: str
+    state: Literal["waiting", "approved", "rejected", "reopened", "superseded"] = "waiting"
+    request: ApprovalRequested
+    requested_at: datetime
+    requested_position: int
+    decision: Decision | None = Field(default=None, description="The approval or rejection.")
+    reopened: Decision | None = None
+    superseded_by: str | None = None
+    admission: Literal["passed", "refused"] | None = Field(
+        default=None, description="The result of the writer's checks after the approval."
+    )
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether the plan is waiting, or is approved and has not started since."""
+        return self.state in ("waiting", "approved") and self.admission != "passed"
+
+    @property
+    def grant(self) -> Decision | None:
+        """The decision that lets the run start, if there is one."""
+        return self.decision if self.state == "approved" else None
+
+    def describe_rejection(self) -> str:
+        """Return who rejected the plan, why, and how to reopen it."""
+        who = f"{self.decision.actor}: {shorten_text(self.decision.reason)}" if self.decision else "nobody"
+        return f"{REJECTED_BY}{who} (undo with `apply-ledger reopen {self.run_id}`)"
+
+    def covers(self, fingerprint: str) -> bool:
+        """Return whether this pending request makes another one for a plan with this fingerprint unnecessary."""
+        return self.admission is None and self.request.fingerprint == fingerprint
+
+    def yields_to(self, *, has_changes: bool) -> bool:
+        """Return whether a different, later plan supersedes this one. An idle pass says nothing about a revert."""
+        return has_changes or self.request.reverts is None
+
+
+def fold_approval(run_id: str, events: Iterable[RunEvent]) -> Approval | None:
+    """Return the approval in a run's events, given oldest first. Unreadable events are left to ``verify``."""
+    approval = None
+    for event in events:
+        with suppress(ValidationError):
+            if approval is not None:
+                approval = approval.model_copy(update=_get_changes(approval, event))
+            elif event.kind == "approval.requested":
+                request = ApprovalRequested.model_validate_json(event.body)
+                approval = Approval(
+                    run_id=run_id, request=request, requested_at=event.recorded_at, requested_position=event.position
+                )
+    return approval
+
+
+def _get_changes(approval: Approval, event: RunEvent) -> dict[str, object]:
+    """Return the fields that an event changes. An event that does not fit the state changes none."""
+    match approval.state, event.kind:
+        case ("waiting", "plan.approved" | "plan.rejected") | ("rejected", "plan.reopened"):
+            body = PlanDecided.model_validate_json(event.body)
+            if body.plan_checksum == approval.request.plan_checksum:
+                state = event.kind.removeprefix("plan.")
+                field = "reopened" if state == "reopened" else "decision"
+                return {"state": state, field: Decision(**dict(body), position=event.position, at=event.recorded_at)}
+        case "waiting" | "approved", "plan.superseded":
+            return {
+                "state": "superseded",
+                "superseded_by": PlanSuperseded.model_validate_json(event.body).superseded_by,
+            }
+        case "approved", "run.started" | "run.resumed":
+            return {"admission": "passed"}
+        case "approved", "plan.refused":
+            return {"admission": approval.admission or "refused"}
+    return {}

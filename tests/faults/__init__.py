@@ -1,0 +1,1 @@
+"""Tests that kill and freeze real writer processes, and the crash campaign."""

@@ -1,0 +1,82 @@
+"""``apply`` with --dry-run and --replan, and beside a worker."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from consumers.writer.errors import LeaseLostError
+from consumers.writer.hooks import Failpoint
+from ledger.app.apply import RunWaiter
+from tests.support.harness.cli import CommandLine
+from tests.support.plans.committed import tag
+from tests.support.waiting import until
+from tests.writer.harness import RUN, Harness
+
+ROW = {"name": "a", "description": "reviewed"}
+
+
+def test_dry_run_reports_what_the_writer_would_and_records_nothing(cli: CommandLine) -> None:
+    cli.source(ROW)
+    planned = cli.plan()
+    assert cli.summary(cli.apply(planned, "--dry-run"), 0)["findings"] == []
+
+    cli.sandbox.store.create("BuiltinTag", ROW | {"description": "by hand"}, branch=cli.branch)
+    result = cli.apply(planned, "--dry-run")
+
+    (finding,) = cli.summary(result, 6)["findings"]
+    assert (finding["code"], finding["message"] in result.stderr) == ("StalePlanError", True)
+    assert (cli.run("runs", "show", planned["run_id"]).returncode, cli.mutations()) == (1, 0)
+
+
+@pytest.mark.rules("H27", "H29")
+def test_replan_commits_only_a_plan_that_equals_a_fresh_one(cli: CommandLine) -> None:
+    cli.source(ROW)
+    planned = cli.plan()
+
+    cli.source(ROW | {"description": "changed"}, {"name": "b", "description": "new"})
+    result = cli.apply(planned, "--replan")
+    assert (result.returncode, cli.mutations()) == (6, 0)
+    assert ('"changed" (fresh plan)' in result.stderr, "create (fresh plan)" in result.stderr) == (True, True)
+
+    cli.source(ROW)
+    assert (cli.apply(planned, "--replan").returncode, cli.mutations()) == (0, 1)
+
+
+class Notices(list[str]):
+    """A reporter that keeps its notices."""
+
+    def info(self, message: str) -> None:
+        self.append(message)
+
+
+async def wait(harness: Harness, notices: Any) -> None:
+    waiter = RunWaiter(harness.ledger, notices, await harness.binding_id(), RUN, lambda *_: None)
+    await waiter.wait(harness.create_writer(), actor="ada", stop=asyncio.Event(), detach=asyncio.Event())
+
+
+@pytest.fixture
+def notices(monkeypatch: pytest.MonkeyPatch) -> Notices:
+    monkeypatch.setattr("ledger.app.apply.POLL_INTERVAL", 0.001)
+    return Notices()
+
+
+@pytest.mark.rules("G2")
+async def test_waiting_process_writes_only_when_no_other_does(harness: Harness, notices: Notices) -> None:
+    def lose_lease() -> None:
+        raise LeaseLostError("Lost.", next_action="wait")
+
+    await harness.plan(tag("a"))
+    await harness.ledger.send_heartbeat(harness.branch, host="elsewhere", serves=[harness.binding], ttl=600)
+    waiting = asyncio.create_task(wait(harness, notices))
+    await until(lambda: len(notices) == 1)
+    async with harness.create_writer().claim():
+        await harness.ledger.remove_worker(harness.branch)
+        await until(lambda: len(notices) == 2)
+        harness.at_failpoint[Failpoint.BEFORE_ADMISSION] = lose_lease
+    await waiting
+
+    assert [" ".join(notice.split()[:3]) for notice in notices] == ["The worker on", "The writer on", "Waiting for the"]
+    assert (await harness.steps())[-1] == "run.applied"

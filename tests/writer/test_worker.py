@@ -1,0 +1,182 @@
+"""The long-running worker: claims on demand, health, restarts and waiting for it."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from structlog.testing import capture_logs
+
+from consumers.writer.hooks import Failpoint, WriterHooks
+from consumers.writer.worker import Worker
+from consumers.writer.writer import BindingWriter
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ConfigurationError
+from ledger.store.errors import LedgerUnavailableError
+from tests.support.fakes.scripted_destination import ScriptedDestination, refused
+from tests.support.plans.committed import tag
+from tests.support.waiting import until, until_true
+from tests.writer.harness import RUN, Harness
+
+
+@asynccontextmanager
+async def serving(harness: Harness, writers: Sequence[BindingWriter] = ()) -> AsyncIterator[Worker]:
+    worker, stop = Worker(harness.dsn, writers or [harness.create_writer()]), asyncio.Event()
+    task = asyncio.create_task(worker.run_until(harness.ledger, stop))
+    try:
+        yield worker
+    finally:
+        stop.set()
+        await task
+
+
+async def wait_until_applied(harness: Harness, run_id: str = RUN) -> None:
+    async def is_applied() -> bool:
+        return "run.applied" in await harness.kinds(run_id)
+
+    await until_true(is_applied)
+
+
+async def wait_until_idle(harness: Harness) -> None:
+    async def is_idle() -> bool:
+        row = await harness.ledger.get_binding(harness.binding)
+        return row is not None and row.writer_epoch > 0 and row.lease_owner is None
+
+    await until_true(is_idle)
+
+
+def create_neighbour(harness: Harness) -> Harness:
+    return replace(
+        harness, branch=f"{harness.branch}-2", root=harness.root / "2", scripted=ScriptedDestination(), changes={}
+    )
+
+
+@pytest.mark.rules("G10")
+async def test_idle_worker_records_its_policy_holds_no_lease_and_wakes_for_a_commit(harness: Harness) -> None:
+    harness.changes |= {"max_deletes": 7, "poll_interval": 600.0}
+    async with serving(harness) as worker:
+        await wait_until_idle(harness)
+        assert [event.kind for event in await harness.events()] == ["writer.opened", "policy.changed"]
+        await harness.plan(tag("a"))
+        await wait_until_applied(harness)
+        await wait_until_idle(harness)
+        assert worker.problems == {}
+    assert (await harness.row()).writer_epoch == 2
+
+
+@pytest.mark.rules("G2")
+async def test_two_workers_apply_each_run_once(harness: Harness) -> None:
+    async with serving(harness), serving(harness):
+        for name in "abc":
+            await harness.plan(tag(name), run_id=name)
+            await wait_until_applied(harness, name)
+    assert len(harness.scripted.received) == 3
+
+
+async def test_binding_that_hangs_does_not_hold_up_another(harness: Harness) -> None:
+    neighbour = create_neighbour(harness)
+    (operation_id,) = await harness.plan(tag("a"))
+    await neighbour.plan(tag("b"))
+    harness.during(operation_id, lambda: wait_until_applied(neighbour))
+    async with serving(harness, [harness.create_writer(), neighbour.create_writer()]):
+        await wait_until_applied(harness)
+
+
+@pytest.mark.rules("G4", "G11", "P142")
+async def test_worker_goes_on_after_a_failed_run_an_internal_error_and_a_lost_ledger(harness: Harness) -> None:
+    failures = [refused(), TypeError("a defect"), LedgerUnavailableError("Gone.", next_action="wait")]
+    for name, failure in zip("abc", failures, strict=True):
+        (operation_id,) = await harness.plan(tag(name), run_id=name)
+        harness.answer(operation_id, failure)
+    with capture_logs() as logs:
+        async with serving(harness) as worker:
+            await wait_until_applied(harness, "c")
+            await until(lambda: not worker.problems)
+
+    assert [(await harness.kinds(name))[-1] for name in "ab"] == ["run.failed", "run.interrupted"]
+    assert await harness.outcomes("c") == [(0, "unknown", 1), (0, "applied", 2)]
+    assert [entry["log_level"] for entry in logs if entry["event"] == "run ended"] == ["warning", "info"]
+    assert any(entry.get("exc_info") is failures[1] for entry in logs)
+
+
+@pytest.mark.rules("G10", "G11")
+@pytest.mark.parametrize(
+    "error",
+    [ConfigurationError("The token is not set.", next_action="set it"), OSError(errno.EMFILE, "Too many open files")],
+    ids=["configuration", "resources"],
+)
+async def test_problem_of_the_worker_refuses_no_plan_and_is_logged_once(harness: Harness, error: Exception) -> None:
+    attempts: list[Exception] = []
+
+    def fail() -> None:
+        attempts.append(error)
+        raise error
+
+    await harness.plan(tag("a"))
+    harness.scripted.before_open = fail
+    with capture_logs() as logs:
+        async with serving(harness) as worker:
+            await until(lambda: len(attempts) >= 3)
+            assert (list(worker.problems), await harness.steps()) == ([harness.binding], [])
+            harness.scripted.before_open = None
+            await wait_until_applied(harness)
+    assert [entry["event"] for entry in logs if entry["log_level"] == "error"] == ["writer failed"]
+    assert (await harness.row()).writer_epoch == 1
+
+
+async def test_writer_that_keeps_crashing_is_reported_and_backs_off(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def crash(point: Failpoint) -> None:
+        if point is Failpoint.BEFORE_PLAN_STORED:
+            raise TypeError("secret text")
+
+    delays: list[float] = []
+
+    async def skip_wait(stop: asyncio.Event, seconds: float) -> None:
+        if seconds >= 100:
+            delays.append(seconds)
+        if seconds < 100 or len(delays) == 4:
+            await stop.wait()
+
+    monkeypatch.setattr("consumers.writer.worker.wait_unless_stopped", skip_wait)
+    harness.changes["poll_interval"] = 100.0
+    await harness.plan(tag("a"))
+    async with serving(harness, [harness.writer(harness.scripted, hooks=WriterHooks(on_failpoint=crash))]) as worker:
+        await until(lambda: len(delays) == 4)
+        assert worker.problems == {harness.binding: "internal error: TypeError"}
+    assert (delays, (await harness.row()).writer_epoch) == ([100, 200, 300, 300], 4)
+
+
+async def test_permanent_error_stops_its_writer_and_the_last_one_stops_the_worker(harness: Harness) -> None:
+    alias = DestinationBinding(url="http://10.0.0.5", branch=harness.branch)
+    await harness.ledger.register_binding(alias)
+    harness.changes["aliases"] = (alias,)
+    neighbour = create_neighbour(harness)
+    await neighbour.plan(tag("a"))
+
+    async with serving(harness, [harness.create_writer(), neighbour.create_writer()]) as worker:
+        await wait_until_applied(neighbour)
+        await until(lambda: "alias" in worker.problems[harness.binding])
+    with pytest.raises(ConfigurationError, match="alias"):
+        await Worker(harness.dsn, [harness.create_writer()]).run_until(harness.ledger, asyncio.Event())
+
+
+@pytest.mark.rules("G3", "G4")
+async def test_shutdown_does_not_wait_for_a_destination_that_hangs(harness: Harness) -> None:
+    opening = asyncio.Event()
+
+    @asynccontextmanager
+    async def hang(*_arguments: object, **_options: object) -> AsyncIterator[Any]:
+        opening.set()
+        yield await asyncio.Event().wait()
+
+    await harness.plan(tag("a"))
+    async with serving(harness, [harness.writer(hang)]):
+        await opening.wait()
+    assert (await harness.steps(), await harness.open_commands()) == ([], ["commit"])
