@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterator
 
 from ledger.core.binding import DestinationBinding
-from ledger.events.catalog import NewEvent, OperationApplied, new_event
+from ledger.events.catalog import NewEvent, OperationApplied, new_outcome
 from ledger.store.embedded import Dsns
 from ledger.store.ledger import Ledger
 from ledger.store.log import InFlight, Lease
@@ -51,8 +51,7 @@ class AppendTimer:
     def _build_outcomes(self, run_id: str) -> Iterator[NewEvent]:
         for ordinal in range(self.count):
             node = f"18c1f3a0-{ordinal:04x}-4c5e-b3a1-0123456789ab"
-            yield new_event(
-                "operation.applied",
+            yield new_outcome(
                 OperationApplied(node_id=node, sent_ms=ordinal, duration_ms=2),
                 url=self.lease.url,
                 branch=self.lease.branch,
@@ -60,5 +59,4 @@ class AppendTimer:
                 operation_id=f"op_{ordinal * 2654435761 % 2**64:016x}",
                 ordinal=ordinal,
                 attempt=1,
-                n=1,
             )

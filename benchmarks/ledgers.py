@@ -14,7 +14,7 @@ from typing import Any
 
 from benchmarks.server import open_connection
 from ledger.core.binding import DestinationBinding
-from ledger.events.catalog import OperationApplied, RunEnded, RunStarted, StoredEvent, new_event
+from ledger.events.catalog import OperationApplied, RunEnded, RunStarted, StoredEvent, new_event, new_outcome
 from ledger.events.chain import event_hash
 from ledger.events.commit import PlanCommit, Policy, commit_id
 from ledger.plan.canonical import canonical_json_bytes, object_key, operation_id
@@ -172,8 +172,7 @@ def _build_outcomes(lease: Lease, plan: _Plan, head: AppendResult) -> Iterator[S
     previous = head.head_hash
     for ordinal, (operation, _, _) in enumerate(plan.lines):
         node = hashlib.sha256(operation.encode()).hexdigest()[:32]
-        new = new_event(
-            "operation.applied",
+        new = new_outcome(
             OperationApplied(node_id=f"{node[:8]}-{node[8:12]}-{node[12:]}", sent_ms=ordinal * 2, duration_ms=2),
             url=lease.url,
             branch=lease.branch,
@@ -181,7 +180,6 @@ def _build_outcomes(lease: Lease, plan: _Plan, head: AppendResult) -> Iterator[S
             operation_id=operation,
             ordinal=ordinal,
             attempt=1,
-            n=1,
         )
         unhashed = StoredEvent(
             url=lease.url,

@@ -1537,7 +1537,7 @@ begin
 end
 $$;
 
-create function ledger.control_schedule(p_name text, p_action text, p_by text, p_reason text) returns void
+create function ledger.control_schedule(p_name text, p_action text, p_actor text, p_reason text) returns void
 language plpgsql strict security definer set search_path = pg_catalog, pg_temp as $$
 begin
     case p_action
@@ -1546,7 +1546,7 @@ begin
     when 'retry' then
         update ledger.schedule set triggered = true, retry_requested_at = clock_timestamp() where name = p_name;
     when 'pause' then
-        update ledger.schedule set paused_by = p_by, pause_reason = p_reason where name = p_name;
+        update ledger.schedule set paused_by = p_actor, pause_reason = p_reason where name = p_name;
     when 'unpause' then
         update ledger.schedule set paused_by = null, pause_reason = null, retry_requested_at = clock_timestamp()
         where name = p_name;
@@ -1559,10 +1559,10 @@ end
 $$;
 
 -- Pause the schedules of a run's source, if the run is queued or in progress.
-create function ledger.pause_source(p_binding_id bigint, p_run_id text, p_by text, p_reason text) returns void
+create function ledger.pause_source(p_binding_id bigint, p_run_id text, p_actor text, p_reason text) returns void
 language plpgsql strict security definer set search_path = pg_catalog, pg_temp as $$
 begin
-    update ledger.schedule s set paused_by = p_by, pause_reason = p_reason
+    update ledger.schedule s set paused_by = p_actor, pause_reason = p_reason
     from ledger.binding b join ledger.inbox c on c.binding_id = b.id and c.run_id = p_run_id and c.kind = 'commit'
     where b.id = p_binding_id and (b.url, b.branch, c.source) = (s.url, s.branch, s.source)
       and ledger.run_is_open(p_binding_id, p_run_id);

@@ -18,23 +18,15 @@ from ledger.events.catalog import (
     MAX_EVENTS_PER_APPEND,
     Body,
     NewEvent,
-    OperationApplied,
-    OperationFailed,
     OperationSkipped,
     OperationUnknown,
     RunEnded,
     RunStopped,
     new_event,
+    new_outcome,
 )
 from ledger.store.inbox import CommandState
 from ledger.store.log import InFlight
-
-_OUTCOME_KINDS: dict[type[Body], str] = {
-    OperationApplied: "operation.applied",
-    OperationSkipped: "operation.skipped",
-    OperationFailed: "operation.failed",
-    OperationUnknown: "operation.unknown",
-}
 
 _MAX_QUEUED = MAX_EVENTS_PER_APPEND - 2
 """Leaves room for the last outcome and the terminal event in the same append."""
@@ -77,8 +69,7 @@ class RunLog:
     def add_outcome(self, attempt: Attempt, outcome: Outcome | OperationSkipped) -> None:
         """Queue the outcome of an attempt. A request that may still be running starts a settle period."""
         lease = self.keeper.lease
-        event = new_event(
-            _OUTCOME_KINDS[type(outcome)],
+        event = new_outcome(
             outcome,
             url=lease.url,
             branch=lease.branch,
@@ -86,7 +77,6 @@ class RunLog:
             operation_id=attempt.operation_id,
             ordinal=attempt.ordinal,
             attempt=attempt.number,
-            n=attempt.number,
         )
         self._queue(event)
         self.in_flight = None
@@ -102,7 +92,9 @@ class RunLog:
     def add_event(self, kind: str, body: Body) -> None:
         """Queue an event of the run itself."""
         lease, history = self.keeper.lease, self.history
-        self._queue(new_event(kind, body, url=lease.url, branch=lease.branch, run_id=history.run_id, n=history.endings))
+        self._queue(
+            new_event(kind, body, url=lease.url, branch=lease.branch, run_id=history.run_id, key=history.endings)
+        )
 
     def add_ending(
         self, kind: Literal["run.applied", "run.failed", "run.interrupted"], failed_operation: str | None = None

@@ -42,7 +42,7 @@ async def record_policy(ledger: Ledger, keeper: LeaseKeeper, schema: Destination
     position, recorded = await ledger.get_last_policy(lease.binding_id)
     policy = recorded.model_copy(update={name: value for name, value in declared.items() if value is not None})
     if policy != recorded:
-        event = new_event("policy.changed", policy, url=lease.url, branch=lease.branch, n=position)
+        event = new_event("policy.changed", policy, url=lease.url, branch=lease.branch, key=position)
         await run_to_completion(keeper.append([event]))
         if recorded.precedence.source_names and not policy.precedence.source_names:
             _log.warning("the recorded precedence was removed, because this writer's settings have none")

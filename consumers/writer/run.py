@@ -277,13 +277,13 @@ class _Run:
         reverted = plan.artifact.manifest.reverts
         if reverted is not None:  # The next scheduled pass would undo the revert.
             reason = f"Run {commit.run_id} reverts {reverted}."
-            await self._ledger.pause_source(self._session.binding_id, commit.run_id, by=commit.actor, reason=reason)
+            await self._ledger.pause_source(self._session.binding_id, commit.run_id, actor=commit.actor, reason=reason)
 
     async def _supersede(self, rival: Approval) -> None:
         """Withdraw another run's request. This also voids an approval that arrives at the same moment."""
         lease = self._keeper.lease
         body = PlanSuperseded(plan_checksum=rival.request.plan_checksum, superseded_by=self._command.run_id)
-        event = new_event("plan.superseded", body, url=lease.url, branch=lease.branch, run_id=rival.run_id, n=0)
+        event = new_event("plan.superseded", body, url=lease.url, branch=lease.branch, run_id=rival.run_id, key=0)
         await run_to_completion(self._keeper.append([event]))
 
     async def _start(self, commit: PlanCommit, policy: Policy) -> None:

@@ -168,7 +168,7 @@ async def transfer_ownership(
     if confirm is not None and not confirm(transfer):
         return transfer
     await _require_idle(ledger, row)  # A resume command does not move the head.
-    event = new_event("ownership.transferred", body, url=row.url, branch=row.branch, n=row.head_position)
+    event = new_event("ownership.transferred", body, url=row.url, branch=row.branch, key=row.head_position)
     try:
         appended = await ledger.append_control(row.id, [event], expected_head=row.head_hash)
     except StoreError as exc:

@@ -132,7 +132,7 @@ async def resume_run(
     commit = await ledger.get_run_commit(row.id, run_id)  # If there is none, the inbox rejects the command.
     merged = policy.apply_to(Policy() if commit is None else commit.policy)
     stored = await ledger.submit_resume(
-        row.id, run_id=run_id, by=context.actor, reason=reason, policy=merged, command_id=command_id
+        row.id, run_id=run_id, actor=context.actor, reason=reason, policy=merged, command_id=command_id
     )
     body = {"actor": context.actor, "reason": reason, "policy": merged.model_dump(mode="json")}
     await _check_repeat(context, row, stored, command_id, body)
@@ -149,8 +149,8 @@ async def stop_run(
     ledger = await context.get_ledger()
     if command_id is None or await ledger.get_command(row.id, command_id) is None:
         # Otherwise the next scheduled pass would write the rest.
-        await ledger.pause_source(row.id, run_id, by=context.actor, reason=f"Run {run_id} was stopped.")
-    stored = await ledger.submit_stop(row.id, run_id=run_id, by=context.actor, reason=reason, command_id=command_id)
+        await ledger.pause_source(row.id, run_id, actor=context.actor, reason=f"Run {run_id} was stopped.")
+    stored = await ledger.submit_stop(row.id, run_id=run_id, actor=context.actor, reason=reason, command_id=command_id)
     await _check_repeat(context, row, stored, command_id, {"actor": context.actor, "reason": reason})
     return await build_receipt(ledger, row, run_id, stored)
 
@@ -355,7 +355,7 @@ async def _repeat_commit(context: Context, row: BindingRow, commit: PlanCommit, 
         history = await read_history(commit.run_id, ledger.iter_events(row.id, run_id=commit.run_id))
         if not history.open and any(finding.code == DeletesNotAllowedError.code for finding in history.refusal):
             return await ledger.submit_resume(
-                row.id, run_id=commit.run_id, by=commit.actor, reason=commit.reason, policy=commit.policy
+                row.id, run_id=commit.run_id, actor=commit.actor, reason=commit.reason, policy=commit.policy
             )
     if commit.policy not in (earlier.policy, Policy()):
         context.reporter.warning("The run keeps the policy of its first commit. Use `resume` to change it.")

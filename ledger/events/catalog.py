@@ -1,6 +1,6 @@
 """Event kinds and the models of their bodies.
 
-Bodies are canonical JSON (A14) and are hashed as stored. They never depend on the time of the append, so a retry
+Bodies are canonical JSON and are hashed as stored. They never depend on the time of the append, so a retry
 produces the same bytes. To change a body, add a new version here and read both in :mod:`ledger.projections.fold`.
 """
 
@@ -25,6 +25,7 @@ MAX_BODY_BYTES = 256 * 1024
 MAX_DETAIL_BYTES = 64 * 1024 * 1024
 """The size limit of a row in ``ledger.detail``."""
 MAX_EVENTS_PER_APPEND = 500
+"""The size of a batch, which limits how long one append holds the lock of its binding."""
 
 
 class Body(BaseModel):
@@ -263,6 +264,7 @@ BODIES: Mapping[str, type[Body]] = {
 }
 
 OUTCOME_KINDS = frozenset({"operation.applied", "operation.skipped", "operation.failed", "operation.unknown"})
+_OUTCOME_KIND_BY_BODY = {BODIES[kind]: kind for kind in OUTCOME_KINDS}
 UNAPPROVED_KINDS = frozenset({"approval.requested", "plan.rejected", "plan.superseded"})
 """The terminal events after which a resume command cannot start a run."""
 TERMINAL_KINDS = UNAPPROVED_KINDS | {"run.stopped", "run.applied", "run.failed", "run.interrupted", "plan.refused"}
@@ -297,7 +299,7 @@ class NewEvent:
 class StoredEvent(NamedTuple):
     """A stored event. ``recorded_at`` is in UTC, from the database clock.
 
-    This is a tuple because a replay creates millions. The field order matches the columns of the event queries.
+    This is a tuple because a replay creates very many. The field order matches the columns of the event queries.
     """
 
     url: str
@@ -317,37 +319,32 @@ class StoredEvent(NamedTuple):
     hash: bytes
 
 
-def event_id(
-    kind: str, *, url: str, branch: str, run_id: str | None, operation_id: str | None, n: str | int
+def derive_event_id(
+    kind: str, *, url: str, branch: str, key: str | int, run_id: str | None = None, operation_id: str | None = None
 ) -> uuid.UUID:
-    """Return a deterministic event ID. Depending on the kind, ``n`` is the epoch, attempt, commit ID or start
-    number.
+    """Return the ID of an event. It depends only on what the event is about, so a retry has the same ID (G7).
+
+    ``key`` tells apart events that agree in all other arguments. It is an epoch, an attempt or a position, for example.
     """
-    name = canonical_json_bytes([kind, url, branch, run_id, operation_id, n]).decode()
+    name = canonical_json_bytes([kind, url, branch, run_id, operation_id, key]).decode()
     return uuid.uuid5(NAMESPACE, name)
 
 
-def new_event(
-    kind: str,
-    body: Body,
-    *,
-    url: str,
-    branch: str,
-    n: str | int,
-    run_id: str | None = None,
-    operation_id: str | None = None,
-    ordinal: int | None = None,
-    attempt: int | None = None,
-) -> NewEvent:
-    """Build an event with a deterministic ID. Raise ``TypeError`` if ``body`` does not match ``kind``."""
+def new_event(kind: str, body: Body, *, url: str, branch: str, key: str | int, run_id: str | None = None) -> NewEvent:
+    """Build an event that is not about an operation. Raise ``TypeError`` if ``body`` does not match ``kind``.
+
+    See :func:`derive_event_id` for ``key``.
+    """
     if type(body) is not BODIES[kind]:
         raise TypeError(f"{kind} takes a body of {BODIES[kind].__name__}, not {type(body).__name__}")
-    return NewEvent(
-        event_id=event_id(kind, url=url, branch=branch, run_id=run_id, operation_id=operation_id, n=n),
-        kind=kind,
-        body=body.canonical_bytes(),
-        run_id=run_id,
-        operation_id=operation_id,
-        ordinal=ordinal,
-        attempt=attempt,
-    )
+    event_id = derive_event_id(kind, url=url, branch=branch, key=key, run_id=run_id)
+    return NewEvent(event_id, kind, body.canonical_bytes(), run_id)
+
+
+def new_outcome(
+    body: Body, *, url: str, branch: str, run_id: str, operation_id: str, ordinal: int, attempt: int
+) -> NewEvent:
+    """Build the event for one attempt at an operation. Its kind follows from the class of ``body``."""
+    kind = _OUTCOME_KIND_BY_BODY[type(body)]
+    event_id = derive_event_id(kind, url=url, branch=branch, key=attempt, run_id=run_id, operation_id=operation_id)
+    return NewEvent(event_id, kind, body.canonical_bytes(), run_id, operation_id, ordinal, attempt)

@@ -11,7 +11,7 @@ from typing import Any, Literal
 
 from pydantic import ValidationError
 
-from ledger.events.catalog import event_id
+from ledger.events.catalog import derive_event_id
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, Policy
 from ledger.plan.canonical import canonical_json_text
 from ledger.store.database import build_record
@@ -73,15 +73,10 @@ class InboxQueries(BindingQueries):
         if self.is_committer:
             return await self._submit(binding_id, None, "commit", commit.run_id, commit.model_dump(mode="json"))
 
-        committed_id = event_id(
-            "plan.committed",
-            url=row.url,
-            branch=row.branch,
-            run_id=commit.run_id,
-            operation_id=None,
-            n=commit.commit_id,
+        event_id = derive_event_id(
+            "plan.committed", url=row.url, branch=row.branch, key=commit.commit_id, run_id=commit.run_id
         )
-        arguments = (binding_id, uuid.uuid4(), committed_id, commit.canonical_bytes().decode())
+        arguments = (binding_id, uuid.uuid4(), event_id, commit.canonical_bytes().decode())
         return Receipt(
             **await self._session.fetch_one("submit_commit", *arguments, action=f"commit run {commit.run_id}")
         )
@@ -91,7 +86,7 @@ class InboxQueries(BindingQueries):
         binding_id: int,
         *,
         run_id: str,
-        by: str,
+        actor: str,
         reason: str,
         policy: Policy,
         command_id: uuid.UUID | None = None,
@@ -103,7 +98,7 @@ class InboxQueries(BindingQueries):
         Args:
             binding_id: The run's binding.
             run_id: The run to resume.
-            by: The actor, as reported by the caller.
+            actor: Who asks, as reported by the caller.
             reason: Free text of at most 64 KiB.
             policy: The policy for the rest of the run.
             command_id: An idempotency key. Generated if omitted.
@@ -111,18 +106,18 @@ class InboxQueries(BindingQueries):
         Raises:
             CommandRefusedError: The run cannot be resumed, or an open resume command has a different policy.
         """
-        body = {"actor": by, "policy": policy.model_dump(mode="json"), "reason": reason}
+        body = {"actor": actor, "policy": policy.model_dump(mode="json"), "reason": reason}
         return await self._submit(binding_id, command_id, "resume", run_id, body)
 
     async def submit_stop(
-        self, binding_id: int, *, run_id: str, by: str, reason: str, command_id: uuid.UUID | None = None
+        self, binding_id: int, *, run_id: str, actor: str, reason: str, command_id: uuid.UUID | None = None
     ) -> Receipt:
         """Submit a command to stop a run after its current operation.
 
         Raises:
             CommandRefusedError: The run is not open.
         """
-        return await self._submit(binding_id, command_id, "stop", run_id, {"actor": by, "reason": reason})
+        return await self._submit(binding_id, command_id, "stop", run_id, {"actor": actor, "reason": reason})
 
     async def list_open_commands(self, binding_id: int) -> list[RunCommand]:
         """Return the open commands of a binding, oldest first."""

@@ -51,7 +51,7 @@ class IntakeQueries:
             PlanRefused(findings=list(findings)),
             url=binding.url,
             branch=binding.branch,
-            n=f"{location}/{digest.hex()}",
+            key=f"{location}/{digest.hex()}",
         )
         return bool(
             await self._session.fetch_value("refuse_message", *message, binding.id, event.event_id, event.body.decode())

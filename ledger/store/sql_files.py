@@ -1,4 +1,7 @@
-"""The bundled SQL files: the schema, its migrations and the named queries."""
+"""The bundled SQL files: the schema, its migrations and the named queries.
+
+Each module of the store has its queries in the file of the same name in ``sql/queries``.
+"""
 
 from __future__ import annotations
 

@@ -128,13 +128,13 @@ class SyncQueries(ApprovalQueries):
         """End the lease of a pass. With ``repeat``, the pass is due again."""
         await self._session.fetch_value("renew_pass", name, holder, 0, repeat)
 
-    async def control_schedule(self, name: str, action: SyncAction, by: str = "", reason: str = "") -> None:
-        """Change a schedule. ``by`` and ``reason`` are stored with a pause."""
-        await self._session.fetch_value("control_schedule", name, action, by, reason)
+    async def control_schedule(self, name: str, action: SyncAction, actor: str = "", reason: str = "") -> None:
+        """Change a schedule. ``actor`` and ``reason`` are stored with a pause."""
+        await self._session.fetch_value("control_schedule", name, action, actor, reason)
 
-    async def pause_source(self, binding_id: int, run_id: str, *, by: str, reason: str) -> None:
+    async def pause_source(self, binding_id: int, run_id: str, *, actor: str, reason: str) -> None:
         """Pause the schedule of an open run's source, if there is one."""
-        await self._session.fetch_value("pause_source", binding_id, run_id, by, reason)
+        await self._session.fetch_value("pause_source", binding_id, run_id, actor, reason)
 
     async def record_pass(
         self,

@@ -25,20 +25,6 @@ from ledger.inbox where binding_id = $1 and command_id = $2;
 -- The body of a run's commit.
 select body from ledger.inbox where binding_id = $1 and run_id = $2 and kind = 'commit';
 
--- name: refuse_message
--- action: record the refused message
--- Record an invalid Kafka message.
-select ledger.refuse_message($1, $2, $3, $4, $5, $6, $7, $8);
-
--- name: message_refusal
--- The reason why the message at this offset was refused. A null digest matches any message.
-select reason from ledger.intake_refusal
-where topic = $1 and partition = $2 and "offset" = $3 and digest = coalesce($4, digest) limit 1;
-
 -- name: submit_checked
 -- Put a committer's commit, resume or stop into the inbox.
 select command_id, inbox_id, first, "position" from ledger.submit_checked($1, $2, $3, $4, $5);
-
--- name: is_committer
--- Whether this login can submit commands but cannot be a writer.
-select pg_has_role('ledger_committer', 'usage') and not pg_has_role('ledger_writer', 'usage');

@@ -14,14 +14,6 @@ select position, hash from ledger.event
 where binding_id = $1 and position <= coalesce($2::bigint, 9223372036854775807)
 order by position desc limit 1;
 
--- name: events_of_kinds
--- Up to $5 events at positions ($2, $3] that have one of the kinds $4.
-select b.url, b.branch, e.position, e.event_id, e.kind, e.schema_version, e.run_id, e.operation_id, e.ordinal,
-       e.attempt, e.writer_epoch, e.recorded_at, e.body, e.prev_hash, e.hash
-from ledger.event e join ledger.binding b on b.id = e.binding_id
-where e.binding_id = $1 and e.position > $2 and e.position <= $3 and e.kind = any($4::text[])
-order by e.position limit $5;
-
 -- name: scan_projection_documents
 -- The documents of subject $5, for a cursor.
 select item, document from ledger.projection_document

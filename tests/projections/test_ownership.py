@@ -26,7 +26,9 @@ from tests.support.ledgers.store import connection_to
 from tests.support.plans.operations import create, many, one, step, update
 
 RED = "node-red"
-B_FIRST = new_event("policy.changed", PolicyChanged(precedence=Precedence(sources=["b"])), url=URL, branch=BRANCH, n=1)
+B_FIRST = new_event(
+    "policy.changed", PolicyChanged(precedence=Precedence(sources=["b"])), url=URL, branch=BRANCH, key=1
+)
 
 
 def claim(name: str, *, node: str = "", forced: Sequence[str] = (), links: Any = None, **values: Any) -> ClaimChange:
@@ -61,7 +63,7 @@ class Scenario:
 
     async def transfer(self, source: str, to: str | None) -> None:
         body = OwnershipTransferred(source=source, to=to, actor="ada", reason="retired")
-        event = new_event("ownership.transferred", body, url=URL, branch=BRANCH, n=source)
+        event = new_event("ownership.transferred", body, url=URL, branch=BRANCH, key=source)
         await self.recording.ledger.append_control(1, [event])
 
     async def read(self) -> dict[str, ObjectOwnership]:

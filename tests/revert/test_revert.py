@@ -188,7 +188,7 @@ async def test_run_must_have_started_and_ended(lab: RevertLab) -> None:
         await lab.plan_revert(run)
     await lab.execute(run, fail_at=1)
     async with lab.pipeline.open_ledger() as ledger:
-        await ledger.submit_resume(lab.pipeline.binding_id, run_id=run.run_id, by="ada", reason="", policy=Policy())
+        await ledger.submit_resume(lab.pipeline.binding_id, run_id=run.run_id, actor="ada", reason="", policy=Policy())
     with pytest.raises(UnavailableError):
         await lab.plan_revert(run)
 

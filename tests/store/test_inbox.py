@@ -48,12 +48,12 @@ async def receipt(ledger: Ledger, binding_id: int, commit: PlanCommit) -> Receip
 
 
 async def resume(ledger: Ledger, binding_id: int, **changes: Any) -> Receipt:
-    arguments: dict[str, Any] = {"run_id": RUN, "by": "ada", "reason": "", "policy": Policy()} | changes
+    arguments: dict[str, Any] = {"run_id": RUN, "actor": "ada", "reason": "", "policy": Policy()} | changes
     return await ledger.submit_resume(binding_id, **arguments)
 
 
 async def stop(ledger: Ledger, binding_id: int) -> Receipt:
-    return await ledger.submit_stop(binding_id, run_id=RUN, by="ada", reason="enough")
+    return await ledger.submit_stop(binding_id, run_id=RUN, actor="ada", reason="enough")
 
 
 @pytest.mark.rules("G7")

@@ -17,7 +17,7 @@ from ledger.audit.checkpoint import publish_checkpoint
 from ledger.audit.keys import KeyFolder
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
-from ledger.events.catalog import OperationFailed, OperationUnknown, PlanRefused, Truncation, new_event
+from ledger.events.catalog import OperationFailed, OperationUnknown, PlanRefused, Truncation, new_outcome
 from ledger.plan.canonical import canonical_json_bytes, object_key
 from ledger.store.intake import MessageLocation
 from tests.support.ledgers.audit_scenario import TAG, changed_tag, commit, make_covered_plan, record_audit_scenario, tag
@@ -93,12 +93,10 @@ async def record_outcome(
     recording: Recorder, plan: RecordedPlan, ordinal: int, outcome: str, body: OperationFailed | OperationUnknown
 ) -> None:
     """Append the first attempt at an operation, with a given body."""
-    event = new_event(
-        f"operation.{outcome}",
+    event = new_outcome(
         body,
         url=URL,
         branch=BRANCH,
-        n=1,
         run_id=plan.run_id,
         operation_id=plan.operations[ordinal].operation_id,
         ordinal=ordinal,

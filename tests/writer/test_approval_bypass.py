@@ -75,7 +75,7 @@ class Site:
         await self.ledger.decide_plan(1, commit.run_id, kind, checksum, reason=reason, token=token or self.token)
 
     async def resume(self, by: str = "mallory") -> None:
-        await self.ledger.submit_resume(1, run_id="run", by=by, reason="", policy=Policy(freshness="none"))
+        await self.ledger.submit_resume(1, run_id="run", actor=by, reason="", policy=Policy(freshness="none"))
 
     async def assert_unwritten(self, ending: str = WAITING) -> None:
         assert (await self.drain(), self.pipeline.mutations()) == (ending, [])
@@ -148,7 +148,7 @@ async def test_resume_starts_no_waiting_rejected_or_reopened_plan(site: Site) ->
 async def test_nobody_approves_what_they_committed_or_resumed(site: Site) -> None:
     commit = site.plan("run", actor=" \uff27race ")
     await site.ledger.submit_commit(1, commit)
-    await site.ledger.submit_stop(1, run_id="run", by="mallory", reason="")
+    await site.ledger.submit_stop(1, run_id="run", actor="mallory", reason="")
     await site.assert_unwritten("plan.refused")
     await site.resume(by="ada")
     await site.assert_unwritten()

@@ -180,13 +180,15 @@ class Pipeline:
     async def resume(self, run_id: str, policy: Policy | None = None) -> RunOutcome:
         """Resume a run and apply it."""
         async with self.open_ledger() as ledger:
-            await ledger.submit_resume(self.binding_id, run_id=run_id, by="ada", reason="", policy=policy or Policy())
+            await ledger.submit_resume(
+                self.binding_id, run_id=run_id, actor="ada", reason="", policy=policy or Policy()
+            )
             return await self.writer().drain(run_id, actor="ada")
 
     async def stop(self, run_id: str) -> None:
         """Submit a stop command."""
         async with self.open_ledger() as ledger:
-            await ledger.submit_stop(self.binding_id, run_id=run_id, by="ada", reason="")
+            await ledger.submit_stop(self.binding_id, run_id=run_id, actor="ada", reason="")
 
     async def decide(self, kind: str, run_id: str) -> None:
         """Record an approver's decision, such as ``plan.approved``."""

@@ -130,12 +130,12 @@ class WriterOnLedger:
     async def resume(self, run_id: str, policy: Policy | None = None) -> None:
         """Submit a resume command."""
         await self.ledger.submit_resume(
-            await self.binding_id(), run_id=run_id, by="grace", reason="looked at it", policy=policy or Policy()
+            await self.binding_id(), run_id=run_id, actor="grace", reason="looked at it", policy=policy or Policy()
         )
 
     async def stop(self, run_id: str) -> None:
         """Submit a stop command."""
-        await self.ledger.submit_stop(await self.binding_id(), run_id=run_id, by="grace", reason="window closed")
+        await self.ledger.submit_stop(await self.binding_id(), run_id=run_id, actor="grace", reason="window closed")
 
     async def head(self) -> int:
         """Return the binding's head position."""

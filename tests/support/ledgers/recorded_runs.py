@@ -26,6 +26,7 @@ from ledger.events.catalog import (
     RunStarted,
     RunStopped,
     new_event,
+    new_outcome,
 )
 from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
 from ledger.plan.canonical import canonical_json_bytes, object_key, operation_id
@@ -178,7 +179,7 @@ class Recorder:
 
     async def submit_resume(self, plan: RecordedPlan, *, by: str, reason: str) -> None:
         """Submit a resume command with the default policy."""
-        await self.ledger.submit_resume(self.binding_id, run_id=plan.run_id, by=by, reason=reason, policy=Policy())
+        await self.ledger.submit_resume(self.binding_id, run_id=plan.run_id, actor=by, reason=reason, policy=Policy())
 
     async def requested(self, plan: RecordedPlan) -> AppendResult:
         """Append ``approval.requested``."""
@@ -234,7 +235,7 @@ class Recorder:
         unknown = OperationUnknown(error=WRITER_DIED, message="gone", sent=True, next_action="resume")
         events = [
             _build_outcome(plan, ordinal, "operation.unknown", unknown, 1),
-            new_event("run.interrupted", _ENDED, url=URL, branch=BRANCH, n=n, run_id=plan.run_id),
+            new_event("run.interrupted", _ENDED, url=URL, branch=BRANCH, key=n, run_id=plan.run_id),
         ]
         closed = [] if keep_command_open else await self._list_commands_to_close("run.interrupted", plan.run_id)
         return await self.writer.append(self.lease, events, close_commands=closed)
@@ -249,7 +250,7 @@ class Recorder:
 
     async def event(self, kind: str, body: Body, run_id: str, *, n: str | int) -> AppendResult:
         """Append an event of a run. A terminal event closes the run's commands."""
-        event = new_event(kind, body, url=URL, branch=BRANCH, n=n, run_id=run_id)
+        event = new_event(kind, body, url=URL, branch=BRANCH, key=n, run_id=run_id)
         return await self.writer.append(
             self.lease, [event], close_commands=await self._list_commands_to_close(kind, run_id)
         )
@@ -278,12 +279,10 @@ _ENDED = RunEnded(
 
 
 def _build_outcome(plan: RecordedPlan, ordinal: int, kind: str, body: Body, attempt: int) -> NewEvent:
-    return new_event(
-        kind,
+    return new_outcome(
         body,
         url=URL,
         branch=BRANCH,
-        n=attempt,
         run_id=plan.run_id,
         operation_id=plan.operations[ordinal].operation_id,
         ordinal=ordinal,

@@ -21,6 +21,7 @@ from ledger.events.catalog import (
     RunStarted,
     RunStopped,
     new_event,
+    new_outcome,
 )
 from ledger.events.chain import event_hash
 from ledger.events.commit import PlanCommit, Policy, commit_id
@@ -63,8 +64,7 @@ def applied_operation(
 ) -> NewEvent:
     """Build ``operation.applied`` for the given operation id."""
     body = OperationApplied(node_id=node_id, sent_ms=1, duration_ms=2)
-    return new_event(
-        "operation.applied",
+    return new_outcome(
         body,
         url=lease.url,
         branch=lease.branch,
@@ -72,15 +72,13 @@ def applied_operation(
         operation_id=operation,
         ordinal=ordinal,
         attempt=attempt,
-        n=attempt,
     )
 
 
 def unknown(lease: Lease, ordinal: int, *, run_id: str = RUN, attempt: int = 1) -> NewEvent:
     """Build ``operation.unknown``."""
     body = OperationUnknown(error="ReadTimeout", message="no answer", sent=True, next_action="look")
-    return new_event(
-        "operation.unknown",
+    return new_outcome(
         body,
         url=lease.url,
         branch=lease.branch,
@@ -88,26 +86,25 @@ def unknown(lease: Lease, ordinal: int, *, run_id: str = RUN, attempt: int = 1) 
         operation_id=op_id(ordinal),
         ordinal=ordinal,
         attempt=attempt,
-        n=attempt,
     )
 
 
 def run_started(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
     """Build ``run.started``."""
     body = RunStarted(plan_checksum="c" * 64, operations_count=3, policy=Policy(), source="netbox")
-    return new_event("run.started", body, url=lease.url, branch=lease.branch, run_id=run_id, n=n)
+    return new_event("run.started", body, url=lease.url, branch=lease.branch, run_id=run_id, key=n)
 
 
 def run_resumed(lease: Lease, *, run_id: str = RUN, n: int) -> NewEvent:
     """Build ``run.resumed``."""
     body = RunResumed(actor="somebody", reason="test", from_ordinal=1, policy=Policy())
-    return new_event("run.resumed", body, url=lease.url, branch=lease.branch, run_id=run_id, n=n)
+    return new_event("run.resumed", body, url=lease.url, branch=lease.branch, run_id=run_id, key=n)
 
 
 def run_stopped(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
     """Build ``run.stopped``."""
     body = RunStopped(actor="somebody", reason="test", last_ordinal=None)
-    return new_event("run.stopped", body, url=lease.url, branch=lease.branch, run_id=run_id, n=n)
+    return new_event("run.stopped", body, url=lease.url, branch=lease.branch, run_id=run_id, key=n)
 
 
 def run_interrupted(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
@@ -115,7 +112,7 @@ def run_interrupted(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
     body = RunEnded(
         applied=0, skipped=0, not_attempted=2, failed_operation=op_id(0), failed_operation_wrote=None, last_ordinal=0
     )
-    return new_event("run.interrupted", body, url=lease.url, branch=lease.branch, run_id=run_id, n=n)
+    return new_event("run.interrupted", body, url=lease.url, branch=lease.branch, run_id=run_id, key=n)
 
 
 def run_applied(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
@@ -123,7 +120,7 @@ def run_applied(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
     body = RunEnded(
         applied=1, skipped=0, not_attempted=0, failed_operation=None, failed_operation_wrote=None, last_ordinal=0
     )
-    return new_event("run.applied", body, url=lease.url, branch=lease.branch, run_id=run_id, n=n)
+    return new_event("run.applied", body, url=lease.url, branch=lease.branch, run_id=run_id, key=n)
 
 
 def op_id(ordinal: int) -> str:

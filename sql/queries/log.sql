@@ -28,3 +28,25 @@ select b.url, b.branch, e.position, e.event_id, e.kind, e.schema_version, e.run_
 from ledger.event e join ledger.binding b on b.id = e.binding_id
 where e.binding_id = $1 and e.run_id = $5 and e.position > $2 and ($3::bigint is null or e.position <= $3)
 order by e.position limit $4;
+
+-- name: append_control
+-- action: append control events
+-- Append control events, which need no lease.
+select first_position, last_position, head_hash from ledger.append_control($1, $2, $3);
+
+-- name: events_of_kinds
+-- Up to $5 events at positions ($2, $3] that have one of the kinds $4.
+select b.url, b.branch, e.position, e.event_id, e.kind, e.schema_version, e.run_id, e.operation_id, e.ordinal,
+       e.attempt, e.writer_epoch, e.recorded_at, e.body, e.prev_hash, e.hash
+from ledger.event e join ledger.binding b on b.id = e.binding_id
+where e.binding_id = $1 and e.position > $2 and e.position <= $3 and e.kind = any($4::text[])
+order by e.position limit $5;
+
+-- name: recorded_at
+-- The timestamp of one event.
+select recorded_at from ledger.event where binding_id = $1 and position = $2;
+
+-- name: outcomes_page
+-- Events at positions ($2, $3], with the columns needed to reconstruct object state.
+select position, kind, run_id, ordinal, recorded_at, body from ledger.event
+where binding_id = $1 and position > $2 and position <= $3 order by position limit $4;
