@@ -37,7 +37,7 @@ from tests.support.servers.sandbox import RunningSandbox
 
 TIMES = {"lease_ttl": 1.5, "request_timeout": 0.6, "margin": 0.2, "settle_seconds": 0.5}
 CALM_TIMES = TIMES | {"lease_ttl": 90.0, "request_timeout": 60.0}
-STEPS = 14
+STEPS = 30
 MAX_RESUMES = 10
 
 _BAD_ANSWERS = (
@@ -81,7 +81,6 @@ class Episode:
     async def run(self) -> list[str]:
         """Play the episode and return its violations."""
         try:
-            await self._commit_plan()
             for _ in range(STEPS):
                 await self._take_step()
             await self._end_faults()
@@ -89,12 +88,18 @@ class Episode:
             for worker in self._workers:
                 worker.clean_up()
         await self._finish_runs()
-        return find_violations(await collect_evidence(self.scenario, self._acknowledged))
+        violations = find_violations(await collect_evidence(self.scenario, self._acknowledged))
+        log = (self._real.root / "writers.log").read_text(encoding="utf-8")
+        if "Traceback" in log or "writer stopped" in log:
+            violations.append("a writer has logged an internal or permanent error")
+        return violations
 
     async def _take_step(self) -> None:
         self._replace_dead_workers()
+        if not await self._real.ledger.list_open_commands(await self._real.binding_id()):
+            await self._commit_plan()  # A fault is of most interest during a run.
         weights: dict[Callable[[], Awaitable[None]], int] = {
-            self._commit_plan: 4,
+            self._commit_plan: 1,
             self._submit_command: 5,
             self._signal_worker: 4,
             self._spoil_response: 5,
