@@ -46,7 +46,7 @@ groups:
           summary: A command for {{ $labels.url }} [{{ $labels.branch }}] has been open for half an hour.
           description: >-
             Its run is either slow (`apply-ledger runs show RUN`) or blocked. If blocked, the worker logs
-            "command postponed" with the reason.
+            "writer failed" with the reason.
 
       - alert: ApplyLedgerNoWriter
         expr: >-

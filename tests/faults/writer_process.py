@@ -11,6 +11,7 @@ import json
 import os
 import signal
 import time
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from multiprocessing.connection import Connection
 from pathlib import Path
@@ -29,7 +30,7 @@ from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.infrahub.settings import InfrahubSettings
-from ledger.store.errors import FencedError
+from ledger.store.errors import FencedError, LedgerUnavailableError
 from ledger.store.ledger import Ledger
 from scripts.servers.sandbox.journal import SENDER_HEADER
 from tests.support.harness.processes import RealProcess
@@ -83,8 +84,9 @@ async def _work(task: Task, parent: Connection) -> str:
     stop = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
     if task.run_id is None:
-        async with await Ledger.open(task.dsn, allow_unsafe_fsync=True) as ledger:
-            await Worker(task.dsn, [writer]).run_until(ledger, stop)
+        with suppress(LedgerUnavailableError):  # The ledger may be down when the process starts.
+            async with await Ledger.open(task.dsn, allow_unsafe_fsync=True) as ledger:
+                await Worker(task.dsn, [writer]).run_until(ledger, stop)
         return "stopped"
     try:
         return (await writer.drain(task.run_id, actor="ada", shutdown=stop)).ending
