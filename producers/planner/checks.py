@@ -246,9 +246,11 @@ def warn_about_untracked_renames(context: Context, matches: Matches, drafts: Seq
 
 def _find_untracked_rename(created: Sequence[Row], nodes: Iterable[Node], dropped: Container[Node]) -> str | None:
     """Look for a text, such as a serial number, that only one new row and one dropped node have."""
+    if not created:
+        return None
     uses = Counter(text for row in created for text in _list_texts(row.record.values, row.ref.identity))
     holders = {}
-    for node in nodes if uses else ():
+    for node in nodes:
         texts = _list_texts(node.values, node.identity or ())
         uses.update(texts)
         if node in dropped:

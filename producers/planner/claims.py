@@ -27,6 +27,12 @@ def build_claim_changes(
 
 
 class _ClaimBuilder:
+    """Builds the new claim on each object, and compares it with the recorded one.
+
+    A row can add to the claim on its peer: a site that lists a device claims that device's ``site``. The links of all
+    rows are therefore collected first.
+    """
+
     def __init__(self, context: Context, resolution: Resolution, kept: Set[str], problems: Problems) -> None:
         self._context = context
         self._claims = context.claims
@@ -66,6 +72,7 @@ class _ClaimBuilder:
             self._links[object_id][field] = self._get_name(ends[object_id, field])
 
     def iter_changes(self) -> Iterator[ClaimChange]:
+        """Yield a change for each claim that is new, different or released, or that takes over a field."""
         for object_id in {*self._objects, *self._links, *self._claims.own}:
             previous = self._claims.get_own_claim(object_id)
             claim = self._build_claim(object_id, previous)

@@ -68,6 +68,8 @@ def cover_blocked_deletes(plan: DeletePlan, providers: Providers) -> list[Covera
 
 
 class _LineBuilder:
+    """Builds the lines that belong to a mapping entry, which are all but those of executed deletes."""
+
     def __init__(self, context: Context, problems: Problems) -> None:
         self._context = context
         self._problems = problems
@@ -132,14 +134,14 @@ class _LineBuilder:
     def cover_unchanged(self, item: DesiredObject) -> CoverageLine:
         """Return the line of an object without a write. It counts as skipped if it still differs from its row."""
         record, reason = item.record, _explain_remainder(item)
-        values: dict[str, Any] = {"identity": item.row.ref.identity, "destination_id": item.id}
-        values["client_id"] = record.client_id
+        values = {"identity": item.row.ref.identity, "destination_id": item.id, "client_id": record.client_id}
         if reason is None and not item.conflicts:  # As for most objects, so save the cost of validation.
             return self._templates[record.entry.index].model_copy(update=values)
         action = "skip" if reason else "none"
         return self._build_line(record.entry, action=action, reason=reason, conflicts=list(item.conflicts), **values)
 
     def cover_skipped_rows(self, diff: Diff) -> Iterator[CoverageLine]:
+        """Yield the line of each skipped row, with the reason."""
         matches = diff.matches
         for record in matches.unidentified:
             yield self._cover_skipped(record, self._build_partial_identity(record))
@@ -180,6 +182,7 @@ class _LineBuilder:
     # Nodes without a row
 
     def cover_recorded_delete(self, node: Node, operation: PlannedOperation) -> CoverageLine:
+        """Return the line of a recorded delete, with the node's current values."""
         mapped = self._context.mapping.kinds[node.kind]
         observed = self._context.destination.describe_fields(node, mapped.fields)
         line = self._build_line(

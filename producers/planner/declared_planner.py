@@ -2,6 +2,8 @@
 
 The first deletes make room. The writes are planned by the pipeline as if those objects were already gone, so they can
 reuse their keys. The last deletes remove what the writes have stopped referring to (ADR 0031).
+
+Only a revert plans with ``continue_on_error``, and skips a delete that is blocked. A document is refused instead.
 """
 
 from __future__ import annotations
@@ -57,8 +59,8 @@ class DeclaredPlanner:
         self.context = context
         self._run = run
         self._first = _Deletion(DeleteGraph(context.schema))
-        self._gone: set[str] = set()
-        self._gone_nodes: list[Node] = []
+        self._gone: set[str] = set()  # The ids of all that the first deletes remove.
+        self._gone_nodes: list[Node] = []  # Those of them that were observed.
 
     @classmethod
     async def observe(cls, run: Run, fields: Mapping[str, Collection[str]], *, provider: str) -> Self:
@@ -77,15 +79,15 @@ class DeclaredPlanner:
         Args:
             origins: Where each delete is declared, by node id.
             keep: Protects the members of their cascades.
-            replaced: The relationships that the writes will replace, which therefore block no delete. It is needed
-                only with ``continue_on_error``, where a blocked delete is skipped and its node must stay in view.
+            replaced: The relationships that the writes will replace, which therefore block no delete. Only a revert
+                needs it, because it must know now which deletes it skips: their nodes stay in the observed state.
         """
         if not origins:
             return
         destination = self.context.destination
         self._first = await self._read_deletion(origins, keep)
         self._gone = set(self._first.graph.objects)
-        if destination.default_namespace is not None:  # It stays in view, so that its delete is found to be blocked.
+        if destination.default_namespace is not None:  # It stays, so that its delete is found to be blocked.
             self._gone.discard(destination.default_namespace.id)
         if self.context.options.continue_on_error:
             self._gone = set(self._plan_first(replaced, deleted_last=(), rejections=Rejections()).removed)
@@ -124,7 +126,7 @@ class DeclaredPlanner:
         return _Deletion(graph, origins, kept)
 
     def _compute(self, declaration: Declaration, last: _Deletion) -> ComputedPlan:
-        """Check the plan as it is declared. Then leave out what was rejected, until no further delete depends on it."""
+        """Plan without the rejections first, so that they cause no errors. Then leave out what was rejected."""
         computed = self._compute_once(declaration, last, Rejections())
         rejections = self._run.rejections
         if not rejections.notes or (computed.findings and not self.context.options.continue_on_error):
@@ -132,7 +134,7 @@ class DeclaredPlanner:
         rejections.deleted_first = self._gone_nodes
         rejections.match_deletes(computed.operations)
         wanted = set(collect_removed(computed.operations))
-        while True:
+        while True:  # A node that stays can fail a write, and a skipped write can keep another node.
             computed = self._compute_once(declaration, last, rejections)
             newly_kept = wanted.difference(collect_removed(computed.operations), rejections.kept)
             if not newly_kept:
@@ -143,6 +145,7 @@ class DeclaredPlanner:
         writes = compute_plan(self.context, declaration, rejections)
         if not self._first.origins and not last.origins:
             return writes
+        # Messages about blocked deletes name a declared object with its place in the document.
         labels = {item.id: row.peer_label for item, row in zip(declaration.objects, writes.matches.rows, strict=True)}
         self._first.graph.labels.update(labels)
         last.graph.labels.update(labels)
@@ -152,13 +155,16 @@ class DeclaredPlanner:
         replaced = {(draft.desired.id, name) for draft in writes.drafts for name in draft.changed}
         before = self._plan_first(replaced, after.removed, rejections)
 
+        # In the plan, the three parts follow each other in separate tiers.
         computed = _shift_tiers(writes, _count_tiers(before.operations))
         computed = self._add_deletes(computed, self._first, before, first_tier=0)
         computed = self._add_deletes(computed, last, after, first_tier=_count_tiers(computed.operations))
         if not rejections.matched:  # Otherwise a rejection blocks them, as the declared plan had no blockers.
             findings = [*computed.findings, *_report_blocked(self._first, before), *_report_blocked(last, after)]
             computed = replace(computed, findings=findings)
-        if self.context.options.continue_on_error and computed.findings and self._gone & before.blocked.keys():
+        # The writes were planned as if these nodes were gone, so their deletes cannot simply be skipped.
+        undeleted = self._gone & before.blocked.keys()
+        if undeleted and computed.findings and self.context.options.continue_on_error:
             message = f"Some objects of {self.context.source} cannot be planned."
             raise PlanRefusedError(message, findings=computed.findings, next_action="correct them and plan again")
         return computed
@@ -177,6 +183,7 @@ class DeclaredPlanner:
     def _plan_last(
         self, last: _Deletion, writes: ComputedPlan, declared: Collection[str], rejections: Rejections
     ) -> DeletePlan:
+        """Plan the last deletes on what the first deletes and the writes leave. A declared object always stays."""
         gone = self._gone - rejections.kept
         graph = last.graph.copy()
         graph.remove_links(link for node_id in gone for link in graph.links[node_id])

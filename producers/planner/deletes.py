@@ -79,8 +79,7 @@ def plan_deletes(
         return reason or ("is updated by this plan" if node_id in written else None)
 
     def match_rejected(cascades: Iterable[Cascade]) -> bool:
-        known = ([objects[member] for member in cascade if member in objects] for cascade in cascades)
-        return rejections.match_deletes(_build_delete(members, tier=0) for members in known)
+        return rejections.match_deletes(_build_delete(cascade, objects, tier=0) for cascade in cascades)
 
     match_rejected(map(graph.get_cascade, roots))  # A rejected delete must not return inside a larger cascade.
     tiers, blocked = schedule_deletes(graph, roots, explain_kept)
@@ -90,7 +89,7 @@ def plan_deletes(
     plan = DeletePlan(objects, blocked)
     for tier, cascades in enumerate(tiers):
         for cascade in cascades:
-            operation = _build_delete([objects[member] for member in cascade], tier)
+            operation = _build_delete(cascade, objects, tier)
             plan.prerequisites[operation.operation_id] = _find_prerequisites(graph, cascade, plan, unlinking_writes)
             plan.removed.update(dict.fromkeys(cascade, operation.operation_id))
             plan.operations.append(operation)
@@ -103,7 +102,7 @@ def _explain_protected(context: Context, graph: DeleteGraph, node_id: str) -> st
     namespace = context.destination.default_namespace
     if namespace is not None and node_id == namespace.id:
         return "is the default namespace"
-    if node_id not in graph.objects:
+    if node_id not in graph.objects:  # It was not read with the cascade, so one of the drafts links it in.
         return "is added to it by this plan"
     return None
 
@@ -160,8 +159,8 @@ def _name_objects(objects: Collection[RemovedObject], destination: DestinationSi
     return named
 
 
-def _build_delete(cascade: list[RemovedObject], tier: int) -> PlannedOperation:
-    root = cascade[0]
+def _build_delete(cascade: Cascade, objects: Mapping[str, RemovedObject], tier: int) -> PlannedOperation:
+    root = objects[cascade[0]]
     return PlannedOperation(
         operation_id=canonical_operation_id("delete", root.kind, root.identity),
         action="delete",
@@ -169,7 +168,7 @@ def _build_delete(cascade: list[RemovedObject], tier: int) -> PlannedOperation:
         identity=root.identity,
         tier=tier,
         destination_id=root.id,
-        cascade=cascade,
+        cascade=[objects[member] for member in cascade if member in objects],
     )
 
 
@@ -204,7 +203,8 @@ def _find_blocked(graph: DeleteGraph, cascades: Mapping[str, Cascade], keep: Kee
     for root, cascade in cascades.items():
         reasons = []
         for member in cascade:
-            if reason := graph.refused.get(member) or keep(member):
+            reason = graph.refused.get(member) or keep(member)
+            if reason:
                 subject = "it" if member == root else f"it cascades to {graph.get_label(member)}, which"
                 reasons.append(f"{subject} {reason}")
         references = [link for link in graph.find_references(cascade) if link.holder.id not in removed]
@@ -219,7 +219,10 @@ def _find_blocked(graph: DeleteGraph, cascades: Mapping[str, Cascade], keep: Kee
 def _simulate_deletes(graph: DeleteGraph, roots: Collection[str]) -> tuple[list[list[Cascade]], dict[str, str]]:
     """Carry out the deletes on a graph. Return their tiers, and the reason for each root that remains."""
     tiers: list[list[Cascade]] = []
-    while roots and (tier := _find_next_tier(graph, roots)):
+    while roots:
+        tier = _find_next_tier(graph, roots)
+        if not tier:
+            break
         tiers.append(tier)
         removed = {member for cascade in tier for member in cascade}
         graph.remove_links(link for member in removed for link in graph.links[member])

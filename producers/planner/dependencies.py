@@ -87,6 +87,10 @@ class _LinkChange:
 class _LimitedEnd:
     """An end that has room for only ``capacity`` links, and what happens to it in the plan.
 
+    For example, an address has one port. If the source lists the address under port q instead of port p, then p is
+    the holder and a leaver, and q is a taker, which must wait for p. If the address's own row also names q as its port,
+    the update of the address is the mover, and q waits for that instead.
+
     Attributes:
         holders: The objects that are linked to it now.
         takers, leavers: The changes by which other objects link to it or let go of it.
@@ -103,6 +107,8 @@ class _LimitedEnd:
 
 
 class _Finder:
+    """Fills in ``dependencies``, and adds an error to each row whose write can never be accepted."""
+
     def __init__(self, context: Context, diff: Diff, removed: Set[str], problems: Problems) -> None:
         self.dependencies = Dependencies(UniqueValues(context.schema, context.destination, diff.drafts, removed))
         self._mapping = context.mapping
@@ -116,6 +122,7 @@ class _Finder:
     # Unique values
 
     def add_value_dependencies(self, draft: Draft) -> None:
+        """Let a draft wait for the objects that give up the unique values which it takes."""
         unique = self.dependencies.unique_values
         for value in unique.list_taken(draft):
             fields = value.constraint.fields
@@ -135,6 +142,7 @@ class _Finder:
     # Links
 
     def add_link_dependencies(self) -> None:
+        """Check every added or removed link against the other end of that link."""
         limited: dict[End, list[_LinkChange]] = defaultdict(list)
         for change in self._list_link_changes():
             if not change.reverse.optional:
@@ -231,6 +239,7 @@ class _Finder:
                 self._wait_for_holder(end, change, holder)
 
     def _wait_for_holder(self, end: _LimitedEnd, change: _LinkChange, holder: ObjectId) -> None:
+        """Let a taker wait for the change that ends one current link: the holder's write, the mover, or a delete."""
         leaver = end.leavers.get(holder)
         # If both ends have a limit, the taker and the mover would each wait for the other, so the leaver goes first.
         has_two_limits = _get_capacity(change.relationship) > 0

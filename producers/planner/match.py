@@ -235,6 +235,7 @@ class _PartialIdentities:
         self._texts: dict[str, dict[_Fields, set[str]]] = {}
 
     def add(self, record: SourceRecord, values: Mapping[str, Any], invalid_fields: frozenset[str]) -> None:
+        """Add a record. If no part of its identity is valid, it fits every node of its kind."""
         identifiers = self._context.mapping.kinds[record.kind].identifiers
         fields = tuple(name for name in identifiers if name not in invalid_fields and is_usable(values.get(name)))
         by_fields = self._texts.setdefault(record.kind, {})

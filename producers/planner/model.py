@@ -7,7 +7,7 @@ One object takes these forms on its way into a plan:
 3. :class:`DesiredObject`: the fields that its node should have.
 4. :class:`Draft`: the create or update that gives it those fields.
 
-A ``Node`` is an object at the destination, and an ``ObjectRef`` is a kind with an identity.
+A ``Node`` is an object at the destination. An ``ObjectRef``, also called a *name*, is a kind with an identity.
 """
 
 from __future__ import annotations

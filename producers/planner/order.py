@@ -49,6 +49,7 @@ def order_changes(context: Context, diff: Diff, rejections: Rejections, problems
     """Return the operations in tiers, and skip the rows that no order of writes can serve."""
     context.progress("ordering operations", 0, len(diff.drafts))
     pruner = Pruner(context, diff, problems)
+    # What the source may delete is executed or blocked. The other deletes are only recorded.
     recorded = [delete for delete in diff.deletes if delete.node.id not in pruner.candidates]
 
     # Check the plan as if nothing were rejected. A write that needs a rejected delete is then skipped, not an error.
@@ -71,8 +72,9 @@ def order_changes(context: Context, diff: Diff, rejections: Rejections, problems
             _report_cycle(cycle, dependencies, problems)
 
     kept = find_skipped_nodes(context, diff.matches, problems)
-    if rejections.matched:
+    if rejections.matched:  # The source keeps its claims on what it may not delete, so that it can ask again.
         kept |= rejections.kept | (wanted_deletes.removed.keys() - pruned.removed.keys())
+    # A node that a skipped row may describe is not missing from the source, so its delete is not even recorded.
     withdrawn = {delete.operation.operation_id for delete in recorded if delete.node.id in kept}
     return Schedule(
         operations=[operation for operation in ordering.operations if operation.operation_id not in withdrawn],

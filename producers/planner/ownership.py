@@ -128,7 +128,10 @@ def _rename_rows(matches: Matches, renamed: Mapping[ObjectRef, ObjectRef]) -> Ma
 
 
 class _FinalRefs:
-    """The name of each row, with the destination's values in its lost fields and in those of its peers."""
+    """The name of each row, with the destination's values in its lost fields and in those of its peers.
+
+    If device ``new`` must keep the name ``old``, its interface ``(new, eth0)`` becomes ``(old, eth0)``.
+    """
 
     def __init__(self, matches: Matches, lost_fields: Mapping[Row, list[str]]) -> None:
         self._matches = matches

@@ -84,7 +84,7 @@ class _PeerPendingError(Exception):
 
 
 class _PeerSkippedError(Exception):
-    """A peer has no identity. The error to correct is the peer's, so the record is only skipped."""
+    """The named peer has no identity. The error to correct is the peer's, so the record is only skipped."""
 
 
 class _Resolver:

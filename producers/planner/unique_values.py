@@ -46,8 +46,10 @@ class UniqueValues:
         self._indexed = self._find_touched_constraints(destination, drafts, removed)
         self._before: dict[UniqueValue, list[ObjectId]] = defaultdict(list)
         self._after: dict[UniqueValue, list[ObjectId]] = defaultdict(list)
+        if not self._indexed:
+            return
         written = {draft.desired.id for draft in drafts}
-        for node in destination.nodes.values() if self._indexed else ():
+        for node in destination.nodes.values():
             for value in self._list_current_values(node):
                 self._before[value].append(node.id)
                 if node.id not in written and node.id not in removed:
