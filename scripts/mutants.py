@@ -86,7 +86,7 @@ MUTANTS = (
         "ledger/core/schema.py",
         " and not self.has_generated_key",
         "",
-        "tests/integration/producers/test_schema_features.py::test_computed_key_is_never_upserted",
+        "tests/planner/test_schema_features.py::test_computed_key_is_never_upserted",
     ),
     Mutant(
         "a null never widens a scope or a filter",
@@ -107,21 +107,21 @@ MUTANTS = (
         "producers/planner/deletes.py",
         "or keep(member)",
         "or keep(root)",
-        "tests/integration/producers/test_prune.py::test_foreign_child_blocks_its_parent_and_what_that_needs",
+        "tests/ownership/test_prune.py::test_foreign_child_blocks_its_parent_and_what_that_needs",
     ),
     Mutant(
         "a release precedes the write that needs it",
         "producers/planner/graph.py",
         "list(self._dependencies.releases.get(draft, ()))",
         "[]",
-        "tests/integration/producers/test_later_days.py::test_unique_values_shift_along_a_chain",
+        "tests/planner/test_later_days.py::test_unique_values_shift_along_a_chain",
     ),
     Mutant(
         "a peer set keeps the peers of other sources",
         "producers/planner/ownership.py",
         "        if is_claimed:\n",
         "        if False:\n",
-        "tests/integration/producers/test_ownership.py::test_owner_keeps_its_field_and_tags_are_merged",
+        "tests/ownership/test_conflicts.py::test_owner_keeps_its_field_and_tags_are_merged",
     ),
     Mutant(
         "a reconcile does not cascade to an object that the document matches",
@@ -135,7 +135,7 @@ MUTANTS = (
         "producers/planner/ownership.py",
         "resolver.unlink_moved_peers(item)",
         "item",
-        "tests/integration/producers/test_ownership.py::test_forced_one_to_one_link_unlinks_previous_peer",
+        "tests/ownership/test_conflicts.py::test_forced_one_to_one_link_unlinks_previous_peer",
     ),
     Mutant(
         "the ledger stores only the changed coverage lines",
@@ -387,7 +387,7 @@ MUTANTS = (
         "producers/planner/rejections.py",
         "self.match(draft.operation, observed)",
         "self.match(draft.operation)",
-        "tests/integration/producers/test_rejections.py::test_only_the_rejected_change_of_an_object_is_skipped",
+        "tests/planner/test_rejections.py::test_only_the_rejected_change_of_an_object_is_skipped",
     ),
     Mutant(
         "G2 lease is checked before sending",

@@ -17,7 +17,7 @@ from ledger.events.commit import Policy
 from ledger.infrahub.errors import DestinationUnavailableError
 from producers.planner.run import PlannedRun
 from scripts.servers.sandbox import FaultAnswer, FaultRule
-from tests.integration.producers.test_later_days import NODES, Inventory, host, plan, ports, sync
+from tests.planner.test_later_days import NODES, Inventory, host, plan, ports, sync
 from tests.support.harness.pipeline import Pipeline, open_branch, operations
 from tests.support.plans.committed import cover, save
 from tests.support.plans.operations import update

@@ -20,7 +20,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import StoredEvent
-from ledger.events.commit import PlanCommit, Policy, commit_id
+from ledger.events.commit import PlanCommit, Policy
 from ledger.events.policy import ApprovalPolicy, Precedence
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.infrahub.peers import InfrahubPeerResolver
@@ -28,8 +28,6 @@ from ledger.infrahub.reader import open_reader
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.infrahub.write_surface import InfrahubWriteSurface
 from ledger.ownership.model import Ownership
-from ledger.plan.canonical import canonical_json_bytes
-from ledger.plan.manifest import artifact_digest
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import load_plan_artifact
 from ledger.store.ledger import Ledger
@@ -37,9 +35,8 @@ from producers.config.loader import LoadedConfiguration
 from producers.planner.run import PlannedRun
 from producers.planner.sync import make_plan
 from scripts.servers.sandbox import JournalEntry
-from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, ScriptedInfrahub
+from tests.support.fakes.scripted_infrahub import RUN_ID, Guard
 from tests.support.harness.real_writer import build_writer_settings
-from tests.support.plans.artifacts import manifest_document
 from tests.support.plans.committed import commit_of, in_order, save
 from tests.support.plans.planning import build_request, write_config
 from tests.support.servers.postgres import get_shared_dsns
@@ -67,8 +64,6 @@ class Pipeline:
     max_deletes: int | None = None
     require_approval: ApprovalPolicy | None = None
     hooks: WriterHooks = field(default_factory=WriterHooks)
-    answered_by: ScriptedInfrahub | None = None
-    """If set, receives the writes instead of the sandbox."""
 
     @property
     def binding(self) -> DestinationBinding:
@@ -84,7 +79,7 @@ class Pipeline:
         return InfrahubSettings(**{**values, "retry_wait_max": 0, "request_timeout": 10, **changes})
 
     def _wire(self) -> httpx.AsyncBaseTransport:
-        return _RecordingTransport(self.sent) if self.answered_by is None else self.answered_by.new_transport()
+        return _RecordingTransport(self.sent)
 
     # --- the destination
 
@@ -165,9 +160,7 @@ class Pipeline:
 
     async def apply(self, run: PlannedRun | Path, **options: Any) -> RunOutcome:
         """Commit a plan and apply it. See :meth:`build_commit` for the options."""
-        return await self._apply_commit(self.build_commit(run, **options))
-
-    async def _apply_commit(self, commit: PlanCommit) -> RunOutcome:
+        commit = self.build_commit(run, **options)
         async with self.open_ledger() as ledger:
             await ledger.submit_commit(self.binding_id, commit)
             return await self.writer().drain(commit.run_id, actor="ada")
@@ -206,33 +199,6 @@ class Pipeline:
         """Return the ownership of the branch's objects."""
         async with self.open_ledger() as ledger:
             return await ledger.read_ownership(self.binding_id)
-
-    async def apply_lines(self, lines: bytes, manifest: bytes | None = None) -> RunOutcome:
-        """Commit and apply a plan with exactly these bytes."""
-        self.runs += 1
-        run_id = f"20260726T1804-{self.runs:08x}"
-        plan = self.root / "forged" / run_id / "plan"
-        plan.mkdir(parents=True)
-        facts = {"run_id": run_id, "destination_binding": self.binding.model_dump(), "source": "forged"}
-        document = manifest_document(lines, **facts)
-        written = canonical_json_bytes(document) if manifest is None else manifest
-        (plan / "manifest.json").write_bytes(written)
-        (plan / "operations.jsonl").write_bytes(lines)
-        commit = PlanCommit(
-            commit_id=commit_id(run_id, document["plan_checksum"]),
-            run_id=run_id,
-            binding=self.binding.normalised(),
-            plan_checksum=document["plan_checksum"],
-            artifact_digest=artifact_digest(written, lines),
-            format_version=3,
-            operations_count=document["operations_count"],
-            config_version=document["config_version"],
-            source="forged",
-            artifact=f"forged/{run_id}",
-            actor="mallory",
-            committed_at="2026-11-29T18:05:00.000000+00:00",
-        )
-        return await self._apply_commit(commit)
 
     def writer(self) -> BindingWriter:
         """Create a writer, as a new process would."""
@@ -310,7 +276,7 @@ class _RecordingTransport(httpx.AsyncHTTPTransport):
 
 def open_branch(sandbox: RunningSandbox, folder: Path) -> Pipeline:
     """Return a pipeline for a new branch."""
-    name = f"branch-{len(sandbox.store.branches)}"
+    name = f"branch-{uuid.uuid4().hex[:12]}"  # The ledger is shared, and a later sandbox may get the same port.
     sandbox.store.create_branch(name)
     # Check before every operation, so that each test also shows that a run's own writes never make it stale.
     return Pipeline(folder, sandbox, name, freshness_batch_size=1)

@@ -167,7 +167,7 @@ async def test_keyless_peer_of_unmapped_kind_is_kept_by_node_id(lab: Lab) -> Non
     peers = [lab.pipeline.add("LabNote", name="memo"), lab.pipeline.add("LabTag", name="by hand")]
     lab.pipeline.add("LabHost", name="h", tags=peers)
     run = await lab.sync("a", host(tags=["red"]))
-    assert (lab.get_peers("h", "tags"), run.manifest.format_version) == ({"memo", "red"}, 4)
+    assert (lab.get_peers("h", "tags"), run.manifest.format_version) == ({"memo", "red"}, 100)
     assert "LabNote" not in render_text(run.run_dir, detail=True)
 
 

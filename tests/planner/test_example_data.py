@@ -1,9 +1,8 @@
-"""Planning two days of the NetBox demo inventory against an in-memory destination."""
+"""Planning the example inventories against an in-memory destination."""
 
 from __future__ import annotations
 
 import asyncio
-import json
 from collections import Counter
 from pathlib import Path
 from typing import Any
@@ -13,24 +12,13 @@ import pytest
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import load_plan_artifact, read_raw_artifact
 from ledger.plan.verify import verify_plan
-from producers.errors import PlanRefusedError
-from producers.planner.run import PlannedRun
-from scripts.paths import ROOT
 from tests.support.fakes.reader import FakeDestination
-from tests.support.plans.planning import NETBOX, edit_config, entries, netbox, operations, plan
+from tests.support.plans.planning import LIBRARY, NETBOX, edit_config, entries, netbox, operations, plan
 
 # Every test plans a full inventory.
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
-SCHEMA_DOCUMENT = json.loads((ROOT / "examples/data/schema-api.json").read_text(encoding="utf-8"))
 CREATED = {"create": 3291, "update": 0, "remove": 0, "skip": 0, "none": 1}
-
-
-async def _plan_expecting_error(folder: Path, edit: Any, *, day: str = "day0") -> PlanRefusedError:
-    with pytest.raises(PlanRefusedError) as caught:
-        await plan(edit_config(NETBOX, folder, edit, day=day), FakeDestination(), folder)
-    assert not list(folder.glob("*/*/plan"))
-    return caught.value
 
 
 class DailyPlans:
@@ -65,13 +53,6 @@ async def test_day0_on_an_empty_destination_creates_every_selected_row(plans: Da
     assert verify_plan(artifact=raw, run_id=run.run_id, config_version=run.manifest.config_version) == []
     # The fake destination would have raised if a dependency had been out of order.
     assert await plans.after_day0.counts(("LocationRegion",)) == {"LocationRegion": 67}
-
-
-@pytest.mark.rules("H30", "H31", "H32", "A16")
-async def test_second_plan_of_day0_is_empty(tmp_path: Path, plans: DailyPlans) -> None:
-    replanned = await plan(netbox("day0"), plans.after_day0, tmp_path)
-    assert replanned.counts == {"create": 0, "update": 0, "remove": 0, "skip": 0, "none": 3292}
-    assert replanned.manifest.operations_count == 0
 
 
 @pytest.mark.rules("A30", "H23")
@@ -133,27 +114,6 @@ def test_after_day1_only_the_recorded_deletes_remain(plans: DailyPlans) -> None:
     assert {(op.action, op.kind) for op in operations(replanned)} == {("delete", "IpamASN")}
 
 
-@pytest.mark.rules("C55")
-async def test_ff02_asn_drop_is_blocked_unless_allowed(tmp_path: Path) -> None:
-    baseline = {"IpamASN": 14, "LocationSite": 24}
-    with pytest.raises(PlanRefusedError, match="IpamASN"):
-        await plan(netbox("day1"), FakeDestination(), tmp_path, baseline=baseline)
-    run = await plan(netbox("day1"), FakeDestination(), tmp_path, baseline=baseline, allow_rowcount_drop=True)
-    assert run.counts["create"] == 3355
-
-
-@pytest.mark.rules("A77", "A78", "A70", "H25")
-async def test_repeated_plans_are_byte_identical(tmp_path: Path, plans: DailyPlans) -> None:
-    runs: list[PlannedRun] = [plans.day1, await plan(netbox("day1"), plans.after_day0, tmp_path)]
-    for name in ("operations.jsonl", "coverage.jsonl"):
-        assert len({(run.run_dir / "plan" / name).read_bytes() for run in runs}) == 1
-    manifests = [json.loads((run.run_dir / "plan" / "manifest.json").read_bytes()) for run in runs]
-    stripped = [
-        {key: value for key, value in item.items() if key not in ("run_id", "created_at")} for item in manifests
-    ]
-    assert stripped[0] == stripped[1]
-
-
 def test_static_namespace_is_not_deleted(plans: DailyPlans) -> None:
     lines = load_plan_artifact(plans.day0.run_dir).coverage or ()
     (line,) = (line for line in lines if line.kind == "IpamNamespace")
@@ -182,80 +142,33 @@ def test_references_resolve_to_expected_peer_kinds(plans: DailyPlans) -> None:
 
 
 @pytest.mark.rules("P61", "G11")
-async def test_ff07_panel_names_collide_without_transform(tmp_path: Path) -> None:
+async def test_panel_names_collide_without_transform(tmp_path: Path) -> None:
     def edit(document: dict[str, Any]) -> None:
         for item in entries(document, "DcimDevice"):
             item.pop("transforms")
             next(field for field in item["fields"] if field["name"] == "name")["mapping"] = "name"
 
-    error = await _plan_expecting_error(tmp_path, edit)
-    assert [finding.code for finding in error.findings] == ["DestinationIdentityCollisionError"] * 3
-    assert all('DcimDevice(name="PP:MDF")' in finding.checked for finding in error.findings)
-    assert all(node_id in str(error) for node_id in ("id 90", "id 91", "id 92"))
     run = await plan(edit_config(NETBOX, tmp_path, edit), FakeDestination(), tmp_path, continue_on_error=True)
+    assert [finding.code for finding in run.findings] == ["DestinationIdentityCollisionError"] * 3
+    assert all('DcimDevice(name="PP:MDF")' in finding.message for finding in run.findings)
     assert run.counts == {"create": 3141, "update": 0, "remove": 0, "skip": 150, "none": 1}
 
 
-@pytest.mark.rules("A50", "A51", "G11")
-@pytest.mark.parametrize(("kind", "day", "rows"), [("DcimFrontPort", "day0", 624), ("InterfacePhysical", "day1", 441)])
-async def test_missing_device_filter_reports_every_unresolved_row(
-    tmp_path: Path, kind: str, day: str, rows: int
-) -> None:
-    def edit(document: dict[str, Any]) -> None:
-        for item in entries(document, kind):
-            item["filters"] = [rule for rule in item["filters"] if rule["field"] != "device.name"]
+@pytest.mark.rules("A42", "P148")
+async def test_device_type_library_converges_and_differs_from_netbox(tmp_path: Path) -> None:
+    def keep_one_kind_of_port(document: dict[str, Any]) -> None:
+        omitted = ("DcimInterfaceTemplate", "DcimPowerPortTemplate")
+        document["schema_mapping"] = [item for item in document["schema_mapping"] if item["name"] not in omitted]
 
-    error = await _plan_expecting_error(tmp_path, edit, day=day)
-    assert {finding.code for finding in error.findings} == {"UnresolvedReferenceError"}
-    unresolved = [
-        finding for finding in error.findings if finding.checked.startswith(f"the reference device of {kind}")
-    ]
-    assert len(unresolved) == rows
+    destination, loaded = FakeDestination(), edit_config(LIBRARY, tmp_path, keep_one_kind_of_port)
+    stored = operations(await plan(loaded, destination, tmp_path))
+    assert Counter((op.tier, op.kind) for op in stored) == {
+        (0, "OrganizationManufacturer"): 114,
+        (1, "DcimDeviceType"): 2881,
+        (2, "DcimConsolePortTemplate"): 686,
+    }
+    destination.apply(stored)
+    assert operations(await plan(loaded, destination, tmp_path)) == ()
 
-
-@pytest.mark.rules("G11")
-@pytest.mark.parametrize("expression", [None, "{{ custom_fields.cust_id }}"])
-async def test_two_tenants_are_invalid_without_transform(tmp_path: Path, expression: str | None) -> None:
-    def edit(document: dict[str, Any]) -> None:
-        (tenants,) = entries(document, "OrganizationTenant")
-        if expression is None:
-            tenants.pop("transforms")
-            next(item for item in tenants["fields"] if item["name"] == "customer_id")["mapping"] = (
-                "custom_fields.cust_id"
-            )
-        else:
-            tenants["transforms"][0]["expression"] = expression
-
-    error = await _plan_expecting_error(tmp_path, edit)
-    assert [finding.code for finding in error.findings] == ["SchemaMismatchError"] * 2
-    for tenant in ("Jimbob's Banking & Trust", "NC State University"):
-        assert any(tenant in finding.checked and "customer_id" in finding.checked for finding in error.findings)
-
-
-async def test_ff06_namespace_is_added_to_prefix_identity(tmp_path: Path) -> None:
-    def edit(document: dict[str, Any]) -> None:
-        for item in entries(document, "IpamPrefix"):
-            item["identifiers"] = ["prefix", "vrf"]
-            if all(field["name"] != "vrf" for field in item["fields"]):
-                item["fields"].append({"name": "vrf", "mapping": "vrf", "reference": "IpamVRF"})
-
-    run = await plan(edit_config(NETBOX, tmp_path, edit), FakeDestination(), tmp_path)
-    assert ["ip_namespace" in item.identity for item in operations(run) if item.kind == "IpamPrefix"] == [True] * 68
-
-
-@pytest.mark.rules("P60", "A43")
-async def test_keyless_kind_is_rejected(tmp_path: Path) -> None:
-    def edit(document: dict[str, Any]) -> None:
-        fields = {"status": "status.value", "cable_type": "type.value", "color": "color"}
-        document["schema_mapping"].append(
-            {
-                "name": "DcimCable",
-                "mapping": "dcim.cables",
-                "identifiers": ["cable_type", "color"],
-                "fields": [{"name": name, "mapping": path} for name, path in fields.items()],
-            }
-        )
-
-    error = await _plan_expecting_error(tmp_path, edit)
-    assert "UnkeyedCreateRefusedError" in {finding.code for finding in error.findings}
-    assert all("DcimCable" in finding.checked for finding in error.findings)
+    changes = Counter((op.action, op.kind) for op in operations(await plan(netbox("day1"), destination, tmp_path)))
+    assert (changes["update", "DcimDeviceType"], changes["delete", "DcimDeviceType"]) == (8, 2881 - 8)

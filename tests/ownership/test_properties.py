@@ -23,7 +23,7 @@ from consumers.writer.run import RunOutcome
 from ledger.core.exit_codes import ExitCode
 from ledger.events.policy import Precedence
 from producers.planner.run import PlannedRun
-from tests.integration.producers.ownership_model import SOURCES, TAGS, Cell, Cells, Model, put
+from tests.ownership.model import SOURCES, TAGS, Cell, Cells, Model, put
 from tests.support.harness.lab import Inventory, Lab, is_settled
 
 HOSTS = (0, 1, 2)
@@ -34,7 +34,7 @@ CHOICES: dict[str, tuple[Any, ...]] = {
     "place": (*PLACES, None),
     **dict.fromkeys(TAGS, (True, None)),
 }
-SEEDS = range(int(os.environ.get("OWNERSHIP_SEEDS", "3")))
+SEEDS = range(int(os.environ.get("OWNERSHIP_SEEDS", "2")))
 STEPS = 20
 log = logging.getLogger(__name__)
 

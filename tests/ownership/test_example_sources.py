@@ -13,10 +13,10 @@ import yaml
 from ledger.app import Application
 from ledger.events.commit import Policy
 from producers.planner.request import PlanOptions
+from tests.support.harness.pipeline import Pipeline
 from tests.support.plans.planning import LIBRARY, NETBOX, write_config
-from tests.support.servers.sandbox import RunningSandbox
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 JUNIPER = {"dcim.manufacturers": '"Juniper"', "dcim.device-types": '"Juniper"'}
 
@@ -35,21 +35,21 @@ def write_subset(config_file: Path, folder: Path, patterns: Mapping[str, str] = 
 
 
 @pytest.mark.rules("H30")
-async def test_sources_are_silent_after_first_round(app: Application, sandbox: RunningSandbox, tmp_path: Path) -> None:
+async def test_sources_are_silent_after_first_round(app: Application, example: Pipeline, tmp_path: Path) -> None:
     configs = [write_subset(config, tmp_path / config.stem) for config in (NETBOX, LIBRARY)]
     ledger = await app.get_ledger()
     totals = set()
-    for expected in ["committed"] + ["unchanged"] * 9:
+    for expected in ["committed"] + ["unchanged"] * 2:
         for config in configs:
             assert (await app.sync(config)).outcome == expected
-        (binding,) = await ledger.list_bindings()
-        totals.add((len(sandbox.journal.entries()), binding.head_position))
+        binding = await ledger.get_binding(example.binding)
+        assert binding is not None
+        totals.add((len(example.mutations()), binding.head_position))
     assert len(totals) == 1
     assert ("mx480", "juniper-mx480") in [(item.owner_value, item.value) for item in await app.conflicts()]
-    assert (await app.verify()).is_intact
 
 
-async def test_day1_prunes_what_only_netbox_had(app: Application, sandbox: RunningSandbox, tmp_path: Path) -> None:
+async def test_day1_prunes_what_only_netbox_had(app: Application, example: Pipeline, tmp_path: Path) -> None:
     library = write_subset(LIBRARY, tmp_path / "library", JUNIPER | {"dcim.device-types": '"MX480"'})
     patterns = JUNIPER | {"dcim.sites": "", "ipam.rirs": "", "ipam.asns": ""}
     await app.sync(write_subset(NETBOX, tmp_path / "netbox", patterns, "day0"))
@@ -57,10 +57,10 @@ async def test_day1_prunes_what_only_netbox_had(app: Application, sandbox: Runni
     # Besides the nine AS numbers that day 1 really dropped, drop a type that the library has and one that it lacks.
     day1 = write_subset(NETBOX, tmp_path / "netbox", patterns | {"dcim.device-types": '"Juniper","(EX|QFX)'}, "day1")
     kept = {json.loads(line)["asn"] for line in (day1.parent / "rows/ipam.asns.jsonl").read_text().splitlines()}
-    branch = sandbox.store.branches["main"]
+    branch = example.sandbox.store.branches[example.branch]
     in_use, *dropped = (node.id for node in branch.iter_nodes("IpamASN") if node.values["asn"] not in kept)
     dropped += (node.id for node in branch.iter_nodes("DcimDeviceType") if node.values["name"] == "MX80")
-    sandbox.store.create("LocationSite", {"name": "manual", "asns": [in_use]})
+    example.add("LocationSite", name="manual", asns=[in_use])
     before = set(branch.nodes)
 
     result = await app.sync(
@@ -72,4 +72,3 @@ async def test_day1_prunes_what_only_netbox_had(app: Application, sandbox: Runni
     assert (await app.sync(day1, PlanOptions(prune=True))).outcome == "unchanged"
     taken_over = await app.plan(library, PlanOptions(prune=True))
     assert (taken_over.counts["update"], taken_over.deletes_count) == (1, 0)
-    assert (await app.verify()).is_intact

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
-from pathlib import Path
 from random import Random
 from typing import Any
 
@@ -75,12 +74,7 @@ def sandbox() -> Iterator[RunningSandbox]:
         yield running
 
 
-@pytest.fixture
-def lab(sandbox: RunningSandbox, tmp_path: Path) -> Pipeline:
-    return open_branch(sandbox, tmp_path)
-
-
-async def plan(lab: Pipeline, inventory: Inventory, *, ordered: bool = False, **options: Any) -> PlannedRun:
+async def plan(pipeline: Pipeline, inventory: Inventory, *, ordered: bool = False, **options: Any) -> PlannedRun:
     def refer(value: Any) -> Any:
         return [refer(item) for item in value] if isinstance(value, list) else value and {"id": value}
 
@@ -93,16 +87,16 @@ async def plan(lab: Pipeline, inventory: Inventory, *, ordered: bool = False, **
     }
     mapping = [item for item in MAPPING if item["mapping"] in inventory]
     order = [item["name"] for item in mapping] if ordered else []
-    return await lab.plan_loaded(write_config(lab.folder, rows, mapping, order=order), **options)
+    return await pipeline.plan_loaded(write_config(pipeline.folder, rows, mapping, order=order), **options)
 
 
 def read_lines(run: PlannedRun, action: str) -> list[CoverageLine]:
     return [line for line in load_plan_artifact(run.run_dir).coverage or () if line.action == action]
 
 
-def find_differences(lab: Pipeline, inventory: Inventory) -> set[str]:
+def find_differences(pipeline: Pipeline, inventory: Inventory) -> set[str]:
     """Return the names of the objects that differ from the inventory, reading the sandbox's store directly."""
-    nodes = lab.sandbox.store.branches[lab.branch].nodes
+    nodes = pipeline.sandbox.store.branches[pipeline.branch].nodes
     by_name = {node.values["name"]: node for node in nodes.values()}
     assert len(by_name) == len(nodes), "an object was duplicated"
 
@@ -121,11 +115,11 @@ def find_differences(lab: Pipeline, inventory: Inventory) -> set[str]:
     }
 
 
-async def sync(lab: Pipeline, inventory: Inventory, **options: Any) -> PlannedRun:
+async def sync(pipeline: Pipeline, inventory: Inventory, **options: Any) -> PlannedRun:
     """Plan and apply once, and check that exactly the rows reported as skipped still differ."""
-    run = await plan(lab, inventory, **options)
-    assert (await lab.apply(run)).exit_code is ExitCode.DONE, lab.log[-2:]
-    assert find_differences(lab, inventory) == {line.identity["name"] for line in read_lines(run, "skip")}
+    run = await plan(pipeline, inventory, **options)
+    assert (await pipeline.apply(run)).exit_code is ExitCode.DONE, pipeline.log[-2:]
+    assert find_differences(pipeline, inventory) == {line.identity["name"] for line in read_lines(run, "skip")}
     return run
 
 
@@ -143,82 +137,84 @@ def numbered(endpoint: str, numbers: Sequence[int | None]) -> Inventory:
 
 
 @pytest.mark.rules("A36", "A37")
-async def test_update_keeps_manual_edit_of_another_field(lab: Pipeline) -> None:
-    await sync(lab, host(note="first", mtu=1))
-    run = await plan(lab, host(note="first", mtu=2))
-    branch = lab.sandbox.store.branches[lab.branch]
+async def test_update_keeps_manual_edit_of_another_field(pipeline: Pipeline) -> None:
+    await sync(pipeline, host(note="first", mtu=1))
+    run = await plan(pipeline, host(note="first", mtu=2))
+    branch = pipeline.sandbox.store.branches[pipeline.branch]
     branch.set_values(next(iter(branch.iter_nodes("LabHost"))), {"note": "by hand"})
-    await lab.apply(run)
-    assert set(lab.mutations()[-1].data) == {"id", "mtu"}
-    assert find_differences(lab, host(note="by hand", mtu=2)) == set()
+    await pipeline.apply(run)
+    assert set(pipeline.mutations()[-1].data) == {"id", "mtu"}
+    assert find_differences(pipeline, host(note="by hand", mtu=2)) == set()
 
 
-async def test_null_removes_own_copy_of_default(lab: Pipeline) -> None:
-    await sync(lab, host(mtu=1500))
-    assert (await sync(lab, host(mtu=None))).counts["update"] == 1
-    assert operations(await plan(lab, host(mtu=None))) == []
+async def test_null_removes_own_copy_of_default(pipeline: Pipeline) -> None:
+    await sync(pipeline, host(mtu=1500))
+    assert (await sync(pipeline, host(mtu=None))).counts["update"] == 1
+    assert operations(await plan(pipeline, host(mtu=None))) == []
 
 
-@pytest.mark.parametrize(("place", "version"), [("south", 3), (None, 4)])
+@pytest.mark.parametrize(("place", "version"), [("south", 3), (None, 100)])
 async def test_changed_identifier_updates_node_and_not_its_children(
-    lab: Pipeline, place: str | None, version: int
+    pipeline: Pipeline, place: str | None, version: int
 ) -> None:
     children: Inventory = {"Port": {"p": {"host": "h"}}, "Address": {"a": {"port": "p"}}}
-    await sync(lab, host() | children)
-    run = await sync(lab, host(place=place) | children)
+    await sync(pipeline, host() | children)
+    run = await sync(pipeline, host(place=place) | children)
     (line,) = read_lines(run, "update")
     assert line.differences["place"].observed["identity"] == {"name": "north"}
     assert (len(operations(run)), run.manifest.format_version) == (1, version)
 
 
 @pytest.mark.parametrize("ordered", [False, True])
-async def test_primary_address_cycle_converges_in_one_run(lab: Pipeline, ordered: bool) -> None:
+async def test_primary_address_cycle_converges_in_one_run(pipeline: Pipeline, ordered: bool) -> None:
     cycle = host(main_address="a") | {"Port": {"p": {"host": "h"}}, "Address": {"a": {"port": "p"}}}
-    run = await sync(lab, cycle, ordered=ordered)
+    run = await sync(pipeline, cycle, ordered=ordered)
     assert [operation.step for operation in operations(run) if operation.action == "update"] == [1]
 
 
 @pytest.mark.parametrize("ordered", [False, True])
-async def test_peer_is_released_before_it_is_taken(lab: Pipeline, ordered: bool) -> None:
-    await sync(lab, ports(p=["a"], q=[]))
+async def test_peer_is_released_before_it_is_taken(pipeline: Pipeline, ordered: bool) -> None:
+    await sync(pipeline, ports(p=["a"], q=[]))
     for inventory in (ports(p=[], q=["a"]), ports(p=["a"], q=["b"])):
-        assert (await sync(lab, inventory, ordered=ordered)).manifest.format_version == 3
-    assert len(operations(await sync(lab, ports(p=["b"], q=["a"]), ordered=ordered))) == 3
+        assert (await sync(pipeline, inventory, ordered=ordered)).manifest.format_version == 3
+    assert len(operations(await sync(pipeline, ports(p=["b"], q=["a"]), ordered=ordered))) == 3
 
 
-async def test_unique_values_shift_along_a_chain(lab: Pipeline) -> None:
-    await sync(lab, numbered("Segment", [1, 2, 3]))
-    assert len(operations(await sync(lab, numbered("Segment", [2, 3, 4, 1])))) == 4
+async def test_unique_values_shift_along_a_chain(pipeline: Pipeline) -> None:
+    await sync(pipeline, numbered("Segment", [1, 2, 3]))
+    assert len(operations(await sync(pipeline, numbered("Segment", [2, 3, 4, 1])))) == 4
 
 
-async def test_swaps_of_unique_values_take_turns_at_null(lab: Pipeline) -> None:
-    await sync(lab, numbered("Asset", [1, 2, 3, 4]))
-    assert len(operations(await sync(lab, numbered("Asset", [2, 1, 4, 3])))) == 6
+async def test_swaps_of_unique_values_take_turns_at_null(pipeline: Pipeline) -> None:
+    await sync(pipeline, numbered("Asset", [1, 2, 3, 4]))
+    assert len(operations(await sync(pipeline, numbered("Asset", [2, 1, 4, 3])))) == 6
 
 
 @pytest.mark.parametrize(
     ("before", "after", "message"),
     [
         (numbered("Segment", [1, 2]), numbered("Segment", [2, 1]), "swaps its number"),
-        (numbered("Asset", [1, 2, None]), numbered("Asset", [2, 1, None]), "a cycle"),
+        (numbered("Asset", [1, 2, None]), numbered("Asset", [2, 1, None]), "neither can be left empty"),
         (numbered("Segment", [1, 2]), numbered("Segment", [2]), "number must be unique"),
-        (ports(p=["a"]), ports(q=["a"]), "can have only one port.*Map port on the peer"),
+        (ports(p=["a"]), ports(q=["a"]), "can have only one port.*Set port on the peer"),
         (ports(p=[]), ports(p=[]) | {"Address": {"a": {"port": "p"}}}, "contradicts it in addresses"),
         (ports(p=[]), host(ports=[]), "would lose its mandatory host"),
     ],
     ids=["mandatory swap", "null in use", "value in use", "peer in use", "ends disagree", "mandatory other end"],
 )
-async def test_impossible_change_is_reported(lab: Pipeline, before: Inventory, after: Inventory, message: str) -> None:
-    await sync(lab, before)
+async def test_impossible_change_is_reported(
+    pipeline: Pipeline, before: Inventory, after: Inventory, message: str
+) -> None:
+    await sync(pipeline, before)
     with pytest.raises(PlanRefusedError, match=message) as caught:
-        await plan(lab, after)
-    assert set(names(caught.value)) == {"UnwritableChangeError"}
-    assert (await sync(lab, after, continue_on_error=True)).counts["skip"]
+        await plan(pipeline, after)
+    assert set(names(caught.value)) == {"InvalidRowError"}
+    assert (await sync(pipeline, after, continue_on_error=True)).counts["skip"]
 
 
-async def test_null_does_not_undo_link_set_from_other_end(lab: Pipeline) -> None:
-    await sync(lab, ports(p=["a"]))
-    assert operations(await plan(lab, ports(p=["a"]) | {"Address": {"a": {"port": None}, "b": {}}})) == []
+async def test_null_does_not_undo_link_set_from_other_end(pipeline: Pipeline) -> None:
+    await sync(pipeline, ports(p=["a"]))
+    assert operations(await plan(pipeline, ports(p=["a"]) | {"Address": {"a": {"port": None}, "b": {}}})) == []
 
 
 def generate_inventory(random: Random, day: int, omitted: Mapping[str, str]) -> Inventory:
@@ -270,13 +266,13 @@ def test_one_sync_converges_or_reports_why_not(
     omitted: dict[str, str],
     ordered: bool,
 ) -> None:
-    async def run_days(lab: Pipeline) -> None:
+    async def run_days(pipeline: Pipeline) -> None:
         for day in (0, 0, 1):
             inventory = generate_inventory(random, day, omitted)
-            run = await sync(lab, inventory, ordered=ordered, continue_on_error=True)
+            run = await sync(pipeline, inventory, ordered=ordered, continue_on_error=True)
             # Only a segment's number has no intermediate state, or can be held by a dropped row.
             assert [line.reason for line in read_lines(run, "skip") if line.kind != "LabSegment"] == []
-        again = await plan(lab, inventory, ordered=ordered, continue_on_error=True)
+        again = await plan(pipeline, inventory, ordered=ordered, continue_on_error=True)
         assert (again.counts["create"], again.counts["update"]) == (0, 0)
 
     asyncio.run(run_days(open_branch(sandbox, tmp_path_factory.mktemp("days"))))

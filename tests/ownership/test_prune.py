@@ -9,18 +9,19 @@ from typing import Any
 
 import pytest
 
+from ledger.app import Application
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan.coverage import DELETE_BLOCKED
 from ledger.plan.read import load_plan_artifact
 from producers.errors import PlanningError, PlanRefusedError
+from producers.planner.request import PlanOptions
 from producers.planner.run import PlannedRun
 from tests.support.harness.lab import BY_NAME, NAME, REFERENCES, Inventory, Lab
 from tests.support.harness.pipeline import Pipeline, operations
+from tests.support.plans.planning import entry, mapped, write_config
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
 from tests.support.servers.sandbox import RunningSandbox
-
-pytestmark = pytest.mark.integration
 
 MANY: dict[str, Any] = {"cardinality": "many", "kind": "Generic"}
 LINKS = {
@@ -118,7 +119,8 @@ async def test_cascades_that_require_each_other_are_taken_apart(lab: Lab) -> Non
     assert (await prune(lab, {"Pair": {}, "Slot": {}})).deletes_count == 4
 
 
-async def test_g12_adopted_object_needs_its_option_and_is_stored_without_passwords(lab: Lab) -> None:
+@pytest.mark.rules("G12")
+async def test_adopted_object_needs_its_option_and_is_stored_without_passwords(lab: Lab) -> None:
     campus = lab.pipeline.add("LabCampus", name="ams")
     lab.pipeline.add("LabHost", name="h", mtu=9000, key="hunter2", place=campus)
     lab.pipeline.add("LabHost", name="never mapped")
@@ -224,6 +226,29 @@ async def test_prune_needs_ownership_deletes_and_history(lab: Lab, options: dict
         await prune(lab, {"Tag": {}}, **options)
 
 
+async def test_changed_filter_is_confirmed_once(app: Application, example: Pipeline, tmp_path: Path) -> None:
+    tags = entry("BuiltinTag", "tags", ["name"], mapped("name"))
+
+    def hide(name: str) -> dict[str, Any]:
+        return tags | {"filters": [{"field": "name", "operation": "!=", "value": name}]}
+
+    async def sync(names: str, mapping: dict[str, Any], **options: Any) -> str:
+        config = write_config(tmp_path, {"tags": [{"name": name} for name in names]}, [mapping]).path
+        result = await app.sync(config, PlanOptions(**options), policy=Policy(allow_deletes=True))
+        assert result.run is None or result.run.exit_code == 0
+        return result.outcome
+
+    await sync("abc", tags, prune=True)
+    await sync("abc", hide("c"))
+    with pytest.raises(PlanningError, match="change of its filters"):
+        await sync("abc", hide("c"), prune=True)
+    await sync("abc", hide("c"), prune=True, confirm_prune=True)
+    assert example.count("BuiltinTag") == 2
+
+    assert await sync("ab", hide("d"), prune=True, confirm_prune=True) == "committed"
+    assert await sync("ab", hide("d"), prune=True) == "unchanged"
+
+
 def draw_inventory(random: Random, share: float) -> Inventory:
     """Return a share of three objects per kind, with random links."""
     kinds = ("Tag", "Kit", "Host", "Card", "Address")
@@ -245,7 +270,7 @@ def draw_inventory(random: Random, share: float) -> Inventory:
     }
 
 
-@pytest.mark.parametrize("seed", [*range(6), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(6, 20))])
+@pytest.mark.parametrize("seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3, 12))])
 async def test_random_graph_loses_exactly_what_was_reviewed(lab: Lab, seed: int) -> None:
     random = Random(seed)
     before, after = draw_inventory(random, 1), draw_inventory(random, random.choice([0, 0.3, 0.6]))

@@ -1,4 +1,4 @@
-"""Fixtures for syncs against a sandbox."""
+"""Fixtures for several sources on one branch of a sandbox."""
 
 from __future__ import annotations
 
@@ -11,12 +11,11 @@ import pytest
 from ledger.app import Application
 from scripts.paths import ROOT
 from tests.support.harness.lab import SCHEMA, Lab
-from tests.support.harness.pipeline import Pipeline
-from tests.support.servers.rest_source import TOKEN
+from tests.support.harness.pipeline import Pipeline, open_branch
 from tests.support.servers.sandbox import RunningSandbox
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="package")
 def lab_sandbox() -> Iterator[RunningSandbox]:
     with RunningSandbox(SCHEMA, token="ownership-token") as running:
         yield running
@@ -24,33 +23,33 @@ def lab_sandbox() -> Iterator[RunningSandbox]:
 
 @pytest.fixture
 def lab(lab_sandbox: RunningSandbox, tmp_path: Path) -> Lab:
-    name = f"branch-{len(lab_sandbox.store.branches)}"
-    lab_sandbox.store.create_branch(name)
-    return Lab(Pipeline(tmp_path, lab_sandbox, name))
+    pipeline = open_branch(lab_sandbox, tmp_path)
+    pipeline.freshness_batch_size = 100
+    return Lab(pipeline)
 
 
 @pytest.fixture
-def sandbox() -> Iterator[RunningSandbox]:
-    with RunningSandbox(ROOT / "examples/data/schema-api.json", token="destination-token") as running:
-        yield running
+def example(tmp_path: Path) -> Iterator[Pipeline]:
+    """Yield a branch with the schema of the example data."""
+    with RunningSandbox(ROOT / "examples/data/schema-api.json", token="example-token") as running:
+        yield open_branch(running, tmp_path)
 
 
 @pytest.fixture
 async def app(
-    sandbox: RunningSandbox, postgres18_ledger_dsns: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    example: Pipeline, ledger_dsns: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[Application]:
+    """Yield an application whose destination is that branch."""
     monkeypatch.chdir(tmp_path)
     for module in ("ledger.store.database", "ledger.store.writer"):  # Test clusters run without fsync.
         monkeypatch.setattr(f"{module}.check_server", AsyncMock())
     for name, value in {
-        "APPLY_LEDGER_DSN": postgres18_ledger_dsns["writer"],
-        "INFRAHUB_ADDRESS": sandbox.url,
-        "INFRAHUB_API_TOKEN": sandbox.token,
-        "INFRAHUB_DEFAULT_BRANCH": "main",
+        "APPLY_LEDGER_DSN": ledger_dsns["writer"],
+        "INFRAHUB_ADDRESS": example.sandbox.url,
+        "INFRAHUB_API_TOKEN": example.sandbox.token,
+        "INFRAHUB_DEFAULT_BRANCH": example.branch,
         "INFRAHUB_SYNC_CACHE_DIR": str(tmp_path / "runs"),
         "XDG_CACHE_HOME": str(tmp_path / "cache"),
-        "NETBOX_TOKEN": TOKEN,
-        "NAUTOBOT_TOKEN": TOKEN,
     }.items():
         monkeypatch.setenv(name, value)
     async with Application.open() as opened:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -82,16 +81,9 @@ HOSTS = entry("LabHost", "hosts", ["name"], mapped("name"), mapped("model"), map
 
 
 @pytest.fixture(scope="module")
-def server() -> Iterator[RunningSandbox]:
+def sandbox() -> Iterator[RunningSandbox]:
     with RunningSandbox(DOCUMENT, token=TOKEN, seed="schema features") as running:
         yield running
-
-
-@pytest.fixture
-def lab(server: RunningSandbox, tmp_path: Path) -> Pipeline:
-    branch = f"branch-{len(server.store.branches)}"
-    server.store.create_branch(branch)
-    return Pipeline(tmp_path, server, branch)
 
 
 @pytest.mark.parametrize(
@@ -102,72 +94,76 @@ def lab(server: RunningSandbox, tmp_path: Path) -> Pipeline:
     ],
 )
 async def test_template_or_profile_supplies_mandatory_field(
-    lab: Pipeline, supplier: str, key: str, field: str, value: Any
+    pipeline: Pipeline, supplier: str, key: str, field: str, value: Any
 ) -> None:
     suppliers = entry(supplier, "suppliers", [key], mapped(key), mapped("model"))
     hosts = {**HOSTS, "fields": [*HOSTS["fields"], mapped(field, reference=supplier)]}
     rows: Rows = {"suppliers": [{key: "base", "model": "m"}], "hosts": [{"name": "a", field: value}]}
-    assert [item.kind for item in await lab.converge(rows, [hosts, suppliers])] == [supplier, "LabHost"]
+    assert [item.kind for item in await pipeline.converge(rows, [hosts, suppliers])] == [supplier, "LabHost"]
     rows = {"hosts": [*rows["hosts"], {"name": "b", "model": None, field: value}]}
-    assert len(await lab.converge(rows, [hosts])) == 1
+    assert len(await pipeline.converge(rows, [hosts])) == 1
     with pytest.raises(PlanRefusedError, match="the attribute is mandatory"):
-        await lab.plan({"hosts": [*rows["hosts"], {"name": "c", field: None}]}, [hosts])
+        await pipeline.plan({"hosts": [*rows["hosts"], {"name": "c", field: None}]}, [hosts])
 
 
 @pytest.mark.parametrize("name", KEYED)
-async def test_object_is_created_and_found_without_its_whole_human_friendly_id(lab: Pipeline, name: str) -> None:
+async def test_object_is_created_and_found_without_its_whole_human_friendly_id(pipeline: Pipeline, name: str) -> None:
     owners = entry(f"Lab{name}", "owners", ["code"], mapped("code"), *[mapped("name", "code")] * (name == "System"))
     parts = entry(f"Lab{name}Part", "parts", ["owner", "name"], mapped("name"), mapped("owner", reference=f"Lab{name}"))
     rows: Rows = {"owners": [{"code": "a"}, {"code": "b"}], "parts": [{"name": "p", "owner": "b"}]}
-    assert len(await lab.converge(rows, [owners])) == 2
-    assert len(await lab.converge(rows, [owners, parts])) == 1
+    assert len(await pipeline.converge(rows, [owners])) == 2
+    assert len(await pipeline.converge(rows, [owners, parts])) == 1
 
 
-async def test_computed_key_is_never_upserted(lab: Pipeline) -> None:
-    await lab.converge({"bays": [{"code": "a"}]}, [entry("LabBay", "bays", ["code"], mapped("code"))])
-    assert "LabBayCreate" in lab.sent[-1]["query"]
+async def test_computed_key_is_never_upserted(pipeline: Pipeline) -> None:
+    await pipeline.converge({"bays": [{"code": "a"}]}, [entry("LabBay", "bays", ["code"], mapped("code"))])
+    assert "LabBayCreate" in pipeline.sent[-1]["query"]
 
 
-async def test_key_from_a_pool_needs_unique_identifiers(lab: Pipeline) -> None:
+async def test_key_from_a_pool_needs_unique_identifiers(pipeline: Pipeline) -> None:
     tickets = entry("LabTicket", "tickets", ["note"], mapped("note"), mapped("code"))
-    with pytest.raises(PlanRefusedError, match="UnkeyedCreateRefusedError"):
-        await lab.plan({"tickets": [{"note": "ok", "code": "a"}]}, [tickets])
+    with pytest.raises(PlanRefusedError, match="its key is incomplete"):
+        await pipeline.plan({"tickets": [{"note": "ok", "code": "a"}]}, [tickets])
 
 
-async def test_partial_match_of_a_pattern_gives_a_warning(lab: Pipeline) -> None:
-    run = await lab.plan({"hosts": [{"name": note, "model": "m", "note": note} for note in ("ok", "okay")]}, [HOSTS])
+async def test_partial_match_of_a_pattern_gives_a_warning(pipeline: Pipeline) -> None:
+    run = await pipeline.plan(
+        {"hosts": [{"name": note, "model": "m", "note": note} for note in ("ok", "okay")]}, [HOSTS]
+    )
     assert run.counts["create"] == 2
     assert any("LabHost.note: the schema's pattern matches only the start of 1 " in text for text in run.warnings)
 
 
-async def test_group_has_members_of_mixed_kinds(lab: Pipeline) -> None:
-    lab.add("LabSystem", name="a", code="a")
+async def test_group_has_members_of_mixed_kinds(pipeline: Pipeline) -> None:
+    pipeline.add("LabSystem", name="a", code="a")
     mapping = [HOSTS, entry("LabGroup", "groups", ["name"], mapped("name"), mapped("members", reference="CoreNode"))]
     for members in (["a", "z"], ["a"], ["z", "a"], []):
         rows: Rows = {"hosts": [{"name": "z", "model": "m"}], "groups": [{"name": "g", "members": members}]}
-        (reference,) = (await lab.converge(rows, mapping))[-1].relationships or []
+        (reference,) = (await pipeline.converge(rows, mapping))[-1].relationships or []
         assert len(reference.peers) == len(members)
 
 
-async def test_null_overrides_optional_value_of_template(lab: Pipeline) -> None:
-    lab.add("TemplateLabHost", template_name="base", model="m", note="ok")
+async def test_null_overrides_optional_value_of_template(pipeline: Pipeline) -> None:
+    pipeline.add("TemplateLabHost", template_name="base", model="m", note="ok")
     hosts = {**HOSTS, "fields": [*HOSTS["fields"], mapped("object_template", "template", "TemplateLabHost")]}
-    (create,) = await lab.converge({"hosts": [{"name": "a", "template": "base", "model": None, "note": None}]}, [hosts])
+    (create,) = await pipeline.converge(
+        {"hosts": [{"name": "a", "template": "base", "model": None, "note": None}]}, [hosts]
+    )
     assert create.payload == {"name": "a", "note": None}
 
 
-async def test_peer_from_profile_satisfies_null(lab: Pipeline) -> None:
-    systems = {name: lab.add("LabSystem", name=name, code=name) for name in ("inherited", "own")}
-    profile = lab.add("ProfileLabHost", profile_name="base", system=systems["inherited"])
+async def test_peer_from_profile_satisfies_null(pipeline: Pipeline) -> None:
+    systems = {name: pipeline.add("LabSystem", name=name, code=name) for name in ("inherited", "own")}
+    profile = pipeline.add("ProfileLabHost", profile_name="base", system=systems["inherited"])
     for name, system in systems.items():
-        lab.add("LabHost", name=name, model="m", system=system, profiles=[profile])
+        pipeline.add("LabHost", name=name, model="m", system=system, profiles=[profile])
     fields = [mapped("name"), mapped("system", reference="LabSystem"), mapped("profiles", reference="CoreProfile")]
     rows: Rows = {"hosts": [{"name": name, "system": None, "profiles": ["base"]} for name in systems]}
-    assert [item.identity for item in await lab.converge(rows, [{**HOSTS, "fields": fields}])] == [{"name": "own"}]
+    assert [item.identity for item in await pipeline.converge(rows, [{**HOSTS, "fields": fields}])] == [{"name": "own"}]
 
 
-async def test_top_of_hierarchy_cannot_have_a_parent(lab: Pipeline) -> None:
+async def test_top_of_hierarchy_cannot_have_a_parent(pipeline: Pipeline) -> None:
     tops = entry("LabTop", "tops", ["name"], mapped("name"), mapped("parent", reference="LabTop"))
     with pytest.raises(PlanRefusedError, match="the hierarchy ends here") as caught:
-        await lab.plan({"tops": [{"name": "a", "parent": None}, {"name": "b", "parent": "a"}]}, [tops])
+        await pipeline.plan({"tops": [{"name": "a", "parent": None}, {"name": "b", "parent": "a"}]}, [tops])
     assert len(caught.value.findings) == 1
