@@ -34,7 +34,7 @@ CHOICES: dict[str, tuple[Any, ...]] = {
     "place": (*PLACES, None),
     **dict.fromkeys(TAGS, (True, None)),
 }
-SEEDS = range(int(os.environ.get("OWNERSHIP_SEEDS", "2")))
+SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, int(os.getenv("OWNERSHIP_SEEDS", "3"))))]
 STEPS = 20
 log = logging.getLogger(__name__)
 

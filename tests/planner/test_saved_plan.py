@@ -8,10 +8,12 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
+from ledger.core.errors import ApplyLedgerError
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.read import load_plan_artifact, read_raw_artifact
 from ledger.plan.snapshots import snapshot_digest
 from ledger.plan.verify import verify_plan
+from producers.errors import PlanRefusedError
 from producers.planner.run import PlannedRun
 from producers.run_directory import read_run_record
 from tests.support.fakes.reader import FakeDestination
@@ -245,3 +247,13 @@ async def test_run_directory_contains_no_credentials(tmp_path: Path) -> None:
         if path.is_file():
             assert secret.encode() not in path.read_bytes()
             assert b"pw-of-url" not in path.read_bytes()
+
+
+@pytest.mark.rules("G11")
+async def test_refusal_is_raised_even_if_it_cannot_be_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_: object) -> None:
+        raise ApplyLedgerError("The disk is full.", next_action="free some space")
+
+    monkeypatch.setattr("producers.planner.run.write_run_record", fail)
+    with pytest.raises(PlanRefusedError):
+        await plan(write_config(tmp_path, {"tags": [{"id": 1, "name": None}]}, [TAGS]), FakeDestination(), tmp_path)
