@@ -44,7 +44,8 @@ class ProgressReporter:
         """Report progress at intervals. This is safe to call from any thread."""
         if self._stopped.is_set():
             raise _StoppedError
-        if self._callback is None or (done % _STEP and done != total):
+        is_milestone = done % _STEP == 0 or done == total
+        if self._callback is None or not is_milestone:
             return
         state = PlanProgress(phase=phase, done=done, total=total)
         if threading.get_ident() == self._loop_thread:
@@ -64,5 +65,6 @@ class ProgressReporter:
         except asyncio.CancelledError:
             self._stopped.set()
             await asyncio.wait([future])
-            future.cancelled() or future.exception()
+            if not future.cancelled():
+                future.exception()  # Retrieve it, or asyncio logs it as unhandled.
             raise

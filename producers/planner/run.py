@@ -128,7 +128,7 @@ class Run:
         try:
             return await plan()
         except FullReadRequiredError as exc:
-            self.cache = CachingReader(reader, build_policy(str(exc)))
+            self.cache = CachingReader(reader, build_policy(exc.reason))
         # Forget the first attempt.
         self.warnings = earlier_warnings
         for side in (SOURCE_SIDE, DESTINATION_SIDE):

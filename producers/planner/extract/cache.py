@@ -1,7 +1,12 @@
-"""Incremental reads of a destination (ADR 0034).
+"""Incremental reads of the destination (ADR 0034).
 
-Every read lists the ids and update times of all objects, and fetches those whose time differs from the cached one.
-Times are listed before objects are fetched, so a concurrent write is at worst fetched twice.
+Listing the ids and update times of a kind is much cheaper than fetching its objects. So every read lists them, fetches
+the objects that may have changed, and takes the others from a file that the previous read left. Times are listed before
+objects are fetched, so an object that is written in between is at worst fetched again next time.
+
+Infrahub does not move an object's update time for every change. Each known gap has a function here: ``_is_trackable``,
+``_find_peers_of_new_objects`` and ``_find_unlinked``. Against unknown ones, a full read recurs regularly and precedes
+every delete.
 """
 
 from __future__ import annotations
@@ -25,22 +30,31 @@ from ledger.core.schema import DestinationSchema, Kind
 from ledger.infrahub.errors import DestinationUnavailableError
 from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer
 from ledger.infrahub.reader import InfrahubReader
-from ledger.plan.files import read_regular, write_durably
+from ledger.plan.files import write_durably
 from producers.planner.extract.mapping import CompiledMapping, compute_schema_hash
 
 CACHE_FILE = "destination-cache.json.gz"
 _MAX_AGE = timedelta(days=1)
-_BATCH_SIZE = 200
-_LINK_BATCH_SIZE = 1000
+_OBJECTS_PER_REQUEST = 200
+_IDS_PER_LINK_REQUEST = 1000
 
 
 class FullReadRequiredError(Exception):
-    """An incremental read does not suffice, so planning must start again. The message is the reason."""
+    """An incremental read does not suffice, so planning must start again with a full one."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(reason)
+        self.reason = reason
 
 
 @dataclass(frozen=True, slots=True)
 class CachePolicy:
-    """Where a source's cache is, and when to read in full. A ``full_reason`` forces a full read."""
+    """Where the cache of a source is, and when to read in full.
+
+    Attributes:
+        full_resync_every: The number of incremental reads between two full ones. Zero means no limit.
+        full_reason: Why this read must be a full one, if it must. It still fills the cache.
+    """
 
     path: Path
     now: datetime
@@ -49,21 +63,35 @@ class CachePolicy:
 
 
 class _Cache(BaseModel):
-    """The content of the file. ``timestamps`` and ``objects`` are by kind and id. Objects stay JSON to save memory."""
+    """What one read saw. The first four fields must be unchanged for the next read to use it.
 
-    version: Literal[1] = 1
-    keys: dict[str, str | None]
+    Attributes:
+        revision: Changes when the branch is rebased or replaced.
+        incremental_reads: The number of reads since the full one.
+        timestamps: Update times by kind and id. This includes the kinds that are only watched for new peers.
+        selections: The fields that were read, by kind.
+        objects: The objects by kind and id. They stay encoded until they are needed, to save memory.
+    """
+
+    destination: str
+    revision: str
+    schema_hash: str | None
+    mapping_hash: str
     full_read_at: AwareDatetime
     incremental_reads: int = 0
-    selections: dict[str, str] = {}
     timestamps: dict[str, dict[str, str | None]] = {}
+    selections: dict[str, str] = {}
     objects: dict[str, dict[str, str]] = {}
 
 
 class CachingReader:
-    """Reads a destination once, between :meth:`open` and :meth:`save`. Without a policy, no cache is used.
+    """One read of a destination: call :meth:`open`, then :meth:`read` once for each kind, then :meth:`save`.
 
-    ``mode`` is ``incremental`` if a usable cache was found. ``cursors`` has the latest update time per kind (C6).
+    Without a policy, it reads everything and keeps no cache.
+
+    Attributes:
+        mode: ``incremental`` if :meth:`open` found a usable cache.
+        cursors: The latest update time of each kind.
     """
 
     def __init__(self, reader: InfrahubReader, policy: CachePolicy | None = None) -> None:
@@ -71,149 +99,166 @@ class CachingReader:
         self.cursors: dict[str, str | None] = {}
         self._reader = reader
         self._policy = policy
-        self._old: _Cache | None = None
-        self._new: _Cache | None = None
-        self._counts: dict[str, int] = {}
-        self._reason: str | None = None
-        self._total = self._reused = 0
+        self._previous: _Cache | None = None  # What the last read saw. None in a full read.
+        self._current: _Cache | None = None  # What this read sees. None if no cache is kept.
         self._is_default_branch = False
-
-    def describe(self) -> str:
-        """Return which kind of read was made, for the review."""
-        if self.mode == "incremental":
-            return f"incremental ({self._total - self._reused:,} of {self._total:,} objects fetched)"
-        return f"full ({self._reason})" if self._reason else "full"
+        self._full_reason: str | None = None
+        self._counts: dict[str, int] = {}
+        self._objects_read = 0
+        self._objects_reused = 0
 
     async def open(self, mapping: CompiledMapping) -> None:
-        """Load the cache, unless a full read is due."""
-        if self._policy is None or (revision := await self._reader.read_revision()) is None:
+        """Start a new cache, and load the previous one if it can be used."""
+        if self._policy is None:
             return
-        keys = {  # Each is named by what a different value means.
-            "the last plan was for another destination": str(self._reader.binding),
-            "the branch was rebased or replaced": revision,
-            "the schema has changed": mapping.schema.hash,
-            "the mapped fields have changed": compute_schema_hash(mapping),
-        }
+        revision = await self._reader.read_revision()
+        if revision is None:  # A rebase would go unnoticed.
+            return
         self._is_default_branch = await self._reader.is_default_branch()
-        self._new = _Cache(keys=keys, full_read_at=self._policy.now)
+        self._current = _Cache(
+            destination=str(self._reader.binding),
+            revision=revision,
+            schema_hash=mapping.schema.hash,
+            mapping_hash=compute_schema_hash(mapping),
+            full_read_at=self._policy.now,
+        )
         try:
-            self._old = await asyncio.to_thread(_load, self._policy, keys)
+            self._previous = await asyncio.to_thread(_load_usable_cache, self._policy, self._current)
         except FullReadRequiredError as exc:
-            self._reason = str(exc)
+            self._full_reason = exc.reason
             return
         self.mode = "incremental"
-        self._new.full_read_at, self._new.incremental_reads = self._old.full_read_at, self._old.incremental_reads + 1
-
-    async def save(self) -> None:
-        """Replace the cache with what was read, or raise ``PlanWriteFailedError``."""
-        cache, self._old, self._new = self._new, None, None
-        if cache is not None and self._policy is not None:
-            data = await asyncio.to_thread(lambda: gzip.compress(cache.model_dump_json().encode(), compresslevel=1))
-            await asyncio.to_thread(write_durably, self._policy.path, data)
+        self._current.full_read_at = self._previous.full_read_at
+        self._current.incremental_reads = self._previous.incremental_reads + 1
 
     async def counts(self, kinds: Sequence[str]) -> Mapping[str, int]:
-        """Return the number of objects of each kind."""
-        if unknown := [kind for kind in kinds if kind not in self._counts]:
-            self._counts.update(await self._reader.counts(unknown))
+        """Return the number of objects of each kind. Each kind is counted only once."""
+        uncounted = [kind for kind in kinds if kind not in self._counts]
+        if uncounted:
+            self._counts.update(await self._reader.counts(uncounted))
         return {kind: self._counts[kind] for kind in kinds}
 
     async def read(self, kind: str, fields: FieldSelection) -> AsyncIterator[ObservedObject]:
         """Yield all objects of a kind, as :meth:`InfrahubReader.read` does."""
-        old, new, schema = self._old, self._new, await self._reader.schema()
-        objects, encoded = self._reader.read(kind, fields), None
-        ends = _find_reverse_ends(schema, kind, fields) if self._is_default_branch else {}
-        # An edit of such an attribute on another branch does not move the object's time on the default one.
-        shared = (schema.kinds[kind].attributes[name].is_branch_agnostic for name in fields.attributes)
-        is_tracked = schema.kinds[kind].is_branch_agnostic or not any(shared)
-        if new is not None and is_tracked and await self._list_timestamps(new, sorted({kind, *ends})):
-            new.selections[kind] = repr(fields)
-            encoded = new.objects.setdefault(kind, {})
-            if old is not None and old.selections.get(kind) == repr(fields):
-                stale = await self._find_stale(old, new, kind, ends)
-                if not self._is_default_branch:
-                    kept = {key: old.objects[kind][key] for key in new.timestamps[kind] if key not in stale}
-                    stale |= await self._find_unlinked(schema.kinds[kind], kept)
-                if len(stale) <= max(_BATCH_SIZE, self._counts[kind] // 2):  # Beyond that, pages are cheaper.
-                    objects = self._merge(kind, fields, new.timestamps[kind], stale, old.objects.pop(kind))
+        if self._current is not None and await self._list_timestamps(self._current, kind, fields):
+            objects = self._read_and_cache(self._current, kind, fields)
+        else:
+            objects = self._reader.read(kind, fields)
         async for item in objects:
-            if encoded is not None:
-                encoded[item.id] = _encode(item)
-            self._total += 1
+            self._objects_read += 1
             yield item
 
-    async def _list_timestamps(self, cache: _Cache, kinds: Sequence[str]) -> bool:
-        """Add the update times of kinds to the cache. Return False if they cannot be listed."""
+    async def save(self) -> None:
+        """Replace the cache file with what was read.
+
+        Raises:
+            ApplyLedgerError: The file cannot be written.
+        """
+        if self._policy is not None and self._current is not None:
+            await asyncio.to_thread(_write_cache, self._policy.path, self._current)
+        self._previous = self._current = None  # Planning needs the memory.
+
+    def describe(self) -> str:
+        """Return which kind of read was made, for the review."""
+        if self.mode == "incremental":
+            fetched = self._objects_read - self._objects_reused
+            return f"incremental ({fetched:,} of {self._objects_read:,} objects fetched)"
+        return f"full ({self._full_reason})" if self._full_reason else "full"
+
+    async def _list_timestamps(self, current: _Cache, kind: str, fields: FieldSelection) -> bool:
+        """Record the update times that reveal changes of a kind. Return False if the kind cannot be cached."""
+        schema = await self._reader.schema()
+        if not _is_trackable(schema.kinds[kind], fields):
+            return False
+        watched = {kind}
+        if self._is_default_branch:
+            watched.update(_find_reverse_ends(schema, kind, fields))
         try:
-            for kind, count in (await self.counts(kinds)).items():
-                if kind not in cache.timestamps:
-                    cache.timestamps[kind] = await self._reader.read_timestamps(kind) if count else {}
-                    self.cursors[kind] = max(filter(None, cache.timestamps[kind].values()), default=None)
+            counts = await self.counts(sorted(watched - current.timestamps.keys()))
+            for name, count in counts.items():
+                timestamps = await self._reader.read_timestamps(name) if count else {}
+                current.timestamps[name] = timestamps
+                self.cursors[name] = max((time for time in timestamps.values() if time), default=None)
         except DestinationUnavailableError:
             raise
-        except ApplyLedgerError:  # For example, the account may not view a kind that a full read does not need.
+        except ApplyLedgerError:  # For example, the account may not view a peer kind that a full read does not need.
             return False
         return True
 
-    async def _find_stale(self, old: _Cache, new: _Cache, kind: str, ends: Mapping[str, FieldSelection]) -> set[str]:
-        """Return the ids of the objects that are new, updated, or linked from a new object."""
-        before, current, cached = old.timestamps[kind], new.timestamps[kind], old.objects[kind]
-        stale = {key for key, time in current.items() if time is None or time != before.get(key) or key not in cached}
-        # On the default branch, creating an object does not move the times of its peers.
-        for peer_kind, fields in ends.items():
-            created = new.timestamps[peer_kind].keys() - old.timestamps.get(peer_kind, {}).keys()
-            async for item in self._fetch(peer_kind, fields, created):
-                stale.update(peer.id for peers in (item.one.values(), *item.many.values()) for peer in peers if peer)
-        return stale & current.keys()
+    async def _read_and_cache(
+        self, current: _Cache, kind: str, fields: FieldSelection
+    ) -> AsyncIterator[ObservedObject]:
+        current.selections[kind] = repr(fields)
+        current.objects[kind] = {}
+        objects = self._reader.read(kind, fields)  # No request is sent until this is iterated.
+        previous = self._previous
+        if previous is not None and previous.selections.get(kind) == current.selections[kind]:
+            stale = await self._find_stale(previous, current, kind, fields)
+            is_cheaper_by_id = len(stale) <= max(_OBJECTS_PER_REQUEST, self._counts[kind] // 2)
+            if is_cheaper_by_id:
+                objects = self._refresh(kind, fields, current.timestamps[kind], stale, previous.objects.pop(kind))
+        async for item in objects:
+            current.objects[kind][item.id] = _encode(item)
+            yield item
 
-    async def _find_unlinked(self, kind: Kind, cached: Mapping[str, str]) -> set[str]:
-        """Return the ids of the objects that may have lost a peer.
-
-        On a branch, removing a link that was made there leaves no time. A filter finds the loss of an only peer.
-        """
+    async def _find_stale(self, previous: _Cache, current: _Cache, kind: str, fields: FieldSelection) -> set[str]:
+        """Return the ids of the existing objects whose cached copy is missing or may be out of date."""
         stale: set[str] = set()
-        single: dict[str, list[str]] = defaultdict(list)
-        for node_id, text in cached.items():
-            item = _decode(kind.kind, node_id, text)
-            links = {name: (peer,) for name, peer in item.one.items() if peer} | dict(item.many)
-            for name, peers in links.items():
-                if len(peers) == 1 and kind.relationships[name].kind != "Hierarchy":  # Its filters span levels.
-                    single[name].append(node_id)
-                elif peers:
-                    stale.add(node_id)
-        for name, ids in single.items():
-            for start in range(0, len(ids), _LINK_BATCH_SIZE):
-                filters = {"id": ids[start : start + _LINK_BATCH_SIZE], f"{name}__isnull": []}
-                stale.update(item.id for item in await self._reader.find(kind.kind, FieldSelection(), filters))
-        return stale
+        unchanged: dict[str, str] = {}
+        for node_id, time in current.timestamps[kind].items():
+            has_same_time = time is not None and time == previous.timestamps[kind].get(node_id)
+            if has_same_time and node_id in previous.objects[kind]:
+                unchanged[node_id] = previous.objects[kind][node_id]
+            else:
+                stale.add(node_id)
 
-    async def _merge(
+        schema = await self._reader.schema()
+        if self._is_default_branch:
+            ends = _find_reverse_ends(schema, kind, fields)
+            relinked = await _find_peers_of_new_objects(self._reader, previous, current, ends)
+        else:
+            relinked = await _find_unlinked(self._reader, schema.kinds[kind], unchanged)
+        return stale | (relinked & unchanged.keys())
+
+    async def _refresh(
         self, kind: str, fields: FieldSelection, ids: Collection[str], stale: set[str], cached: dict[str, str]
     ) -> AsyncIterator[ObservedObject]:
-        fetched = {item.id: item async for item in self._fetch(kind, fields, stale)}
+        """Yield the objects with the given ids: the stale ones from Infrahub, and the others from the cache."""
+        fetched = {item.id: item async for item in _fetch_by_id(self._reader, kind, fields, stale)}
         for node_id in ids:
             if node_id not in stale:
-                self._reused += 1
-                if self._reused % _BATCH_SIZE == 0:
+                self._objects_reused += 1
+                if self._objects_reused % _OBJECTS_PER_REQUEST == 0:
                     await asyncio.sleep(0)  # Let progress and signals through.
                 yield _decode(kind, node_id, cached.pop(node_id))
             elif node_id in fetched:  # Otherwise it was just deleted, which the caller's count reveals.
                 yield fetched[node_id]
 
-    async def _fetch(self, kind: str, fields: FieldSelection, ids: Collection[str]) -> AsyncIterator[ObservedObject]:
-        ordered = sorted(ids)
-        for start in range(0, len(ordered), _BATCH_SIZE):
-            for item in await self._reader.find(kind, fields, {"id": ordered[start : start + _BATCH_SIZE]}):
-                yield item
+
+def _is_trackable(kind: Kind, fields: FieldSelection) -> bool:
+    """Return whether every edit of the selected attributes moves an object's update time.
+
+    A branch-agnostic attribute can be edited from another branch, and that moves the time only there.
+    """
+    if kind.is_branch_agnostic:
+        return True
+    return not any(kind.attributes[name].is_branch_agnostic for name in fields.attributes)
 
 
 def _find_reverse_ends(schema: DestinationSchema, kind: str, fields: FieldSelection) -> dict[str, FieldSelection]:
-    """Return, by kind, the relationships through which a new object can add itself to one of ``fields``."""
-    selected = (schema.kinds[kind].relationships[name] for name in (*fields.one, *fields.many))
-    links = [link for link in selected if link.optional or link.cardinality == "many"]  # The others are always full.
-    identifiers = {link.identifier for link in links}
+    """Return, by peer kind, the relationships through which a new object can add itself to one of ``fields``."""
+    identifiers = set()
+    peer_kinds: set[str] = set()
+    for name in (*fields.one, *fields.many):
+        link = schema.kinds[kind].relationships[name]
+        if link.optional or link.cardinality == "many":  # A mandatory single peer leaves no room for another.
+            identifiers.add(link.identifier)
+            peer_kinds.update(schema.concrete_kinds(link.peer))
+
     selections = {}
-    for peer_kind in {name for link in links for name in schema.concrete_kinds(link.peer)}:
-        if ends := [end for end in schema.kinds[peer_kind].relationships.values() if end.identifier in identifiers]:
+    for peer_kind in peer_kinds:
+        ends = [end for end in schema.kinds[peer_kind].relationships.values() if end.identifier in identifiers]
+        if ends:
             selections[peer_kind] = FieldSelection(
                 one=[end.name for end in ends if end.cardinality == "one"],
                 many=[end.name for end in ends if end.cardinality == "many"],
@@ -221,37 +266,104 @@ def _find_reverse_ends(schema: DestinationSchema, kind: str, fields: FieldSelect
     return selections
 
 
-def _load(policy: CachePolicy, keys: Mapping[str, str | None]) -> _Cache:
-    """Return the cache, or raise ``FullReadRequiredError``. The checksum of gzip reveals damage."""
+async def _find_peers_of_new_objects(
+    reader: InfrahubReader, previous: _Cache, current: _Cache, ends: Mapping[str, FieldSelection]
+) -> set[str]:
+    """Return the ids that new objects link to. On the default branch, a create does not move its peers' times."""
+    ids: set[str] = set()
+    for kind, fields in ends.items():
+        created = current.timestamps[kind].keys() - previous.timestamps.get(kind, {}).keys()
+        async for item in _fetch_by_id(reader, kind, fields, created):
+            for peers in _get_links(item).values():
+                ids.update(peer.id for peer in peers)
+    return ids
+
+
+async def _find_unlinked(reader: InfrahubReader, kind: Kind, cached: Mapping[str, str]) -> set[str]:
+    """Return the ids of the cached objects that may have lost a peer.
+
+    On a branch other than the default one, removing a link that was made there moves no time. An ``isnull`` filter
+    finds the objects that lost their only peer. Those with several peers are always fetched.
+    """
+    unlinked: set[str] = set()
+    with_one_peer: dict[str, list[str]] = defaultdict(list)
+    for node_id, text in cached.items():
+        for name, peers in _get_links(_decode(kind.kind, node_id, text)).items():
+            if len(peers) == 1 and kind.relationships[name].kind != "Hierarchy":  # Its filters span all levels.
+                with_one_peer[name].append(node_id)
+            elif peers:
+                unlinked.add(node_id)
+
+    for name, ids in with_one_peer.items():
+        for start in range(0, len(ids), _IDS_PER_LINK_REQUEST):
+            filters = {"id": ids[start : start + _IDS_PER_LINK_REQUEST], f"{name}__isnull": []}
+            unlinked.update(item.id for item in await reader.find(kind.kind, FieldSelection(), filters))
+    return unlinked
+
+
+async def _fetch_by_id(
+    reader: InfrahubReader, kind: str, fields: FieldSelection, ids: Collection[str]
+) -> AsyncIterator[ObservedObject]:
+    ordered = sorted(ids)
+    for start in range(0, len(ordered), _OBJECTS_PER_REQUEST):
+        for item in await reader.find(kind, fields, {"id": ordered[start : start + _OBJECTS_PER_REQUEST]}):
+            yield item
+
+
+def _get_links(item: ObservedObject) -> dict[str, Sequence[PeerPointer]]:
+    """Return the peers of an object by relationship, whatever its cardinality."""
+    links: dict[str, Sequence[PeerPointer]] = {name: [peer] for name, peer in item.one.items() if peer is not None}
+    links.update(item.many)
+    return links
+
+
+def _load_usable_cache(policy: CachePolicy, current: _Cache) -> _Cache:
+    """Return the cache in the file, or raise ``FullReadRequiredError`` with the reason not to use it."""
     if policy.full_reason:
         raise FullReadRequiredError(policy.full_reason)
-    try:
-        if (data := read_regular(policy.path)) is None:
-            raise FullReadRequiredError("no cache yet")
-        cache = _Cache.model_validate_json(gzip.decompress(data))
-    except (ApplyLedgerError, OSError, EOFError, ValueError, zlib.error):
-        raise FullReadRequiredError("the cache is damaged") from None
-    for reason, key in keys.items():
-        if cache.keys.get(reason) != key:
-            raise FullReadRequiredError(reason)
-    if 0 < policy.full_resync_every <= cache.incremental_reads or abs(policy.now - cache.full_read_at) >= _MAX_AGE:
+    previous = _read_cache(policy.path)
+    if previous.destination != current.destination:
+        raise FullReadRequiredError("the last plan was for another destination")
+    if previous.revision != current.revision:
+        raise FullReadRequiredError("the branch was rebased or replaced")
+    if previous.schema_hash != current.schema_hash:
+        raise FullReadRequiredError("the schema has changed")
+    if previous.mapping_hash != current.mapping_hash:
+        raise FullReadRequiredError("the mapped fields have changed")
+    is_used_up = 0 < policy.full_resync_every <= previous.incremental_reads
+    is_too_old = abs(policy.now - previous.full_read_at) >= _MAX_AGE  # The clock may have been set back.
+    if is_used_up or is_too_old:
         raise FullReadRequiredError("periodic")
-    return cache
+    return previous
+
+
+def _read_cache(path: Path) -> _Cache:
+    try:
+        return _Cache.model_validate_json(gzip.decompress(path.read_bytes()))
+    except FileNotFoundError:
+        raise FullReadRequiredError("no cache yet") from None
+    except (OSError, EOFError, ValueError, zlib.error):  # This includes a file in another version's format.
+        raise FullReadRequiredError("the cache is unreadable") from None
+
+
+def _write_cache(path: Path, cache: _Cache) -> None:
+    write_durably(path, gzip.compress(cache.model_dump_json().encode(), compresslevel=1))
 
 
 def _encode(item: ObservedObject) -> str:
-    one = {name: peer and (peer.kind, peer.id) for name, peer in item.one.items()}
+    one = {name: None if peer is None else (peer.kind, peer.id) for name, peer in item.one.items()}
     many = {name: [(peer.kind, peer.id) for peer in peers] for name, peers in item.many.items()}
     return json.dumps([item.attributes, one, many, item.inherited])
 
 
 def _decode(kind: str, node_id: str, text: str) -> ObservedObject:
     attributes, one, many, inherited = json.loads(text)
+    # Without intern(), every object would keep its own copy of each field name.
     return ObservedObject(
         kind,
         node_id,
         attributes={intern(name): value for name, value in attributes.items()},
-        one={intern(name): peer and PeerPointer(*peer) for name, peer in one.items()},
+        one={intern(name): None if peer is None else PeerPointer(*peer) for name, peer in one.items()},
         many={intern(name): tuple(PeerPointer(*peer) for peer in peers) for name, peers in many.items()},
         inherited=tuple(inherited),
     )

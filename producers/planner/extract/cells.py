@@ -46,8 +46,10 @@ def convert_for_filter(cell: str, condition: CompiledFilter) -> Any:
         return cell
     text = cell.strip()
     conversions = {bool: _BOOLEANS.get(text.lower()), int: _parse_number(text), float: _parse_json(text)}
-    for value in condition.value if isinstance(condition.value, list) else [condition.value]:
-        if value == conversions.get(type(value), cell or None):
+    values = condition.value if isinstance(condition.value, list) else [condition.value]
+    for value in values:
+        converted = conversions.get(type(value), cell or None)  # An empty cell equals null.
+        if converted == value:
             return value
     return cell
 
@@ -58,7 +60,9 @@ def _parse_number(text: str) -> int | str:
 
 
 def _parse_list(text: str) -> Any:
-    return _parse_json(text) if text.startswith("[") else [part.strip() for part in text.split(",") if part.strip()]
+    if text.startswith("["):
+        return _parse_json(text)
+    return [part.strip() for part in text.split(",") if part.strip()]
 
 
 def _parse_json(text: str) -> Any:

@@ -126,10 +126,10 @@ async def load_destination(
     side = DestinationSide()
     extraction = _Extraction(reader, mapping, snapshots, progress, side)
     pending = list(dict.fromkeys([*mapping.kinds, *mapping.find_peer_kinds(), *mapping.find_sibling_kinds()]))
-    while pending:
+    while pending:  # A peer can be of a kind that the mapping does not name, such as another kind of its generic.
         await extraction.read(pending)
         pending = sorted({pointer.kind for pointer in extraction.iter_pointers()} - set(side.by_id))
-    extraction.require_no_dangling()
+    extraction.require_all_peers()
     _mark_inherited_links(side, mapping)
     identify(side, mapping)
     return side
@@ -138,13 +138,13 @@ async def load_destination(
 def _mark_inherited_links(side: DestinationSide, mapping: CompiledMapping) -> None:
     """Mark each relationship that has the same peers as in one of the object's profiles."""
     for kind in mapping.kinds:
-        for record in side.get_nodes(kind):
-            for pointer in record.many.get(PROFILES_FIELD, ()):
+        for node in side.get_nodes(kind):
+            for pointer in node.many.get(PROFILES_FIELD, ()):
                 profile = side.by_id[pointer.kind][pointer.id]
-                record.inherited += tuple(
+                node.inherited += tuple(
                     name
                     for name in mapping.find_profile_links(profile.kind)
-                    if set(record.get_pointers(name)) == set(profile.get_pointers(name))
+                    if set(node.get_pointers(name)) == set(profile.get_pointers(name))
                 )
 
 
@@ -177,22 +177,20 @@ class _Extraction:
             await self._read_kind(kind, expected)
 
     async def _read_kind(self, kind: str, expected: int) -> None:
-        records: dict[str, Node] = {}
-        self._side.by_id[kind] = records
+        nodes: dict[str, Node] = {}
+        self._side.by_id[kind] = nodes
         self._progress(self._done, self._total)
         if expected == 0:
             return
         async for item in self._reader.read(kind, self._select_fields(kind)):
-            if item.id in records:
-                raise _incomplete_error(kind, "each id once", f"id {item.id} twice")
-            records[item.id] = self._build_record(item)
-            self._snapshots.add_observed_record(records[item.id])
+            if item.id in nodes:
+                raise _build_incomplete_error(kind, f"id {item.id} arrived twice")
+            nodes[item.id] = self._build_node(item)
+            self._snapshots.add_node(nodes[item.id])
             self._done += 1
             self._progress(self._done, self._total)
-        if len(records) != expected:
-            raise _incomplete_error(
-                kind, f"{expected} objects, as reported by the destination", f"{len(records)} distinct ids"
-            )
+        if len(nodes) != expected:
+            raise _build_incomplete_error(kind, f"{expected} were counted, but {len(nodes)} arrived")
 
     def _select_fields(self, kind: str) -> FieldSelection:
         """Return the fields to read, with the origin of each attribute that a row can set to null."""
@@ -202,7 +200,7 @@ class _Extraction:
         names = set(mapped.fields).intersection(selection.attributes).difference(mapped.identifiers)
         return replace(selection, origins=tuple(sorted(names)))
 
-    def _build_record(self, item: ObservedObject) -> Node:
+    def _build_node(self, item: ObservedObject) -> Node:
         attributes = self._mapping.schema.kinds[item.kind].attributes
         try:
             values = {
@@ -218,37 +216,28 @@ class _Extraction:
                 next_action="correct that object at the destination, or remove the field from the mapping",
             ) from exc
         # Many objects have the same texts and peers, so keep one copy of each.
-        values |= {name: self._texts.setdefault(text, text) for name, text in values.items() if isinstance(text, str)}
+        for name, value in values.items():
+            if isinstance(value, str):
+                values[name] = self._texts.setdefault(value, value)
         one = {name: self._pointers.setdefault(pointer, pointer) for name, pointer in item.one.items()}
         return Node(item.kind, item.id, values, one, item.many, inherited=item.inherited)
 
     def iter_pointers(self) -> Iterable[PeerPointer]:
         """Yield the peer pointers of every object read so far."""
-        for records in self._side.by_id.values():
-            for record in records.values():
-                yield from (pointer for _, pointer in record.iter_links())
+        for nodes in self._side.by_id.values():
+            for node in nodes.values():
+                yield from (pointer for _, pointer in node.iter_links())
 
-    def require_no_dangling(self) -> None:
+    def require_all_peers(self) -> None:
         """Raise ``IncompleteExtractionError`` if a pointer leads to an object that was not read."""
-        dangling = sorted(
-            {
-                (item.kind, item.id)
-                for item in self.iter_pointers()
-                if item.id not in self._side.by_id.get(item.kind, {})
-            }
-        )
-        if dangling:
-            kind, node_id = dangling[0]
-            more = f" and {len(dangling) - 1} more" if len(dangling) > 1 else ""
-            raise _incomplete_error(kind, "every object that others refer to", f"no object with id {node_id}{more}")
+        for pointer in self.iter_pointers():
+            if pointer.id not in self._side.by_id.get(pointer.kind, {}):
+                raise _build_incomplete_error(pointer.kind, f"id {pointer.id} is referred to, but did not arrive")
 
 
-def _incomplete_error(kind: str, expected: str, found: str) -> IncompleteExtractionError:
+def _build_incomplete_error(kind: str, reason: str) -> IncompleteExtractionError:
     return IncompleteExtractionError(
-        f"The {kind} objects of the destination changed while they were being read.",
-        checked=f"the destination side, kind {kind}",
-        expected=expected,
-        found=found,
+        f"The {kind} objects of the destination changed while they were being read: {reason}.",
         next_action="plan again when the destination is idle",
     )
 
@@ -286,7 +275,8 @@ def _try_identify(node: Node, side: DestinationSide, mapping: CompiledMapping) -
             identity[name] = node.values[name]
             continue
         peers = [side.nodes[pointer.id] for pointer in node.get_pointers(name)]
-        if any(peer.unidentified for peer in peers) or not (peers or name in node.many):
+        is_missing = not peers and name not in node.many  # An empty list of peers is a valid part.
+        if is_missing or any(peer.unidentified for peer in peers):
             node.unidentified = f"it has no usable {name}"
             return True
         refs = sorted(peer.ref for peer in peers if peer.ref is not None)

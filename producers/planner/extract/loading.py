@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from ledger.core.errors import ApplyLedgerError
+from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.infrahub.errors import IncompleteExtractionError
 from producers.errors import PlanRefusedError
 from producers.planner.extract.cache import CachingReader, FullReadRequiredError
@@ -83,14 +83,15 @@ async def observe(
 
 def _combine_errors(errors: list[BaseException]) -> BaseException:
     """Return the exception to raise for one or two failures. An unexpected exception takes precedence."""
-    unexpected = next((error for error in errors if not isinstance(error, ApplyLedgerError)), None)
-    if unexpected is not None:
-        return unexpected
+    findings: list[Finding] = []
+    for error in errors:
+        if not isinstance(error, ApplyLedgerError):
+            return error
+        findings += error.findings
     if len(errors) == 1:
         return errors[0]
     return PlanRefusedError(
         "Neither the source nor the destination could be read.",
-        checked="whether both sides can be read completely",
-        findings=[finding for error in errors if isinstance(error, ApplyLedgerError) for finding in error.findings],
+        findings=findings,
         next_action="correct both and plan again",
     )

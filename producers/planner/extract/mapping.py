@@ -6,7 +6,7 @@ Errors in the mapping, such as an unknown kind or a read-only field, are all rep
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from functools import cache, cached_property, partial
 from typing import Any
@@ -107,16 +107,13 @@ class CompiledMapping:
     @property
     def entries(self) -> tuple[EntryMapping, ...]:
         """All entries in the order of the file."""
-        return tuple(sorted((e for plan in self.kinds.values() for e in plan.entries), key=lambda e: e.index))
+        entries = [entry for mapped in self.kinds.values() for entry in mapped.entries]
+        return tuple(sorted(entries, key=lambda entry: entry.index))
 
     @cached_property
     def get_reverse(self) -> Callable[[str, str, str], Relationship | None]:
         """A function that returns the other end of a relationship, given a kind, its field and the peer's kind."""
         return cache(partial(_find_reverse, self.schema))
-
-    def _get_constraints(self, generic: str) -> tuple[tuple[KeyPath, ...], ...]:
-        definition = self.schema.kinds.get(generic)
-        return () if definition is None else definition.uniqueness_constraints
 
     def get_identifiers(self, kind: str) -> tuple[str, ...]:
         """Return the fields that identify a kind: the mapping's identifiers, or else the schema's key.
@@ -133,24 +130,31 @@ class CompiledMapping:
 
     def find_peer_kinds(self) -> list[str]:
         """Return the kinds that references can point to, whether or not they are mapped."""
-        return sorted({kind for plan in self.kinds.values() for kinds in plan.candidates.values() for kind in kinds})
+        peer_kinds: set[str] = set()
+        for mapped in self.kinds.values():
+            peer_kinds.update(*mapped.candidates.values())
+        return sorted(peer_kinds)
 
     def find_sibling_kinds(self) -> tuple[str, ...]:
         """Return the unmapped kinds that share a generic's uniqueness constraint with a mapped kind.
 
         A create can collide with their objects, so they are read too (P61).
         """
-        mapped = [self.schema.kinds[kind] for kind in self.kinds]
-        generics = {name for kind in mapped for name in kind.inherit_from if name in self.schema.kinds}
-        constrained = [name for name in sorted(generics) if self.schema.kinds[name].uniqueness_constraints]
-        siblings = {kind for name in constrained for kind in self.schema.concrete_kinds(name)}
+        siblings: set[str] = set()
+        for kind in self.kinds:
+            for generic in self._get_generics(kind):
+                if generic.uniqueness_constraints:
+                    siblings.update(self.schema.concrete_kinds(generic.kind))
         return tuple(sorted(siblings - set(self.kinds)))
 
     def find_profile_links(self, kind: str) -> set[str]:
         """Return the mapped relationships that a profile kind can supply to the kinds that refer to it."""
-        users = [plan for plan in self.kinds.values() if kind in plan.candidates.get(PROFILES_FIELD, ())]
+        fields: set[str] = set()
+        for mapped in self.kinds.values():
+            if kind in mapped.candidates.get(PROFILES_FIELD, ()):
+                fields.update(mapped.fields)
         links = self.schema.kinds[kind].relationships
-        return {name for plan in users for name in plan.fields if name in links and links[name].kind != "Group"}
+        return {name for name in fields if name in links and links[name].kind != "Group"}
 
     def select_fields(self, kind: str) -> FieldSelection:
         """Return the fields to read from the destination: mapped fields, identifiers and key parts.
@@ -163,12 +167,14 @@ class CompiledMapping:
             names.add(DEFAULT_NAMESPACE_FLAG)
         if has_namespace(definition):
             names.add(NAMESPACE_FIELD)
-        if kind in self.find_sibling_kinds():
-            rules = [rule for name in definition.inherit_from for rule in self._get_constraints(name)]
-            names |= {path.field for rule in rules for path in rule}
+        keys: list[tuple[KeyPath, ...]] = []
         if mapped is not None:
-            keys = (definition.human_friendly_id, *definition.uniqueness_constraints)
-            names |= {*mapped.fields, *(path.field for key in keys for path in key)}
+            names.update(mapped.fields)
+            keys = [definition.human_friendly_id, *definition.uniqueness_constraints]
+        elif kind in self.find_sibling_kinds():
+            keys = [key for generic in self._get_generics(kind) for key in generic.uniqueness_constraints]
+        names.update(path.field for key in keys for path in key)
+
         attributes = [definition.attributes[name] for name in sorted(names) if name in definition.attributes]
         relationships = [definition.relationships[name] for name in sorted(names) if name in definition.relationships]
         return FieldSelection(
@@ -176,6 +182,10 @@ class CompiledMapping:
             one=tuple(item.name for item in relationships if item.cardinality == "one"),
             many=tuple(item.name for item in relationships if item.cardinality == "many"),
         )
+
+    def _get_generics(self, kind: str) -> list[Kind]:
+        """Return the generics of a kind, except those that a saved schema omits."""
+        return [self.schema.kinds[name] for name in self.schema.kinds[kind].inherit_from if name in self.schema.kinds]
 
 
 def _find_reverse(schema: DestinationSchema, kind: str, name: str, peer_kind: str) -> Relationship | None:
@@ -190,11 +200,14 @@ def compile_mapping(config: SyncConfiguration, schema: DestinationSchema) -> Com
         PlanRefusedError: The mapping does not fit the schema. Lists every problem.
     """
     compiler = _Compiler(config, schema)
-    kinds = {kind: plan for kind in config.kinds if (plan := compiler.compile_kind(kind)) is not None}
+    kinds = {}
+    for name in config.kinds:
+        compiled = compiler.compile_kind(name)
+        if compiled is not None:
+            kinds[name] = compiled
     if compiler.errors:
         raise PlanRefusedError(
             f"The mapping of {config.name} does not fit the destination's schema.",
-            checked=f"the mapping of {config.name} against the destination's schema",
             findings=[finding for error in compiler.errors for finding in error.findings],
             next_action="correct the mapping, or load the schema that it was written for",
         )
@@ -232,13 +245,7 @@ class _Compiler:
         tables = [(index, entry) for index, entry in enumerate(self._config.schema_mapping) if entry.name == name]
         kind = self._schema.node(name)
         if kind is None:
-            generic = name in self._schema.kinds
-            nodes = [known for known in self._schema.kinds if self._schema.node(known) is not None]
-            found = f"{name}: a generic" if generic else f"{with_close_match(name, nodes)}: no such kind"
-            problem = "is a generic and cannot be written" if generic else "is not in the destination's schema"
-            self._add_error(
-                f"Kind {name!r} {problem}.", f"schema_mapping.{tables[0][0]}.name", "a kind that can be written", found
-            )
+            self._reject_kind(name, index=tables[0][0])
             return None
         entries = tuple(self._compile_entry(index, table, kind) for index, table in tables)
         identifiers = self._choose_identifiers(kind, [table for _, table in tables])
@@ -267,9 +274,20 @@ class _Compiler:
             default_namespace_only=has_namespace(kind) and NAMESPACE_FIELD not in mapped,
         )
 
-    def _choose_identifiers(self, kind: Kind, tables: Iterable[EntryTable]) -> tuple[str, ...]:
+    def _reject_kind(self, name: str, *, index: int) -> None:
+        if name in self._schema.kinds:
+            problem = "is a generic and cannot be written"
+            found = f"{name}: a generic"
+        else:
+            nodes = [known for known in self._schema.kinds if self._schema.node(known) is not None]
+            problem = "is not in the destination's schema"
+            found = f"{with_close_match(name, nodes)}: no such kind"
+        self._add_error(
+            f"Kind {name!r} {problem}.", f"schema_mapping.{index}.name", "a kind that can be written", found
+        )
+
+    def _choose_identifiers(self, kind: Kind, tables: Sequence[EntryTable]) -> tuple[str, ...]:
         """Return the first declared identifiers, or else the mapped attributes that are unique."""
-        tables = list(tables)
         declared = next((table.identifiers for table in tables if table.identifiers), None)
         if declared:
             return tuple(dict.fromkeys(declared))

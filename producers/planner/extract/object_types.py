@@ -32,10 +32,11 @@ def parse_type_name(value: Any) -> str | None:
 @lru_cache(maxsize=1024)
 def is_same_type(first: str, second: str) -> bool:
     """Return whether two names denote one type. A name without an app, such as ``sites``, fits any app."""
-    (first_app, first_model), (second_app, second_model) = _split_type(first), _split_type(second)
-    if first_app and second_app:
-        return _split_type(_IRREGULAR_TYPES.get(first, first)) == _split_type(_IRREGULAR_TYPES.get(second, second))
-    return first_model == second_model
+    first_app, first_stem = _split_type(first)
+    second_app, second_stem = _split_type(second)
+    if not first_app or not second_app:
+        return first_stem == second_stem
+    return _split_type(_IRREGULAR_TYPES.get(first, first)) == _split_type(_IRREGULAR_TYPES.get(second, second))
 
 
 def _split_type(name: str) -> tuple[str, str]:

@@ -39,7 +39,9 @@ class SnapshotSet:
         self._source: dict[str, SnapshotWriter] = {}
         self._types: dict[str, dict[str, type | None]] = {}
         self._destination: dict[str, SnapshotWriter] = {}
-        for kind in sorted(mapping.kinds) if has_source else ():
+        if not has_source:
+            return
+        for kind in sorted(mapping.kinds):
             self._source[kind] = self._open(SOURCE_SIDE, kind, mapping.kinds[kind].fields)
             attributes = mapping.schema.kinds[kind].attributes
             self._types[kind] = {name: _PYTHON_TYPES.get(get_column_type(attributes[name])) for name in attributes}
@@ -50,7 +52,7 @@ class SnapshotSet:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if error is not None:
+        if error is not None:  # The writers discard their files. Otherwise close() finishes them.
             self._stack.__exit__(type(error), error, trace)
 
     def _open(self, side: str, kind: str, fields: tuple[str, ...]) -> SnapshotWriter:
@@ -80,19 +82,18 @@ class SnapshotSet:
         source_id = record.local_id if record.local_id is not None else str(record.row)
         self._source[record.kind].write(source_id, row)
 
-    def add_observed_record(self, record: Node) -> None:
+    def add_node(self, node: Node) -> None:
         """Write an object of the destination."""
-        writer = self._destination.get(record.kind)
-        if writer is None:
-            selection = self._mapping.select_fields(record.kind)
+        if node.kind not in self._destination:
+            selection = self._mapping.select_fields(node.kind)
             fields = (*selection.attributes, *selection.one, *selection.many)
-            writer = self._destination[record.kind] = self._open(DESTINATION_SIDE, record.kind, fields)
-        row: dict[str, Any] = dict(record.values)
-        for name, pointer in record.one.items():
+            self._destination[node.kind] = self._open(DESTINATION_SIDE, node.kind, fields)
+        row: dict[str, Any] = dict(node.values)
+        for name, pointer in node.one.items():
             row[name] = None if pointer is None else pointer.id
-        for name, items in record.many.items():
-            row[name] = [item.id for item in items]
-        writer.write(record.id, row)
+        for name, pointers in node.many.items():
+            row[name] = [pointer.id for pointer in pointers]
+        self._destination[node.kind].write(node.id, row)
 
     def close(self) -> list[SourceSnapshotRecord]:
         """Close all files and return the manifest records of the source snapshots, sorted by path (A61)."""
@@ -101,8 +102,12 @@ class SnapshotSet:
         return sorted((writer.close() for writer in self._source.values()), key=lambda record: record.path)
 
 
-def _fits(expected: type | None, value: Any) -> bool:
-    return expected is None or (type(value) is expected and (expected is not int or value in _INT64))
+def _fits(column_type: type | None, value: Any) -> bool:
+    if column_type is None:  # A JSON column takes any value.
+        return True
+    if type(value) is not column_type:
+        return False
+    return column_type is not int or value in _INT64
 
 
 def _type_error(record: SourceRecord, attribute: Attribute, value: Any) -> SchemaMismatchError:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from ledger.core.errors import ApplyLedgerError
+from ledger.core.errors import ApplyLedgerError, RefusalError
+from ledger.core.schema import Attribute
 from ledger.core.text import escape_text
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.plan.canonical import canonical_value, same_bytes
@@ -21,7 +22,7 @@ from producers.planner.extract.cells import coerce_value, convert_for_field, con
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping, FieldMapping
 from producers.planner.extract.object_types import parse_type_name, parse_url_type
 from producers.planner.extract.records import SourceRecord, describe_typed_value
-from producers.planner.extract.references import format_local_id, parse_references, parse_static_references
+from producers.planner.extract.references import Reference, format_local_id, parse_references, parse_static_references
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.run_directory import EndpointRows
 from producers.sources import Source
@@ -52,46 +53,48 @@ class SourceSide:
     seen_filter_paths: set[tuple[str, tuple[str, ...]]] = field(default_factory=set)
 
     def collect_warnings(self, mapping: CompiledMapping) -> list[str]:
-        """Return warnings about values that block a merge, and about columns that no row has and may be misspelt.
-
-        Results of transforms need not exist, because a transform may validly return nothing.
-        """
-        selected = {record.entry.index for record in self.records}
-        field_warnings = [
-            f"schema_mapping.{entry.index} ({entry.kind}).{mapped.name}: no row of {entry.endpoint} has {mapped.source}"
-            for entry in mapping.entries
-            for mapped in entry.fields
-            if entry.index in selected
-            and (entry.index, mapped.name) not in self.seen_fields
-            and mapped.path[:1] not in {(transform.field,) for transform in entry.transforms}
-        ]
+        """Return warnings about columns that no row has and may be misspelt, and about values that block a merge."""
         filter_warnings = [
             f"schema_mapping.{entry.index} ({entry.kind}).filters: no row of {entry.endpoint} has {path}"
             for entry, path in self.list_missing_filter_paths(mapping)
         ]
-        return field_warnings + filter_warnings + self._warn_about_patterns()
+        return [*self._warn_about_fields(mapping), *filter_warnings, *self._warn_about_patterns()]
 
     def list_missing_filter_paths(self, mapping: CompiledMapping) -> list[tuple[EntryMapping, str]]:
         """Return the dotted paths that an entry filters on and that no row of its endpoint has."""
-        return [
-            (entry, ".".join(path))
-            for entry in mapping.entries
-            for path in sorted({condition.path for condition in entry.filters})
-            if self.rows[entry.endpoint].read and (entry.endpoint, path) not in self.seen_filter_paths
-        ]
+        missing = []
+        for entry in mapping.entries:
+            if not self.rows[entry.endpoint].read:
+                continue
+            for path in sorted({condition.path for condition in entry.filters}):
+                if (entry.endpoint, path) not in self.seen_filter_paths:
+                    missing.append((entry, ".".join(path)))
+        return missing
 
-    def _warn_about_patterns(self) -> list[str]:
-        counts = Counter(
-            f"{record.kind}.{mapped.name}"
-            for record in self.records
-            for mapped in record.entry.fields
-            if mapped.attribute and matches_only_at_start(mapped.attribute, record.values.get(mapped.name))
-        )
-        return [
-            f"{name}: the schema's pattern matches only the start of {count:,} values. Infrahub stores them, "
-            "but refuses to merge a branch that has them"
-            for name, count in sorted(counts.items())
-        ]
+    def _warn_about_fields(self, mapping: CompiledMapping) -> Iterator[str]:
+        entries_with_rows = {record.entry.index for record in self.records}
+        for entry in mapping.entries:
+            if entry.index not in entries_with_rows:
+                continue
+            transformed = {transform.field for transform in entry.transforms}
+            for mapped in entry.fields:
+                if mapped.path and mapped.path[0] in transformed:  # A transform may validly return nothing.
+                    continue
+                if (entry.index, mapped.name) not in self.seen_fields:
+                    location = f"schema_mapping.{entry.index} ({entry.kind}).{mapped.name}"
+                    yield f"{location}: no row of {entry.endpoint} has {mapped.source}"
+
+    def _warn_about_patterns(self) -> Iterator[str]:
+        counts: Counter[str] = Counter()
+        for record in self.records:
+            for mapped in record.entry.fields:
+                if mapped.attribute and matches_only_at_start(mapped.attribute, record.values.get(mapped.name)):
+                    counts[f"{record.kind}.{mapped.name}"] += 1
+        for name, count in sorted(counts.items()):
+            yield (
+                f"{name}: the schema's pattern matches only the start of {count:,} values. Infrahub stores them, "
+                "but refuses to merge a branch that has them"
+            )
 
     def count_rows(self, kinds: Mapping[str, Any]) -> dict[str, int]:
         """Return the number of selected rows for each kind, including zeros."""
@@ -115,38 +118,53 @@ def load_source(
         ApplyLedgerError: The source cannot be read.
     """
     side = SourceSide()
-    endpoints: dict[str, list[EntryMapping]] = {}
+    entries_by_endpoint: dict[str, list[EntryMapping]] = {}
     for entry in mapping.entries:
-        endpoints.setdefault(entry.endpoint, []).append(entry)
-    counts = {endpoint: source.count(endpoint) for endpoint in endpoints}
-    known = [count for count in counts.values() if count is not None]
-    total = sum(known) if len(known) == len(counts) else None
+        entries_by_endpoint.setdefault(entry.endpoint, []).append(entry)
+    total = _count_rows(source, entries_by_endpoint)
     is_text = getattr(source, "YIELDS_TEXT", False)
-    # Every row of an entry with only static fields describes the same object, so the first one stands for all.
-    constant = {entry.index for entry in mapping.entries if all(mapped.is_static for mapped in entry.fields)}
-    finished: set[int] = set()
+    constants = _ConstantEntries(mapping)
     done = 0
-    for endpoint, entries in endpoints.items():
-        read = selected = 0
+    for endpoint, entries in entries_by_endpoint.items():
+        read = left_out = 0
         for number, row in _read_rows(source, endpoint):
-            records = [
-                record
-                for entry in entries
-                if (record := _build_record(entry, number, row, side, is_text=is_text)) is not None
-            ]
+            candidates = [_build_record(entry, number, row, side, is_text=is_text) for entry in entries]
+            records = [record for record in candidates if record is not None]
             for record in records:
-                if record.entry.index in constant and not record.errors:
-                    if record.entry.index in finished:
-                        continue
-                    finished.add(record.entry.index)
-                side.records.append(record)
-                snapshots.add_source_record(record)
+                if constants.admit(record):
+                    side.records.append(record)
+                    snapshots.add_source_record(record)
+            if not records:
+                left_out += 1
             read += 1
-            selected += bool(records)
-            progress(done + read, total and max(total, done + read))
-        done += read
-        side.rows[endpoint] = EndpointRows(read=read, left_out=read - selected)
+            done += 1
+            progress(done, max(total, done) if total else total)  # The source may have grown since it was counted.
+        side.rows[endpoint] = EndpointRows(read=read, left_out=left_out)
     return side
+
+
+class _ConstantEntries:
+    """The entries whose fields are all static. Their rows describe one object, so the first stands for all."""
+
+    def __init__(self, mapping: CompiledMapping) -> None:
+        self._indexes = {entry.index for entry in mapping.entries if all(item.is_static for item in entry.fields)}
+        self._seen: set[int] = set()
+
+    def admit(self, record: SourceRecord) -> bool:
+        """Return False if a record only repeats the object of a constant entry."""
+        index = record.entry.index
+        if index not in self._indexes or record.errors:
+            return True
+        is_first = index not in self._seen
+        self._seen.add(index)
+        return is_first
+
+
+def _count_rows(source: Source, endpoints: Iterable[str]) -> int | None:
+    """Return the number of rows in all endpoints, or None if one cannot tell. A missing endpoint fails here, early."""
+    counts = [source.count(endpoint) for endpoint in endpoints]
+    known = [count for count in counts if count is not None]
+    return sum(known) if len(known) == len(counts) else None
 
 
 def _read_rows(source: Source, endpoint: str) -> Iterator[tuple[int, Mapping[str, Any]]]:
@@ -158,20 +176,17 @@ def _read_rows(source: Source, endpoint: str) -> Iterator[tuple[int, Mapping[str
     for number, row in enumerate(source.rows(endpoint), start=1):
         local_id = format_local_id(row.get("id"))
         if local_id is not None and local_id in seen:
-            raise _incomplete_error(endpoint, "each id once", f"id {escape_text(local_id)} again in row {number}")
+            raise _build_incomplete_error(endpoint, f"id {escape_text(local_id)} again in row {number}")
         if local_id is not None:
             seen.add(local_id)
         yield number, row
     if expected is not None and number != expected:
-        raise _incomplete_error(endpoint, f"{expected} rows, as reported by the source", f"{number} rows")
+        raise _build_incomplete_error(endpoint, f"{number} rows after counting {expected}")
 
 
-def _incomplete_error(endpoint: str, expected: str, found: str) -> IncompleteExtractionError:
+def _build_incomplete_error(endpoint: str, found: str) -> IncompleteExtractionError:
     return IncompleteExtractionError(
         f"The source endpoint {endpoint} returned {found}, which makes the read unreliable.",
-        checked=f"the source side, endpoint {endpoint}",
-        expected=expected,
-        found=found,
         next_action="check that row ids are unique, and plan again when the source is idle",
     )
 
@@ -220,34 +235,50 @@ def _set_local_id(value: Any, record: SourceRecord) -> None:
 def _extract(mapped: FieldMapping, row: Mapping[str, Any], record: SourceRecord, *, is_text: bool) -> bool:
     """Copy a field's value to the record, and return whether the row has the field."""
     value = mapped.static if mapped.is_static else get_path_value(row, mapped.path)
-    if isinstance(value, _Absent):
+    if value is ABSENT:
         return False
     if is_text and isinstance(value, str) and not mapped.is_static:
         value = convert_for_field(value, mapped)
     elif mapped.attribute is not None:
         value = coerce_value(mapped.attribute, value)
+
     if mapped.attribute is not None:
-        normal = record.values[mapped.name] = normal_form(mapped.attribute, value, kind=record.kind)
-        if value is None and normal is not None and mapped.attribute.optional:
-            record.defaulted += (mapped.name,)
-        if value is not normal and not isinstance(value, list | tuple | Mapping) and not same_bytes(value, normal):
-            record.original_values[mapped.name] = describe_typed_value(value)
+        _set_attribute(record, mapped.attribute, value)
     elif mapped.relationship is not None:
-        if isinstance(value, Mapping) and not mapped.is_static:
-            value = _add_content_type(value, row, mapped.path)
-        parse = parse_static_references if mapped.is_static else parse_references
-        references = parse(value, many=mapped.relationship.cardinality == "many", field=mapped.name)
-        if references is None:
-            record.null_references |= {mapped.name}
-            return True
-        for reference in references:
-            canonical_value(reference.text, kind=record.kind, field=mapped.name)
-        record.references[mapped.name] = references
+        is_many = mapped.relationship.cardinality == "many"
+        if mapped.is_static:
+            references = parse_static_references(value, many=is_many, field=mapped.name)
+        else:
+            references = parse_references(_add_content_type(value, row, mapped.path), many=is_many, field=mapped.name)
+        _set_references(record, mapped.name, references)
     return True
 
 
-def _add_content_type(peer: Mapping[str, Any], row: Mapping[str, Any], path: tuple[str, ...]) -> Mapping[str, Any]:
+def _set_attribute(record: SourceRecord, attribute: Attribute, value: Any) -> None:
+    normal = normal_form(attribute, value, kind=record.kind)
+    record.values[attribute.name] = normal
+    if value is normal:
+        return
+    if value is None and attribute.optional:
+        record.defaulted += (attribute.name,)
+    is_scalar = not isinstance(value, list | tuple | Mapping)
+    if is_scalar and not same_bytes(value, normal):
+        record.original_values[attribute.name] = describe_typed_value(value)
+
+
+def _set_references(record: SourceRecord, name: str, references: tuple[Reference, ...] | None) -> None:
+    if references is None:
+        record.null_references |= {name}
+        return
+    for reference in references:
+        canonical_value(reference.text, kind=record.kind, field=name)  # Raises if a plan cannot store the text.
+    record.references[name] = references
+
+
+def _add_content_type(peer: Any, row: Mapping[str, Any], path: tuple[str, ...]) -> Any:
     """Return a peer with the type that a generic relation keeps beside it, such as ``scope_type`` for ``scope``."""
+    if not isinstance(peer, Mapping):
+        return peer
     content_type = parse_type_name(get_path_value(row, (*path[:-1], f"{path[-1]}_type")))
     return peer if content_type is None else {**peer, "object_type": content_type}
 
@@ -260,22 +291,20 @@ def get_path_value(row: Mapping[str, Any], path: tuple[str, ...]) -> Any:
     Raises:
         InvalidRowError: The path continues below a value that is not an object.
     """
-    if len(path) == 1 and type(row) is dict:
+    if len(path) == 1 and type(row) is dict:  # A shortcut for most fields of most rows.
         return row.get(path[0], ABSENT)
     current: Any = row
     for position, step in enumerate(path):
         if isinstance(current, Mapping):
             if step not in current:
-                return None if position and not current else ABSENT
+                is_empty_parent = position > 0 and not current
+                return None if is_empty_parent else ABSENT
             current = current[step]
         elif not current:
             return None
         else:
             raise InvalidRowError(
-                f"The path {'.'.join(path)} looks for {step!r} in a value that is not an object.",
-                checked=f"the path {'.'.join(path)}",
-                expected=f"an object that holds {step!r}",
-                found=f"a value of type {type(current).__name__}",
+                f"The path {'.'.join(path)} looks for {step!r} in a {type(current).__name__}, which is not an object.",
                 next_action="correct the mapping of this field",
             )
     return current
@@ -283,10 +312,13 @@ def get_path_value(row: Mapping[str, Any], path: tuple[str, ...]) -> Any:
 
 def _add_row_context(error: ApplyLedgerError, record: SourceRecord) -> ApplyLedgerError:
     """Return a copy of an error that names the row."""
-    return type(error)(
-        f"{record.label}: {error.message}",
-        checked=error.checked and f"{record.label}: {error.checked}",
-        expected=error.expected,
-        found=error.found,
-        next_action=error.next_action,
-    )
+    message = f"{record.label}: {error.message}"
+    if isinstance(error, RefusalError):
+        return type(error)(
+            message,
+            checked=f"{record.label}: {error.checked}",
+            expected=error.expected,
+            found=error.found,
+            next_action=error.next_action,
+        )
+    return type(error)(message, next_action=error.next_action)
