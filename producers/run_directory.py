@@ -1,4 +1,4 @@
-"""The folder of a sync and the folders of its runs (C1 to C9).
+"""The folder of a sync and the folders of its runs.
 
 ``<root>/<sync-name>/<run_id>/`` with the root ``.infrahub-sync-cache`` or ``INFRAHUB_SYNC_CACHE_DIR``. A run id is
 ``YYYYMMDDTHHMM-<8 hexadecimal digits>`` in UTC.
@@ -45,7 +45,7 @@ class EndpointRows(BaseModel):
 
 
 class RunRecord(BaseModel):
-    """The content of ``run.json``: facts that can differ between two identical plans (C8).
+    """The content of ``run.json``: facts that can differ between two identical plans.
 
     Attributes:
         mode: Whether the read of the destination was ``full`` or ``incremental``.
@@ -91,7 +91,7 @@ class RunRecord(BaseModel):
 
 
 def get_cache_root(environ: Mapping[str, str]) -> Path:
-    """Return the directory that holds the runs of all syncs (C9).
+    """Return the directory that holds the runs of all syncs.
 
     Raises:
         ConfigurationError: The configured path contains ``..``.
@@ -115,7 +115,7 @@ def generate_run_id(now: datetime) -> str:
 
 @contextmanager
 def lock_sync_directory(sync_directory: Path) -> Iterator[None]:
-    """Lock a sync's directory, creating it if necessary (C2).
+    """Lock a sync's directory, creating it if necessary.
 
     Raises:
         SyncBusyError: Another process holds the lock.
@@ -184,14 +184,14 @@ def read_run_record(run_dir: Path) -> RunRecord:
 
 
 def finish_run(run_dir: Path, *, status: str, summary: Mapping[str, Any], finished_at: datetime) -> None:
-    """Complete ``run.json`` after an apply, from the run's projection (P122)."""
+    """Complete ``run.json`` after an apply, from the run's projection."""
     record = read_run_record(run_dir)
     changes = {"status": status, "summary": dict(summary), "finished_at": finished_at.astimezone(UTC).isoformat()}
     write_run_record(run_dir, record.model_copy(update=changes))
 
 
 def write_rowcounts(sync_directory: Path, rows: Mapping[str, int]) -> None:
-    """Save the row counts of an applied plan as the next plan's baseline (C3, C50)."""
+    """Save the row counts of an applied plan as the next plan's baseline."""
     write_json(sync_directory / ROWCOUNTS_FILE, rows)
 
 

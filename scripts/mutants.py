@@ -91,8 +91,8 @@ MUTANTS = (
     Mutant(
         "a null never widens a scope or a filter",
         "producers/documents/parser.py",
-        "table[name] is None or ",
-        "",
+        "if value is None or (name in kind",
+        "if (name in kind",
         "tests/documents/test_parser.py::test_invalid_filter_is_rejected",
     ),
     Mutant(

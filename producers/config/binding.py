@@ -2,7 +2,7 @@
 
 The address comes from ``INFRAHUB_ADDRESS``, then ``INFRAHUB_URL``, then the file. The branch comes from the file, then
 ``--branch``, then ``INFRAHUB_DEFAULT_BRANCH``, and defaults to ``main``. A ``--branch`` that contradicts the file is an
-error, because it would be ignored (A64).
+error, because it would be ignored.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def resolve_binding(
     branch_flag: str | None = None,
     default: DestinationBinding | None = None,
 ) -> DestinationBinding:
-    """Return the destination's normalised address and branch, without credentials (A64, C24).
+    """Return the destination's normalised address and branch, without credentials.
 
     If neither the file nor the environment has an address, ``default`` supplies it and the default branch.
 

@@ -30,8 +30,11 @@ from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
 class _CompileError(Exception):
     """A problem whose location is added when it is reported."""
 
-    def __init__(self, problem: str, next_action: str, code: type[PlanningError] = InvalidDocumentError) -> None:
-        self.problem, self.next_action, self.code = problem, next_action, code
+    def __init__(self, problem: str, next_action: str, error_class: type[PlanningError] = InvalidDocumentError) -> None:
+        super().__init__(problem)
+        self.problem = problem
+        self.next_action = next_action
+        self.error_class = error_class
 
 
 class _UnknownClientIdError(_CompileError):
@@ -62,9 +65,11 @@ class Compiler:
     def __init__(self, graph: Graph, findings: list[Finding]) -> None:
         self.graph = graph
         self.unmatched: list[Operation] = []
+        # By node id: the first operation that deletes the node, and its scope.
         self._deletes: dict[str, tuple[Operation, Fields]] = {}
         self._findings = findings
-        self._ids: dict[str, str] = {}
+        self._object_ids: dict[str, str] = {}  # By client id.
+        # By object id and relationship: the references that may point to a later entry.
         self._deferred: dict[tuple[str, str], tuple[Operation, Entry]] = {}
 
     def compile(self, operations: Sequence[Operation]) -> None:
@@ -81,56 +86,77 @@ class Compiler:
                 item.invalid_fields |= {name}
 
     def locate_deletes(self) -> dict[str, str]:
-        """Return the origin of each delete by node id. An object that any operation matches stays (S67)."""
+        """Return the origin of each delete by node id. An object that any operation matches stays."""
         return {node: locate(item) for node, (item, _) in self._deletes.items() if node not in self.graph.declared}
 
     def check_cascade(self, root: str, member: RemovedObject) -> str | None:
-        """Return a reason if the delete of ``root`` cascades to an object outside the scope of its operation (S44)."""
+        """Return a reason if the delete of ``root`` cascades to an object outside the scope of its operation."""
         operation, scope = self._deletes[root]
-        kind, root_kind = self.graph.schema.kinds[member.kind], self.graph.get_kind(root)
-        is_scope = operation.action == "reconcile"
-        if is_scope and member.kind in self.graph.list_kinds(operation.kind):
+        if operation.action == "reconcile" and member.kind in self.graph.list_kinds(operation.kind):
             return "is outside the scope"  # Otherwise it would be a root itself.
+        kind = self.graph.schema.kinds[member.kind]
         for name, wanted in scope.items():
-            if name in root_kind.relationships and name in member.links:
-                value: Any = member.links[name]
-                is_comparable = (
-                    root not in value and kind.relationships[name].peer == root_kind.relationships[name].peer
-                )
-            else:
-                attribute = kind.attributes.get(name)
-                value = member.values.get(name, attribute and attribute.default)
-                is_same = value is not None and attribute == root_kind.attributes.get(name)
-                is_comparable = is_scope and is_same and name not in find_default_key(kind)
-            if is_comparable and encode(kind, name, value) != encode(kind, name, wanted):
+            value = self._find_comparable_value(operation, root, member, name)
+            if value is not None and encode(kind, name, value) != encode(kind, name, wanted):
                 return f"is outside the scope, because it has another {name}"
         return None
 
+    def _find_comparable_value(self, operation: Operation, root: str, member: RemovedObject, name: str) -> Any:
+        """Return a cascade member's value for a field of the scope, or None if the field means something else there."""
+        kind = self.graph.schema.kinds[member.kind]
+        root_kind = self.graph.get_kind(root)
+        if name in root_kind.relationships and name in member.links:
+            has_same_peer_kind = kind.relationships[name].peer == root_kind.relationships[name].peer
+            # A link to the root, such as "parent", is what makes this object a member.
+            return member.links[name] if has_same_peer_kind and root not in member.links[name] else None
+        attribute = kind.attributes.get(name)
+        if attribute is None or attribute != root_kind.attributes.get(name):
+            return None
+        # The filter of a destroy describes only its roots, and a key such as "name" differs for every object.
+        if operation.action != "reconcile" or name in find_default_key(kind):
+            return None
+        return member.values.get(name, attribute.default)
+
     def _compile_operation(self, operation: Operation) -> None:
-        selector, scope = operation.selector, dict(operation.selector.values)
+        scope = self._resolve_scope(operation)
+        if scope is None:
+            self.unmatched.append(operation)
+            return
+        entries = operation.entries
+        if not all(operation.get_match_key(self.graph.schema.kinds[kind]) for kind in operation.selector.kinds):
+            # When matching by value, an entry must not take the object of one that says more.
+            entries = sorted(entries, key=lambda entry: len(entry.values), reverse=True)
+        seen: dict[str, Entry] = {}
+        for entry in entries:
+            with self._reporting(operation, entry):
+                match = self._match(operation, entry, scope, seen)
+                object_id = self._write(operation, entry, match)
+                seen[object_id] = entry
+        # After an error, the object of the failed entry would look unwanted.
+        if operation.action in ("destroy", "reconcile") and len(seen) == len(entries):
+            self._select_deletes(operation, scope)
+
+    def _resolve_scope(self, operation: Operation) -> Fields | None:
+        """Return the fields of a scope or filter with peers as ids, or None if a destroy names a peer that is gone."""
+        selector = operation.selector
+        scope = dict(selector.values)
         for name, references in selector.peers.items():
             kinds = {peer for kind in selector.kinds for peer in self._list_peer_kinds(kind, name)}
             if operation.action == "destroy" and not all(self._find(kinds, item) for item in references):
-                self.unmatched.append(operation)  # An earlier run of this teardown may have removed the peer.
-                return
+                return None  # An earlier run of this teardown may have removed it.
             scope[name] = tuple({self._resolve(kinds, name, item) for item in references})
-        seen: dict[str, Entry] = {}
-        entries = operation.entries
-        if not all(operation.get_match_key(self.graph.schema.kinds[kind]) for kind in selector.kinds):
-            # When matching by value, an entry must not take the object of one that says more.
-            entries = sorted(entries, key=lambda entry: -len(entry.values))
-        for entry in entries:
-            with self._reporting(operation, entry):
-                seen[self._write(operation, entry, self._match(operation, entry, scope, seen))] = entry
-        if operation.action in ("destroy", "reconcile") and len(seen) == len(entries):
-            selected = self.graph.find(selector.kinds, scope)
-            if operation.target is not None:
-                selected = [node for node in self._find(selector.kinds, operation.target) if node in selected]
-                self._require_unique(selected, f"id {operation.target}", "use the node id")
-            if operation.action == "destroy" and not selected:
-                self.unmatched.append(operation)
-            for node in selected:
-                self._deletes.setdefault(node, (operation, scope))  # S68
+        return scope
+
+    def _select_deletes(self, operation: Operation, scope: Fields) -> None:
+        """Record every object in the scope. :meth:`locate_deletes` later leaves out those that are declared."""
+        selected = self.graph.find(operation.selector.kinds, scope)
+        if operation.target is not None:
+            selected = [node for node in self._find(operation.selector.kinds, operation.target) if node in selected]
+            self._require_unique(selected, f"id {operation.target}", "use the node id")
+        if operation.action == "destroy" and not selected:
+            self.unmatched.append(operation)
+        for node in selected:
+            self._deletes.setdefault(node, (operation, scope))
 
     def _match(self, operation: Operation, entry: Entry, scope: Fields, seen: dict[str, Entry]) -> str | None:
         """Return the object that an entry describes, or None if it is new."""
@@ -143,9 +169,11 @@ class Compiler:
             if set(self._get_field(entry, name)) != set(scope[name]):
                 raise _CompileError(f"its {name} contradicts the scope", "move it to an operation of its own")
         key = operation.get_match_key(kind)
-        if not isinstance(operation.match_on, tuple) and has_namespace(kind):
+        has_explicit_key = isinstance(operation.match_on, tuple)
+        if has_namespace(kind) and not has_explicit_key:  # The same address can exist in several namespaces.
             scope = {NAMESPACE_FIELD: self._get_field(entry, NAMESPACE_FIELD), **scope}
-        fields = {**{name: self._get_field(entry, name) for name in key or _list_scalars(kind)}, **scope}
+        fields = {name: self._get_field(entry, name) for name in key or _list_scalars(kind)}
+        fields.update(scope)
         found = self.graph.find([entry.kind], fields) if key else self._find_by_value(entry, fields, scope)
         subject = f"the match on {', '.join(key)}" if key else "the match by value"
         match = self._require_unique(found, subject, "add a field to matchOn, or add a scope")
@@ -155,50 +183,74 @@ class Compiler:
         return match
 
     def _find_by_value(self, entry: Entry, scalars: Fields, scope: Fields) -> list[str]:
-        """Return the objects that have an entry's scalars (S14), preferring those that have no others (S20).
+        """Return the objects that have an entry's scalars, preferring those that have no others.
 
         References only tell equal objects apart, such as two cables of one colour.
         """
-        graph, links = self.graph, {}
+        links = {}
         for name in entry.peers:
-            with suppress(_CompileError):
+            with suppress(_CompileError):  # A peer that comes later cannot help.
                 links[name] = self._get_field(entry, name)
         given = {name: value for name, value in scalars.items() if name in entry.values or name in scope}
-        if (found := graph.find([entry.kind], {**scalars, **links})) or not (given or links):
-            return found
-        if found := [other for other in graph.find([entry.kind], given | links) if other not in graph.declared]:
-            return found
-        found = graph.find([entry.kind], given) if given else []
-        return found if len(found) == 1 and found[0] not in graph.declared else []
+
+        exact = self.graph.find([entry.kind], {**scalars, **links})
+        if exact or not (given or links):
+            return exact
+        # Next, accept objects that have further values, unless another entry has taken them.
+        with_more_values = self.graph.find([entry.kind], given | links)
+        free = [object_id for object_id in with_more_values if object_id not in self.graph.declared]
+        if free or not given:
+            return free
+        # Last, accept an object with other peers, but only if its values leave no doubt.
+        with_other_peers = self.graph.find([entry.kind], given)
+        if len(with_other_peers) == 1 and with_other_peers[0] not in self.graph.declared:
+            return with_other_peers
+        return []
 
     def _write(self, operation: Operation, entry: Entry, match: str | None) -> str:
-        """Set the writable fields of an entry (S29) on its match or on a new object, and return the object's id."""
+        """Set the writable fields of an entry on its match or on a new object, and return the object's id."""
         kind = self.graph.get_kind(match) if match else self.graph.schema.kinds[entry.kind]
-        if unknown := (entry.values.keys() - kind.attributes.keys()) | (entry.peers.keys() - kind.relationships.keys()):
+        unknown = (entry.values.keys() - kind.attributes.keys()) | (entry.peers.keys() - kind.relationships.keys())
+        if unknown:
             raise _CompileError(f"{kind.kind} has no field {min(unknown)!r}", "remove the field")
-        object_id, origin = match or f"#{entry.client_id}", locate(operation, entry)
-        fields = {name: value for name, value in entry.values.items() if not kind.attributes[name].read_only}
-        if item := self.graph.declared.get(object_id):
-            item.origin, item.client_id = f"{item.origin}; {origin}", item.client_id or entry.client_id
-        else:
-            read_only = {name: value for name, value in entry.values.items() if name not in fields}
+        object_id = match or f"#{entry.client_id}"
+        origin = locate(operation, entry)
+        values = {name: value for name, value in entry.values.items() if not kind.attributes[name].read_only}
+
+        declared = self.graph.declared.get(object_id)
+        if declared is None:
+            read_only = {name: value for name, value in entry.values.items() if name not in values}
             self.graph.add(DeclaredObject(kind.kind, object_id, origin, client_id=entry.client_id), read_only)
+        else:
+            declared.origin += f"; {origin}"
+            declared.client_id = declared.client_id or entry.client_id
         if entry.client_id is not None:
-            self._ids[entry.client_id] = object_id
+            self._object_ids[entry.client_id] = object_id
+        self.graph.update(object_id, values | self._resolve_links(operation, entry, object_id))
+        return object_id
+
+    def _resolve_links(self, operation: Operation, entry: Entry, object_id: str) -> dict[str, Any]:
+        """Return an entry's writable relationships with peers as ids. Defer those that cannot be resolved yet."""
+        kind = self.graph.get_kind(object_id)
         links = entry.peers
-        may_imply = has_namespace(kind) and (object_id, NAMESPACE_FIELD) not in self._deferred
-        if may_imply and self.graph.get(object_id, NAMESPACE_FIELD) in ((), self.graph.default_namespace):
-            links = {NAMESPACE_FIELD: (), **links}  # Also for a match, so that every run claims the same.
-        for name in (name for name in links if not kind.relationships[name].read_only):
-            if name in kind.closed_ends and not links[name]:
+        if self._is_in_default_namespace(object_id):
+            # Declare the namespace even for an existing object, so that every run claims the same fields.
+            links = {NAMESPACE_FIELD: (), **links}
+        resolved = {}
+        for name, references in links.items():
+            if kind.relationships[name].read_only or (name in kind.closed_ends and not references):
                 continue
-            self._deferred.pop((object_id, name), None)
+            self._deferred.pop((object_id, name), None)  # The later entry wins.
             try:
-                fields[name] = self._resolve_peers(kind.kind, name, links[name])
+                resolved[name] = self._resolve_peers(kind.kind, name, references)
             except _CompileError:
                 self._deferred[object_id, name] = operation, entry
-        self.graph.update(object_id, fields)
-        return object_id
+        return resolved
+
+    def _is_in_default_namespace(self, object_id: str) -> bool:
+        if not has_namespace(self.graph.get_kind(object_id)) or (object_id, NAMESPACE_FIELD) in self._deferred:
+            return False
+        return self.graph.get(object_id, NAMESPACE_FIELD) in ((), self.graph.default_namespace)
 
     def _get_field(self, entry: Entry, name: str) -> Any:
         if name in self.graph.schema.kinds[entry.kind].attributes:
@@ -224,9 +276,9 @@ class Compiler:
 
     def _find(self, kinds: Collection[str], reference: Reference) -> list[str]:
         if isinstance(reference, ClientId):
-            if reference.name not in self._ids:
+            if reference.name not in self._object_ids:
                 raise _UnknownClientIdError(f"{reference} is needed for matching", "move it to an earlier operation")
-            return [self._ids[reference.name]]
+            return [self._object_ids[reference.name]]
         if isinstance(reference, NodeId):
             node = self.graph.nodes.get(reference.id)
             if node is not None and node.kind in kinds:
@@ -245,28 +297,25 @@ class Compiler:
 
     @contextmanager
     def _reporting(self, operation: Operation, entry: Entry | None = None) -> Iterator[None]:
+        """Record a ``_CompileError`` of the block as a finding, and continue after the block."""
         try:
             yield
         except _CompileError as exc:
             if isinstance(exc, _UnknownClientIdError) and self._findings:
-                return
-            client_id = f" #{entry.client_id}" if entry and entry.client_id else ""
-            label = f"{(entry or operation).kind}{client_id} ({locate(operation, entry)})"
-            self._findings += exc.code(
-                f"{label}: {exc.problem}.",
-                checked=label,
-                expected="exactly one object for each entry and reference",
-                found=exc.problem,
-                next_action=exc.next_action,
-            ).findings
+                return  # This follows from the error of the entry that it names.
+            name = (entry or operation).kind
+            if entry and entry.client_id:
+                name += f" #{entry.client_id}"
+            message = f"{name} ({locate(operation, entry)}): {exc.problem}."
+            self._findings += exc.error_class(message, next_action=exc.next_action).findings
 
 
 def locate(operation: Operation, entry: Entry | None = None) -> str:
-    """Return the file, line and operation number of an entry or an operation (S80)."""
+    """Return the file, line and operation number of an entry or an operation."""
     return f"{(entry or operation).location}, operation {operation.number}"
 
 
 def _list_scalars(kind: Kind) -> tuple[str, ...]:
-    """Return the attributes that a match by value compares (S14)."""
+    """Return the attributes that a match by value compares."""
     writable = (item for item in kind.attributes.values() if not item.is_secret and not item.read_only)
     return tuple(item.name for item in writable if item.kind not in ("List", "JSON", "Any"))

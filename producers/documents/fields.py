@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable, Collection
 from typing import Any
 
-from ledger.core.schema import BOOLEAN_KINDS, NUMBER_KINDS, Attribute, DestinationSchema, Kind
+from ledger.core.schema import BOOLEAN_KINDS, NUMBER_KINDS, Attribute, DestinationSchema, Kind, Relationship
 from ledger.core.text import with_close_match
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.validation.attribute_values import check_value
@@ -32,7 +32,8 @@ def require_name(name: Any, known: Collection[str], noun: str) -> str:
     if not isinstance(name, str):
         raise ParseError(f"The {noun} is missing or is not text", advice)
     # Without a space after the colon, YAML makes the value, which may be a password, a part of the key.
-    raise ParseError(f"Unknown {noun}: {with_close_match(re.sub(r'(?s)[:= ].*', '…', name), known)}", advice)
+    first_word = re.sub(r"(?s)[:= ].*", "…", name)
+    raise ParseError(f"Unknown {noun}: {with_close_match(first_word, known)}", advice)
 
 
 def parse_field(schema: DestinationSchema, kind: Kind, name: str, value: Any) -> Any:
@@ -42,15 +43,24 @@ def parse_field(schema: DestinationSchema, kind: Kind, name: str, value: Any) ->
     if name not in kind.relationships:
         require_name(name, [*kind.attributes, *kind.relationships], f"field of {kind.kind}")
     relationship = kind.relationships[name]
-    if value is None or relationship.cardinality == "one":
-        value = [] if value is None else [value]
-    elif isinstance(value, dict) and all(item is True or item == {} for item in resolve_scalars(value).values()):
-        value = list(value)
-    if not isinstance(value, list):
-        raise ParseError(f"Field {name!r} must be a list of references", 'write ["#a"] or {"#a": true}')
-    if relationship.cardinality == "one" and not (value or relationship.optional or relationship.read_only):
-        raise ParseError(f"Field {name!r} is mandatory, but has no peer", "name a peer")
-    return tuple(dict.fromkeys(parse_reference(schema, relationship.peer, name, item) for item in value))
+    items = _list_peers(relationship, value)
+    return tuple(dict.fromkeys(parse_reference(schema, relationship.peer, name, item) for item in items))
+
+
+def _list_peers(relationship: Relationship, value: Any) -> list[Any]:
+    """Return the references in the value of a relationship, still unparsed."""
+    name = relationship.name
+    if value is None:
+        if relationship.cardinality == "one" and not relationship.optional and not relationship.read_only:
+            raise ParseError(f"Field {name!r} is mandatory, but has no peer", "name a peer")
+        return []
+    if relationship.cardinality == "one":
+        return [value]
+    if isinstance(value, list):
+        return value
+    if isinstance(value, dict) and all(item is True or item == {} for item in resolve_scalars(value).values()):
+        return list(value)  # A set, written as {"#a": true}.
+    raise ParseError(f"Field {name!r} must be a list of references", 'write ["#a"] or {"#a": true}')
 
 
 def parse_reference(schema: DestinationSchema, peer: str, name: str, value: Any) -> Reference:
@@ -98,8 +108,16 @@ def _parse_value(attribute: Attribute, value: Any) -> Any:
         value = normal_form(attribute, value, kind="")
     except UnserializablePayloadValueError as exc:
         raise ParseError(f"Field {name!r} must be {exc.expected}", "correct the value") from None
-    for expected, found in check_value(attribute, value):
+    problems = check_value(attribute, value)
+    if problems:
+        expected, found = problems[0]
         # A misplaced object may contain a password.
-        shown = "a list or a mapping" if isinstance(value, list | dict) and "{" in found else found
+        shown = "a list or a mapping" if _contains_mapping(value) else found
         raise ParseError(f"Field {name!r} must be {expected}, but is {shown}", "correct the value")
     return value
+
+
+def _contains_mapping(value: Any) -> bool:
+    if isinstance(value, list):
+        return any(_contains_mapping(item) for item in value)
+    return isinstance(value, dict)

@@ -8,7 +8,7 @@ from functools import cache
 from itertools import product
 from typing import Any
 
-from ledger.core.schema import BOOLEAN_KINDS, KeyPath, Kind
+from ledger.core.schema import BOOLEAN_KINDS, KeyPath, Kind, Relationship
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.validation.normal_form import normalise_text
 from producers.planner.declared import DeclaredObject, list_friendly_ids
@@ -19,10 +19,16 @@ Fields = Mapping[str, Any]
 """Attribute values and, for relationships, tuples of ids."""
 
 _Index = dict[tuple[Hashable, ...], dict[str, None]]
+"""The ids of objects by their values for some fields. The inner dictionary is an ordered set."""
 
 
 class Graph:
-    """The observed nodes, overlaid with the ``declared`` objects. Both are known by id."""
+    """The destination's ``nodes``, overlaid with the objects that the document has ``declared`` so far.
+
+    Both are known by id. A field's value is the declared one, or else the implied one, or else the node's. An implied
+    value is one that Infrahub will have although the plan does not write it: the other end of a declared link, or a
+    read-only field of a new object.
+    """
 
     def __init__(self, mapping: CompiledMapping, destination: DestinationSide) -> None:
         namespace = destination.default_namespace
@@ -33,6 +39,7 @@ class Graph:
         self.default_namespace = () if namespace is None else (namespace.id,)
         self._observed_fields = {name: set(plan.fields) for name, plan in mapping.kinds.items()}
         self._implied: dict[tuple[str, str], Any] = {}
+        # By kind and field names. An index is built by its first search, and kept up to date from then on.
         self._indexes: dict[str, dict[tuple[str, ...], _Index]] = defaultdict(dict)
         self._ids: dict[str, list[str]] = defaultdict(list)
         for node in self.nodes.values():
@@ -44,47 +51,48 @@ class Graph:
 
     def get(self, object_id: str, name: str) -> Any:
         """Return the value of an attribute, or the ids of the peers of a relationship."""
-        item, node = self.declared.get(object_id), self.nodes.get(object_id)
-        if item and (name in item.values or name in item.peers):
-            return item.peers.get(name, item.values.get(name))
+        declared = self.declared.get(object_id)
+        if declared and name in declared.peers:
+            return declared.peers[name]
+        if declared and name in declared.values:
+            return declared.values[name]
         if (object_id, name) in self._implied:
             return self._implied[object_id, name]
+        node = self.nodes.get(object_id)
         if name in self.get_kind(object_id).attributes:
             return node.values.get(name) if node else None
-        return tuple(pointer.id for pointer in node.get_pointers(name) if pointer.id in self.nodes) if node else ()
+        if node is None:
+            return ()
+        return tuple(pointer.id for pointer in node.get_pointers(name) if pointer.id in self.nodes)
 
     def describe(self, object_id: str) -> str:
-        """Return the name of an object in messages, with its plan reference if it has one (S80)."""
-        item, node = self.declared.get(object_id), self.nodes.get(object_id)
+        """Return the name of an object in messages, with its plan reference if it has one."""
+        node = self.nodes.get(object_id)
         label = node.label if node else f"the new {self.declared[object_id].kind}"
-        return f"{label} (plan reference #{item.client_id})" if item and item.client_id else label
+        declared = self.declared.get(object_id)
+        if declared and declared.client_id:
+            return f"{label} (plan reference #{declared.client_id})"
+        return label
 
     def find(self, kinds: Iterable[str], fields: Fields) -> list[str]:
         """Return the objects of the given kinds that equal all fields."""
         names = tuple(sorted(fields))
         found: list[str] = []
         for kind in kinds:
-            if names not in self._indexes[kind]:
-                index = self._indexes[kind][names] = {}
-                for object_id in self._ids[kind]:
-                    index.setdefault(self._build_key(object_id, names), {})[object_id] = None
             key = tuple(encode(self.schema.kinds[kind], name, fields[name]) for name in names)
-            found += self._indexes[kind][names].get(key, ())
+            found += self._get_index(kind, names).get(key, ())
         return found
 
     def find_by_friendly_id(self, kinds: Iterable[str], parts: Sequence[str]) -> Iterator[str]:
         """Yield the objects that have a human-friendly id. The default IP namespace may be left out."""
-        for kind in map(self.schema.kinds.__getitem__, kinds):
+        for name in kinds:
+            kind = self.schema.kinds[name]
             for key in list_friendly_ids(self.schema, kind):
-                paths = key if len(key) == len(parts) else [path for path in key if path.field != NAMESPACE_FIELD]
-                if len(paths) != len(parts):
+                candidates = self._parse_friendly_id(kind, key, parts)
+                if candidates is None:
                     continue
-                options = {} if paths is key else {NAMESPACE_FIELD: {self.default_namespace}}
-                for path, text in zip(paths, parts, strict=True):
-                    values = self._parse_part(kind, path, text)
-                    options[path.field] = options.get(path.field, values) & values
-                for choice in product(*options.values()):
-                    yield from self.find([kind.kind], dict(zip(options, choice, strict=True)))
+                for values in product(*candidates.values()):
+                    yield from self.find([name], dict(zip(candidates, values, strict=True)))
 
     def add(self, item: DeclaredObject, fields: Fields) -> None:
         """Add a declared object. A new one starts with ``fields``, so that even its read-only ones can be matched."""
@@ -96,53 +104,94 @@ class Graph:
                 index.setdefault(self._build_key(item.id, names), {})[item.id] = None
 
     def update(self, object_id: str, fields: Fields, *, override: bool = True) -> None:
-        """State fields of an object. With ``override``, a link replaces what was stated about it at its other end."""
-        kind = self.get_kind(object_id)
-        before = {name: self.get(object_id, name) for name in fields if name in kind.relationships}
+        """Declare fields of an object, and update the other ends of its links.
+
+        With ``override``, a link also replaces what was declared about it at its other end.
+        """
+        relationships = self.get_kind(object_id).relationships
+        old_peers = {name: self.get(object_id, name) for name in fields if name in relationships}
         self._write(object_id, fields, is_declared=True)
-        for name, peers in before.items():
+        for name, before in old_peers.items():
             after = set(fields[name])
-            for peer in after.symmetric_difference(peers):
-                peer_kind = self.get_kind(peer).kind
-                reverse = self.schema.find_reverse(kind.relationships[name], peer_kind)
-                if reverse is None or reverse.name not in self._observed_fields[peer_kind]:
-                    continue
-                others = [other for other in self.get(peer, reverse.name) if other != object_id]
-                ids = (*others, object_id) if peer in after else tuple(others)
-                is_declared = peer in self.declared and reverse.name in self.declared[peer].peers
-                if not is_declared or (override and (len(ids) < 2 or reverse.cardinality == "many")):
-                    self._write(peer, {reverse.name: ids}, is_declared=is_declared)
+            for peer in after.symmetric_difference(before):
+                self._update_reverse(object_id, relationships[name], peer, is_linked=peer in after, override=override)
+
+    def _update_reverse(
+        self, object_id: str, link: Relationship, peer: str, *, is_linked: bool, override: bool
+    ) -> None:
+        """Add an object to the peer's end of a link, or remove it from there."""
+        peer_kind = self.get_kind(peer).kind
+        reverse = self.schema.find_reverse(link, peer_kind)
+        if reverse is None or reverse.name not in self._observed_fields[peer_kind]:
+            return
+        ids = [other for other in self.get(peer, reverse.name) if other != object_id]
+        if is_linked:
+            ids.append(object_id)
+        is_declared = peer in self.declared and reverse.name in self.declared[peer].peers
+        # Two declared peers at an end that takes one are a contradiction. Leave it for the planner to report.
+        fits = len(ids) < 2 or reverse.cardinality == "many"
+        if not is_declared or (override and fits):
+            self._write(peer, {reverse.name: tuple(ids)}, is_declared=is_declared)
 
     def _write(self, object_id: str, fields: Fields, *, is_declared: bool) -> None:
         kind = self.get_kind(object_id)
         indexes = self._indexes[kind.kind]
-        keys = {names: self._build_key(object_id, names) for names in indexes}
+        old_keys = {names: self._build_key(object_id, names) for names in indexes}
         for name, value in fields.items():
-            if is_declared:
-                item = self.declared[object_id]
-                (item.values if name in kind.attributes else item.peers)[name] = value
-            else:
+            if not is_declared:
                 self._implied[object_id, name] = value
-        for names, old in keys.items():
-            if (new := self._build_key(object_id, names)) != old:
-                del indexes[names][old][object_id]
-                indexes[names].setdefault(new, {})[object_id] = None
+            elif name in kind.attributes:
+                self.declared[object_id].values[name] = value
+            else:
+                self.declared[object_id].peers[name] = value
+        for names, old_key in old_keys.items():
+            new_key = self._build_key(object_id, names)
+            if new_key != old_key:
+                del indexes[names][old_key][object_id]
+                indexes[names].setdefault(new_key, {})[object_id] = None
+
+    def _get_index(self, kind: str, names: tuple[str, ...]) -> _Index:
+        if names not in self._indexes[kind]:
+            index: _Index = {}
+            for object_id in self._ids[kind]:
+                index.setdefault(self._build_key(object_id, names), {})[object_id] = None
+            self._indexes[kind][names] = index
+        return self._indexes[kind][names]
 
     def _build_key(self, object_id: str, names: Iterable[str]) -> tuple[Hashable, ...]:
         kind = self.get_kind(object_id)
         return tuple([encode(kind, name, self.get(object_id, name)) for name in names])
+
+    def _parse_friendly_id(
+        self, kind: Kind, key: Sequence[KeyPath], parts: Sequence[str]
+    ) -> dict[str, set[Any]] | None:
+        """Return the values that each field of a key can have, or None if the number of parts does not fit."""
+        candidates: dict[str, set[Any]] = {}
+        if len(key) != len(parts):
+            key = [path for path in key if path.field != NAMESPACE_FIELD]
+            candidates[NAMESPACE_FIELD] = {self.default_namespace}
+        if len(key) != len(parts):
+            return None
+        for path, text in zip(key, parts, strict=True):
+            values = self._parse_part(kind, path, text)
+            # Two parts can describe the same peer, which must then fit both.
+            candidates[path.field] = candidates.get(path.field, values) & values
+        return candidates
 
     def _parse_part(self, kind: Kind, path: KeyPath, text: str) -> set[Any]:
         """Return the values of a key field that a part of a human-friendly id can stand for."""
         name = path.attribute or ""
         if path.relationship is None:
             return {_parse_text(kind, name, text)}
-        kinds = map(self.schema.kinds.__getitem__, self.list_kinds(kind.relationships[path.relationship].peer))
-        return {(peer,) for item in kinds for peer in self.find([item.kind], {name: _parse_text(item, name, text)})}
+        values: set[Any] = set()
+        for peer_kind in self.list_kinds(kind.relationships[path.relationship].peer):
+            wanted = _parse_text(self.schema.kinds[peer_kind], name, text)
+            values.update((peer,) for peer in self.find([peer_kind], {name: wanted}))
+        return values
 
 
 def encode(kind: Kind, name: str, value: Any) -> Hashable:
-    """Return the comparable form of a field. Null equals an absent value or a default (S19), and peers are a set."""
+    """Return the comparable form of a field. Null equals an absent value or a default, and peers are a set."""
     attribute = kind.attributes.get(name)
     if attribute is None:
         return tuple(sorted(value))
@@ -155,4 +204,6 @@ def _parse_text(kind: Kind, name: str, text: str) -> str:
     attribute = kind.attributes.get(name)
     if attribute is None:
         return text
-    return text.lower() if attribute.kind in BOOLEAN_KINDS else normalise_text(attribute, text) or text
+    if attribute.kind in BOOLEAN_KINDS:
+        return text.lower()
+    return normalise_text(attribute, text) or text

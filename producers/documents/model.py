@@ -1,4 +1,4 @@
-"""A document that has been parsed and checked against the destination's schema."""
+"""A document that has been parsed and checked against the destination's schema, and the report of its errors."""
 
 from __future__ import annotations
 
@@ -24,7 +24,6 @@ class DocumentRefusedError(PlanRefusedError):
     def __init__(self, findings: Sequence[Finding]) -> None:
         super().__init__(
             "The document has errors, so no plan was made.",
-            checked="the document",
             findings=findings,
             next_action="correct them and plan again",
         )
@@ -44,7 +43,9 @@ class ParseError(ValueError):
     """A problem and its next step, which a ``Report`` gives a location."""
 
     def __init__(self, problem: str, advice: str) -> None:
-        self.problem, self.advice = problem, advice
+        super().__init__(problem)
+        self.problem = problem
+        self.advice = advice
 
 
 class Report:
@@ -62,9 +63,7 @@ class Report:
     def add(self, location: Location | str, problem: str, advice: str, client_id: str | None = None) -> None:
         """Record an error at a line, or in a file as a whole."""
         place = f"{location} (#{client_id})" if client_id else str(location)
-        error = InvalidDocumentError(
-            f"{place}: {problem}.", checked=place, expected="a valid document", found=problem, next_action=advice
-        )
+        error = InvalidDocumentError(f"{place}: {problem}.", next_action=advice)
         self._errors[error.findings[0]] = Location(location, 0) if isinstance(location, str) else location
 
     def warn(self, location: Location, message: str) -> None:
@@ -118,7 +117,7 @@ Reference = ClientId | NodeId | FriendlyId
 
 @dataclass(slots=True)
 class Entry:
-    """One object of an operation, with the operation's scope filled in (S63).
+    """One object of an operation, with the operation's scope filled in.
 
     Attributes:
         client_id: A name that is unique in the document, or None in an update.
@@ -126,7 +125,7 @@ class Entry:
         values: Valid attribute values in normal form. A null is None, even if the attribute has a default.
         peers: Relationships of either cardinality. An empty tuple means no peer.
 
-    Read-only fields are included, because they may be matched on. They must not be written (S29).
+    Read-only fields are included, because they may be matched on. They must not be written.
     """
 
     location: Location
@@ -138,12 +137,13 @@ class Entry:
     @property
     def label(self) -> str:
         """The entry as messages name it, such as ``DcimDevice #sw1 (site.yml:12)``."""
-        return f"{self.kind}{f' #{self.client_id}' if self.client_id else ''} ({self.location})"
+        name = f"{self.kind} #{self.client_id}" if self.client_id else self.kind
+        return f"{name} ({self.location})"
 
 
 @dataclass(frozen=True, slots=True)
 class Selector:
-    """A scope or the filter of a destroy: the objects of ``kinds`` that equal all ``values`` and ``peers`` (S43).
+    """A scope or the filter of a destroy: the objects of ``kinds`` that equal all ``values`` and ``peers``.
 
     ``kinds`` are the node kinds that ``@type`` allows and that have all of the fields. No value is null, and no tuple
     is empty. The peers of a relationship are compared as a set.
@@ -180,7 +180,7 @@ class Operation:
     entries: list[Entry] = field(default_factory=list)
 
     def get_match_key(self, kind: Kind) -> tuple[str, ...]:
-        """Return the fields on which entries of a kind are matched, or nothing if they are matched by value (S10).
+        """Return the fields on which entries of a kind are matched, or nothing if they are matched by value.
 
         Without ``matchOn``, an entry may omit a field that is optional or has a default.
         """
@@ -205,9 +205,11 @@ def find_default_key(kind: Kind) -> tuple[str, ...]:
     """
     writable = {name for name, item in kind.attributes.items() if not item.read_only and not item.is_secret}
     writable |= {name for name, item in kind.relationships.items() if not item.read_only}
-    inputs = {name: item.computed_from for name, item in kind.attributes.items()}
     for paths in (kind.human_friendly_id, *kind.uniqueness_constraints):
-        names = tuple(dict.fromkeys(name for path in paths for name in inputs.get(path.field) or (path.field,)))
+        names: list[str] = []
+        for path in paths:
+            attribute = kind.attributes.get(path.field)
+            names += attribute.computed_from if attribute and attribute.computed_from else [path.field]
         if names and writable.issuperset(names):
-            return names
+            return tuple(dict.fromkeys(names))
     return ()

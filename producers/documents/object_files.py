@@ -9,12 +9,12 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 import yaml
 from pydantic import ValidationError
 
-from ledger.core.schema import DestinationSchema, Relationship
+from ledger.core.schema import Attribute, DestinationSchema, Relationship
 from producers.documents.fields import TYPED_KINDS, require_name, resolve_scalars
 from producers.documents.model import ParseError, Report
 from producers.documents.reader import Table
@@ -23,13 +23,22 @@ MAX_RANGE = 100_000
 _BLOCK_KEYS = ("kind", "data", "parameters")
 
 
+class _Children(NamedTuple):
+    """A block of nested objects that refer to their parent, so that they must be written after it."""
+
+    kind: str
+    block: Table
+    parent_link: Relationship
+
+
 class ObjectFileConverter:
     """Makes one upsert for each object, because a file may describe an object more than once."""
 
     def __init__(self, schema: DestinationSchema, report: Report) -> None:
-        self._schema, self._report = schema, report
+        self._schema = schema
+        self._report = report
         self._operations: list[Table] = []
-        self._default_kind = ""
+        self._default_kind = ""  # The kind at the top of the current YAML document.
         self._count = 0
 
     def convert(self, table: Table) -> list[Table]:
@@ -46,10 +55,12 @@ class ObjectFileConverter:
         return self._operations
 
     def _read_block(self, block: Table, kind: str) -> Iterator[Table]:
+        """Yield the objects under ``data``, with their ranges expanded."""
         from infrahub_sdk.spec.object import InfrahubObjectFileData
 
         with self._report.catch(block.location):
-            for key in (key for key in block if key not in _BLOCK_KEYS):
+            unknown_keys = [key for key in block if key not in _BLOCK_KEYS]
+            for key in unknown_keys:
                 if "data" not in block:  # infrahubctl would silently load nothing.
                     require_name(key, _BLOCK_KEYS, "key")
                 self._report.warn(block.locate(key), f"The key {key!r} is ignored, because it is outside data.")
@@ -64,57 +75,82 @@ class ObjectFileConverter:
     def _add_object(self, name: str, body: Table, /, **links: Any) -> str:
         """Add the upserts of an object and the objects nested in it, and return its reference."""
         self._count += 1
-        client_id, kind = f"object/{self._count}", self._schema.kinds[name]
+        client_id = f"object/{self._count}"
+        kind = self._schema.kinds[name]
         fields = Table(body.location, body, body.lines)
-        children: list[tuple[str, Table, Relationship]] = []
+        children: list[_Children] = []
         for key, value in body.items():
             if key in kind.relationships:
                 del fields[key]
                 with self._report.catch(body.locate(key)):
                     fields.update(self._convert_peers(kind.relationships[key], value, children))
             elif key in kind.attributes:
-                if isinstance(value, Table) and "value" in value and "from_pool" not in value:
-                    fields[key] = value["value"]
-                    if len(value) > 1:
-                        self._report.warn(value.location, f"Only the value of {name}.{key} is written, not metadata.")
-                if kind.attributes[key].kind in TYPED_KINDS:
-                    fields[key] = resolve_scalars(fields[key], yaml.safe_load)
+                fields[key] = self._convert_value(name, kind.attributes[key], value)
         fields.update(links)
-        entries, reference = Table(body.location, {client_id: fields}), f"#{client_id}"
+        entries = Table(body.location, {client_id: fields})
         self._operations.append(Table(body.location, {"@type": "upsert", "object": name, "value": entries}))
-        for peer, block, reverse in children:
-            link = reference if reverse.cardinality == "one" else [reference]
-            for child in self._read_block(block, peer):
-                self._add_object(peer, child, **{reverse.name: link})
+
+        reference = f"#{client_id}"
+        for child_kind, block, parent_link in children:
+            parent = reference if parent_link.cardinality == "one" else [reference]
+            for child in self._read_block(block, child_kind):
+                self._add_object(child_kind, child, **{parent_link.name: parent})
         return reference
 
-    def _convert_peers(
-        self, relationship: Relationship, value: Any, children: list[tuple[str, Table, Relationship]]
-    ) -> dict[str, Any]:
+    def _convert_value(self, kind: str, attribute: Attribute, value: Any) -> Any:
+        """Return an attribute's value without its wrapper ``{value: ...}``, and typed as infrahubctl would."""
+        if isinstance(value, Table) and "value" in value and "from_pool" not in value:
+            if len(value) > 1:
+                self._report.warn(
+                    value.location, f"Only the value of {kind}.{attribute.name} is written, not metadata."
+                )
+            value = value["value"]
+        return resolve_scalars(value, yaml.safe_load) if attribute.kind in TYPED_KINDS else value
+
+    def _convert_peers(self, relationship: Relationship, value: Any, children: list[_Children]) -> dict[str, Any]:
         """Return a relationship as a field. Nested objects that need their parent go to ``children`` instead."""
-        is_many, peers = relationship.cardinality == "many", []
         if value is None:
             return {relationship.name: None}
-        reverse = self._find_parent_link(relationship, relationship.peer)
-        for item in value if is_many and isinstance(value, list) else [value]:
+        is_many = relationship.cardinality == "many"
+        items = value if is_many and isinstance(value, list) else [value]
+        parent_link = self._find_parent_link(relationship, relationship.peer)
+        peers: list[Any] = []
+        for item in items:
             if not isinstance(item, Table):
-                peers.append([item] if isinstance(item, str) and item.startswith("#") else item)  # Not a client id.
+                # Here "#a" is a name. As a list, the parser does not take it for a client id.
+                peers.append([item] if isinstance(item, str) and item.startswith("#") else item)
                 continue
-            kind = require_name(item.get("kind", relationship.peer), self._schema.kinds, "kind")
-            if not self._schema.node(kind):
-                given = self._default_kind if self._default_kind in self._schema.concrete_kinds(kind) else None
-                kind = require_name(given, self._schema.concrete_kinds(kind), f"kind of {relationship.name}")
-            if reverse := self._find_parent_link(relationship, kind):
-                children.append((kind, item, reverse))
+            kind = self._choose_peer_kind(relationship, item)
+            parent_link = self._find_parent_link(relationship, kind)
+            if parent_link:
+                children.append(_Children(kind, item, parent_link))
             else:
                 peers += [self._add_object(kind, body) for body in self._read_block(item, kind)]
-        if len(peers) > 1 and not is_many:
+
+        if parent_link and not peers:  # The children set the link from their end.
+            return {}
+        if is_many:
+            return {relationship.name: peers}
+        if len(peers) > 1:
             raise ParseError(f"Field {relationship.name!r} takes one object", "remove the others")
-        return {} if reverse and not peers else {relationship.name: peers if is_many else next(iter(peers), None)}
+        return {relationship.name: peers[0] if peers else None}
+
+    def _choose_peer_kind(self, relationship: Relationship, block: Table) -> str:
+        """Return the kind of a nested block. For a generic, it is the kind of the file, if that fits."""
+        kind = require_name(block.get("kind", relationship.peer), self._schema.kinds, "kind")
+        if self._schema.node(kind):
+            return kind
+        allowed = self._schema.concrete_kinds(kind)
+        default = self._default_kind if self._default_kind in allowed else None
+        return require_name(default, allowed, f"kind of {relationship.name}")
 
     def _find_parent_link(self, relationship: Relationship, kind: str) -> Relationship | None:
+        """Return the other end of a relationship if, through it, a nested object of ``kind`` needs its parent."""
         end = self._schema.find_reverse(relationship, kind)
-        return end if end and (not end.optional or (end.kind, end.cardinality) == ("Hierarchy", "one")) else None
+        if end is None:
+            return None
+        is_hierarchy_parent = end.kind == "Hierarchy" and end.cardinality == "one"
+        return end if is_hierarchy_parent or not end.optional else None
 
 
 def _validate(model: Any, content: dict[str, Any]) -> Any:
@@ -129,16 +165,28 @@ def _expand(body: Table) -> list[Table]:
     """Return an object for each value of a range. Ranges in several fields advance together."""
     from infrahub_sdk.spec.range_expansion import MATCH_PATTERN, range_expansion
 
-    columns = {}
+    columns: dict[str, list[str]] = {}
     for key, value in body.items():
-        if isinstance(value, str) and (ranges := re.findall(MATCH_PATTERN, value)):
-            spans = [re.findall(r"(\d{1,20})-(\d{1,20})", text) for text in ranges]
-            if math.prod(1 + sum(abs(int(a) - int(b)) for a, b in span) for span in spans) > MAX_RANGE:
-                raise ParseError(f"The range in {key!r} has more than {MAX_RANGE:,} values", "split it")
-            try:
-                columns[key] = [(key, item) for item in range_expansion(value)]
-            except ValueError:
-                columns[key] = [(key, value)]
+        ranges = re.findall(MATCH_PATTERN, value) if isinstance(value, str) else []
+        if not ranges:
+            continue
+        if math.prod(_estimate_length(text) for text in ranges) > MAX_RANGE:
+            raise ParseError(f"The range in {key!r} has more than {MAX_RANGE:,} values", "split it")
+        try:
+            columns[key] = range_expansion(value)
+        except ValueError:  # The brackets are ordinary text.
+            columns[key] = [value]
     if len({len(column) for column in columns.values()}) > 1:
         raise ParseError(f"The ranges in {', '.join(columns)} differ in length", "give them the same length")
-    return [Table(body.location, body | dict(row), body.lines) for row in zip(*columns.values(), strict=True)] or [body]
+
+    objects = []
+    for values in zip(*columns.values(), strict=True):
+        expanded = dict(zip(columns, values, strict=True))
+        objects.append(Table(body.location, body | expanded, body.lines))
+    return objects or [body]
+
+
+def _estimate_length(text: str) -> int:
+    """Return about how many values a range such as ``[1-4,7-9]`` has, without expanding it."""
+    spans = re.findall(r"(\d{1,20})-(\d{1,20})", text)
+    return 1 + sum(abs(int(first) - int(last)) for first, last in spans)

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass
 from functools import cache
 from typing import Any, cast
 
-from ledger.core.schema import DestinationSchema
+from ledger.core.schema import DestinationSchema, Kind
 from ledger.core.text import with_close_match
 from producers.documents.fields import parse_field, parse_reference, require_name
 from producers.documents.model import (
@@ -42,14 +43,16 @@ _MAX_COMPARISONS = 100_000
 def parse_document(files: list[DocumentFile], schema: DestinationSchema) -> Document:
     """Parse files as one document, or raise ``DocumentRefusedError`` with every error in order of file and line."""
     report = Report()
-    parser, converter = _Parser(schema, report), ObjectFileConverter(schema, report)
+    parser = _Parser(schema, report)
+    converter = ObjectFileConverter(schema, report)
     for file in files:
         for table in read_tables(file, report):
             is_object_file = "@type" not in table and ("apiVersion" in table or "spec" in table)
-            for operation in converter.convert(table) if is_object_file else [table]:
+            operations = converter.convert(table) if is_object_file else [table]
+            for operation in operations:
                 with report.catch(operation.location):
                     parser.add_operation(operation)
-    parser.check_references()
+    parser.client_ids.check_uses()
     if not parser.operations and not report.findings:
         report.add(files[0].name if files else "The folder", "There are no operations", "check the path, or add one")
     if report.findings:
@@ -57,210 +60,333 @@ def parse_document(files: list[DocumentFile], schema: DestinationSchema) -> Docu
     return Document(parser.operations, compute_digest(files), list(report.warnings.values()))
 
 
-class _Parser:
+@dataclass(frozen=True, slots=True)
+class _Use:
+    """A reference to a client id.
+
+    Attributes:
+        entry: The client id of the entry that has the reference, if any.
+        kind: The kind or generic that the peer must be of. None accepts any.
+        before: The number of the operation that the peer must precede, if the reference is needed for matching.
+    """
+
+    peer: ClientId
+    location: Location
+    entry: str | None
+    kind: str | None
+    before: int | None
+
+
+class _ClientIds:
+    """Where client ids are defined and used. Uses are checked at the end, because they may point forward."""
+
     def __init__(self, schema: DestinationSchema, report: Report) -> None:
-        self.schema, self.report = schema, report
-        self.operations: list[Operation] = []
-        self.get_variants = cache(schema.concrete_kinds)
-        self.get_default_key = cache(lambda kind: find_default_key(schema.kinds[kind]))
-        self.get_fields = cache(self._list_fields)
-        # By client id. The number of the operation is also known for invalid entries, to avoid follow-up errors.
-        self.numbers: dict[str, int] = {}
         self.kinds: dict[str, str] = {}
-        self.count = 0
-        self.pending: list[tuple[Location, str, ClientId, str, int | None]] = []
+        self._list_kinds = cache(schema.concrete_kinds)
+        self._report = report
+        self._operation_numbers: dict[str, int] = {}
+        self._uses: list[_Use] = []
+
+    def define(self, entries: Table, operation_number: int) -> None:
+        """Record the client ids of an operation. Those of invalid entries count, to avoid follow-up errors."""
+        for name in entries:
+            first = self._operation_numbers.setdefault(name, operation_number)
+            if first != operation_number:
+                problem = f"Client id {name!r} is already used by operation {first}"
+                self._report.add(entries.locate(name), problem, "rename one of them")
+
+    def use(
+        self,
+        operation: Operation,
+        location: Location,
+        peers: Iterable[Reference],
+        *,
+        kind: str | None,
+        entry: str | None = None,
+        for_matching: bool = True,
+    ) -> None:
+        """Record the client ids among some references."""
+        for peer in peers:
+            if not isinstance(peer, ClientId):
+                continue
+            if operation.action == "destroy":
+                raise ParseError(f"A destroy runs first, so it cannot use {peer}", "use a human-friendly id")
+            self._uses.append(_Use(peer, location, entry, kind, before=operation.number if for_matching else None))
+
+    def check_uses(self) -> None:
+        """Report each client id that does not exist, is defined too late, or has the wrong kind."""
+        defined = self._operation_numbers
+        unknown = {use.peer.name for use in self._uses} - defined.keys()
+        candidates = defined if len(unknown) * len(defined) <= _MAX_COMPARISONS else {}
+        suggestions = {name: with_close_match(name, candidates) for name in unknown}
+        for use in self._uses:
+            name = use.peer.name
+            kind = self.kinds.get(name)
+            if name in unknown:
+                self._report.add(
+                    use.location, f"No entry is named #{suggestions[name]}", "correct or add it", use.entry
+                )
+            elif use.before is not None and defined[name] >= use.before:
+                problem = f"{use.peer} is needed for matching, but no earlier operation produces it"
+                self._report.add(use.location, problem, "move that entry to an earlier operation", use.entry)
+            elif use.kind and kind and kind not in self._list_kinds(use.kind):
+                problem = f"{use.peer} is a {kind}, not a {use.kind}"
+                self._report.add(use.location, problem, "correct the reference", use.entry)
+
+
+class _Parser:
+    """Turns tables into operations. A ``ParseError`` abandons only the enclosing ``report.catch`` block."""
+
+    def __init__(self, schema: DestinationSchema, report: Report) -> None:
+        self.schema = schema
+        self.report = report
+        self.operations: list[Operation] = []
+        self.client_ids = _ClientIds(schema, report)
+        self._number = 0  # Of the current operation. Invalid ones count too.
+        # These depend only on the schema, and are needed for every entry.
+        self._list_kinds = cache(schema.concrete_kinds)
+        self._get_default_key = cache(lambda kind: find_default_key(schema.kinds[kind]))
+        self._get_fields = cache(self._list_fields)
 
     def add_operation(self, table: Table) -> None:
-        self.count += 1
+        """Parse the next operation of the document."""
+        self._number += 1
         value = table.get("value")
-        for name in value if isinstance(value, Table) and table.get("@type") not in ("update", "destroy") else ():
-            if self.numbers.setdefault(name, self.count) != self.count:
-                problem = f"Client id {name!r} is already used by operation {self.numbers[name]}"
-                self.report.add(table["value"].locate(name), problem, "rename one of them")
+        if isinstance(value, Table) and table.get("@type") not in ("update", "destroy"):
+            self.client_ids.define(value, self._number)
         operation = self._parse_header(table)
         if operation is None:
             return
         self.operations.append(operation)
+
         selector_key = "value" if operation.action == "destroy" else "scope"
         if selector_key in table:
             with self.report.catch(table.locate(selector_key)):
                 self._parse_selector(operation, table[selector_key])
-        if operation.action == "destroy":
-            return
-        if not isinstance(value, Table) or not (value or operation.action == "reconcile"):
-            raise ParseError("The value is missing, empty or not a mapping", "add a mapping; only reconcile accepts {}")
-        if operation.action == "update":
-            self._parse_target(operation, table)
-            self._add_entry(operation, table.location, None, value)
-            return
-        for name, body in value.items():
-            with self.report.catch(value.locate(name), name):
-                self._add_entry(operation, value.locate(name), name, body)
-        if operation.action != "create":
-            self._check_keys(operation, value, table.get("scope"))
+        if operation.action != "destroy":
+            self._parse_entries(operation, table)
 
     def _parse_header(self, table: Table) -> Operation | None:
+        """Return an operation without selector and entries, or None if its type or its kind is invalid."""
         action = kind = ""
         with self.report.catch(table.locate("@type")):
             action = require_name(table.get("@type"), OPERATION_KEYS, "@type of the operation")
         with self.report.catch(table.locate("object")):
             kind = require_name(table.get("object"), self.schema.kinds, "object")
-        known = OPERATION_KEYS[action] if action else (*OPERATION_KEYS["upsert"], "id")
-        for key in (key for key in table if key not in known):
-            with self.report.catch(table.locate(key)):
-                require_name(key, known, f"key of {action or 'an operation'}")
+        known_keys = OPERATION_KEYS[action] if action else (*OPERATION_KEYS["upsert"], "id")
+        for key in table:
+            if key not in known_keys:
+                with self.report.catch(table.locate(key)):
+                    require_name(key, known_keys, f"key of {action or 'an operation'}")
         if not action or not kind:
             return None
-        selector = Selector(self.get_variants(kind))
-        operation = Operation(table.location, self.count, cast("Action", action), kind, selector)
+
+        selector = Selector(self._list_kinds(kind))
+        operation = Operation(table.location, self._number, cast("Action", action), kind, selector)
         if "matchOn" in table:
-            self._parse_match_on(operation, table["matchOn"], table.locate("matchOn"))
+            operation.match_on = "*"  # This also stands in for an invalid key, so that the entries are still checked.
+            if table["matchOn"] != "*":
+                with self.report.catch(table.locate("matchOn")):
+                    operation.match_on = self._parse_match_on(table["matchOn"], selector.kinds)
         return operation
 
-    def _parse_match_on(self, operation: Operation, names: Any, location: Location) -> None:
-        operation.match_on = "*"  # Also stands in for an invalid key, so that the entries are still checked.
-        with self.report.catch(location):
-            if isinstance(names, list) and (names := [name for name in names if name != "@type"]):
-                known = self.get_fields(operation.selector.kinds)
-                operation.match_on = tuple(dict.fromkeys(require_name(n, known, "field in matchOn") for n in names))
-            elif names != "*":
-                raise ParseError('matchOn must be a list of fields or "*"', 'write, for example, ["name"]')
-
-    def _get_key(self, operation: Operation, kind: str) -> tuple[str, ...]:
-        return operation.get_match_key(self.schema.kinds[kind]) if operation.match_on else self.get_default_key(kind)
-
-    def _list_fields(self, kinds: Iterable[str]) -> dict[str, None]:
-        definitions = (self.schema.kinds[kind] for kind in kinds)
-        return dict.fromkeys(name for kind in definitions for name in (*kind.attributes, *kind.relationships))
+    def _parse_match_on(self, value: Any, kinds: tuple[str, ...]) -> tuple[str, ...]:
+        # An entry only ever matches an object of its own kind, so "@type" adds nothing.
+        names = [name for name in value if name != "@type"] if isinstance(value, list) else []
+        if not names:
+            raise ParseError('matchOn must be a list of fields or "*"', 'write, for example, ["name"]')
+        known = self._get_fields(kinds)
+        return tuple(dict.fromkeys(require_name(name, known, "field in matchOn") for name in names))
 
     def _parse_target(self, operation: Operation, table: Table) -> None:
-        with self.report.catch(table.locate("id")):
+        location = table.locate("id")
+        with self.report.catch(location):
             operation.target = parse_reference(self.schema, operation.kind, "id", table.get("id"))
-            self._refer(operation, table.locate("id"), "", [operation.target], operation.kind, earlier=True)
+            self.client_ids.use(operation, location, [operation.target], kind=operation.kind)
 
     def _parse_selector(self, operation: Operation, table: Any) -> None:
-        noun = "filter" if operation.action == "destroy" else "scope"
-        if not isinstance(table, Table) or (noun == "scope" and not table):
+        """Parse the scope of an upsert or a reconcile, or the filter of a destroy."""
+        noun = _name_selector(operation)
+        is_scope = operation.action != "destroy"
+        if not isinstance(table, Table) or (is_scope and not table):
             raise ParseError(f"The {noun} must map fields to values", "add a field, or omit it to select every object")
-        for name in sorted(table, key=lambda name: name != "@type"):
-            with self.report.catch(table.locate(name)):
-                if name == "id" and noun == "filter":
-                    self._parse_target(operation, table)
-                elif name != "@type":
-                    operation.selector = self._narrow(operation, table, name, noun)
-                elif noun == "scope" and self.schema.node(operation.kind):
+        if "@type" in table:  # It comes first, because it decides which fields exist.
+            with self.report.catch(table.locate("@type")):
+                if is_scope and self.schema.node(operation.kind):
                     raise ParseError(f"{operation.kind} is not a generic", "remove @type from the scope")
-                else:
-                    operation.selector = Selector((require_name(table[name], operation.selector.kinds, "@type"),))
+                operation.selector = Selector((require_name(table["@type"], operation.selector.kinds, "@type"),))
+        for name in table:
+            if name == "id" and not is_scope:
+                self._parse_target(operation, table)
+            elif name != "@type":
+                with self.report.catch(table.locate(name)):
+                    operation.selector = self._narrow_selector(operation, table, name)
 
-    def _narrow(self, operation: Operation, table: Table, name: str, noun: str) -> Selector:
-        """Return the operation's selector with one more field, for the variants in which its value is valid."""
-        selector, parsed, errors = operation.selector, {}, []
-        require_name(name, self.get_fields(selector.kinds), f"field in the {noun}")
-        for kind in (self.schema.kinds[kind] for kind in selector.kinds if name in self.get_fields((kind,))):
-            if table[name] is None or (name in kind.relationships and table[name] in ([], {})):
-                raise ParseError(f"Field {name!r} of the {noun} is null or empty", "select on a field that is set")
-            if noun == "scope" and (kind.attributes.get(name) or kind.relationships[name]).read_only:
-                raise ParseError(f"Field {name!r} of the scope is read-only", "scope on a field that entries can set")
+    def _narrow_selector(self, operation: Operation, table: Table, name: str) -> Selector:
+        """Return the operation's selector with one more field, and only the kinds in which its value is valid."""
+        selector = operation.selector
+        require_name(name, self._get_fields(selector.kinds), f"field in the {_name_selector(operation)}")
+        parsed = {}
+        errors = []
+        for kind in selector.kinds:
+            if name not in self._get_fields((kind,)):
+                continue
+            _require_selectable(operation, self.schema.kinds[kind], name, table[name])
             try:
-                parsed[kind.kind] = parse_field(self.schema, kind, name, table[name])
+                parsed[kind] = parse_field(self.schema, self.schema.kinds[kind], name, table[name])
             except ParseError as exc:
                 errors.append(exc)
         if not parsed:
             raise errors[0]
+
         value = next(iter(parsed.values()))
         kinds = tuple(kind for kind in parsed if parsed[kind] == value)
-        if not isinstance(value, tuple):
+        is_relationship = isinstance(value, tuple)
+        if not is_relationship:
             return Selector(kinds, {**selector.values, name: value}, selector.peers)
-        peers = {self.schema.kinds[kind].relationships[name].peer for kind in kinds}
-        self._refer(operation, table.locate(name), "", value, peers.pop() if len(peers) == 1 else "", earlier=True)
+        peer_kinds = {self.schema.kinds[kind].relationships[name].peer for kind in kinds}
+        peer_kind = peer_kinds.pop() if len(peer_kinds) == 1 else None
+        self.client_ids.use(operation, table.locate(name), value, kind=peer_kind)
         return Selector(kinds, selector.values, {**selector.peers, name: value})
 
+    def _parse_entries(self, operation: Operation, table: Table) -> None:
+        value = table.get("value")
+        if not isinstance(value, Table) or (not value and operation.action != "reconcile"):
+            raise ParseError("The value is missing, empty or not a mapping", "add a mapping; only reconcile accepts {}")
+        if operation.action == "update":
+            self._parse_target(operation, table)
+            self._add_entry(operation, table.location, None, value)
+            return
+        for client_id, body in value.items():
+            with self.report.catch(value.locate(client_id), client_id):
+                self._add_entry(operation, value.locate(client_id), client_id, body)
+        if operation.action != "create":
+            self._check_kinds_have_keys(operation, has_entries=bool(value))
+            self._check_entry_keys(operation, value, table.get("scope"))
+
+    def _add_entry(self, operation: Operation, location: Location, client_id: str | None, body: Any) -> None:
+        has_invalid_id = client_id is not None and (client_id == "" or client_id.startswith("#"))
+        if has_invalid_id or not isinstance(body, Table):
+            raise ParseError("An entry must map a client id, without #, to fields", 'write "sw1": {"name": "sw1"}')
+        kind = self._choose_kind(operation, body)
+        entry = Entry(location, client_id, kind, dict(operation.selector.values), dict(operation.selector.peers))
+        operation.entries.append(entry)
+        if client_id:
+            self.client_ids.kinds.setdefault(client_id, kind)
+        for name in body:
+            if name == "@type":
+                continue
+            try:
+                self._add_field(operation, entry, body, name)
+            except ParseError as exc:
+                self.report.add(body.locate(name), exc.problem, exc.advice, client_id)
+
     def _choose_kind(self, operation: Operation, body: Table) -> str:
+        """Return the kind of an entry, which needs ``@type`` if the operation allows several."""
         allowed = operation.selector.kinds
-        if isinstance(operation.target, ClientId) and (known := self.kinds.get(operation.target.name, "")) in allowed:
-            return require_name(body.get("@type", known), [known], f"@type of {operation.target}")
+        if isinstance(operation.target, ClientId):
+            known = self.client_ids.kinds.get(operation.target.name, "")
+            if known in allowed:
+                return require_name(body.get("@type", known), [known], f"@type of {operation.target}")
         if "@type" not in body and operation.action == "update":
             return operation.kind
-        given = body.get("@type", allowed[0] if len(allowed) == 1 else None)
-        kind = require_name(given, self.get_variants(operation.kind), "@type of the entry")
+        only_kind = allowed[0] if len(allowed) == 1 else None
+        kind = require_name(body.get("@type", only_kind), self._list_kinds(operation.kind), "@type of the entry")
         if kind not in allowed:
             raise ParseError(f"A {kind} is outside the scope", "move the entry to an operation of its own")
         return kind
 
-    def _add_entry(self, operation: Operation, location: Location, client_id: str | None, body: Any) -> None:
-        if not isinstance(body, Table) or (client_id is not None and client_id[:1] in ("", "#")):
-            raise ParseError("An entry must map a client id, without #, to fields", 'write "sw1": {"name": "sw1"}')
-        kind, scope = self.schema.kinds[self._choose_kind(operation, body)], operation.selector
-        entry = Entry(location, client_id, kind.kind, dict(scope.values), dict(scope.peers))
-        operation.entries.append(entry)
-        if client_id:
-            self.kinds.setdefault(client_id, kind.kind)
-        key = self._get_key(operation, kind.kind) if operation.action in ("upsert", "reconcile") else ()
-        for name in (name for name in body if name != "@type"):
-            try:
-                value = parse_field(self.schema, kind, name, body[name])
-                if _contradicts(scope, name, value):
-                    raise ParseError(f"Field {name!r} contradicts the scope", "omit it, or use another operation")
-                (entry.peers if name in kind.relationships else entry.values)[name] = value
-                if name in kind.relationships:
-                    peer = kind.relationships[name].peer
-                    self._refer(operation, body.locate(name), client_id or "", value, peer, earlier=name in key)
-            except ParseError as exc:
-                self.report.add(body.locate(name), exc.problem, exc.advice, client_id)
+    def _add_field(self, operation: Operation, entry: Entry, body: Table, name: str) -> None:
+        kind = self.schema.kinds[entry.kind]
+        value = parse_field(self.schema, kind, name, body[name])
+        if _contradicts(operation.selector, name, value):
+            raise ParseError(f"Field {name!r} contradicts the scope", "omit it, or use another operation")
+        if name not in kind.relationships:
+            entry.values[name] = value
+            return
+        entry.peers[name] = value
+        self.client_ids.use(
+            operation,
+            body.locate(name),
+            value,
+            kind=kind.relationships[name].peer,
+            entry=entry.client_id,
+            for_matching=operation.action in ("upsert", "reconcile") and name in self._get_key(operation, entry.kind),
+        )
 
-    def _check_keys(self, operation: Operation, bodies: Table, scope: Any) -> None:
-        """Check that each entry has a match key (S12, S14, S37) that no other entry has (S64)."""
-        kinds = [entry.kind for entry in operation.entries] if bodies else operation.selector.kinds
-        keys = {kind: self._get_key(operation, kind) for kind in dict.fromkeys(kinds)}
-        for name in (name for name, key in keys.items() if not key and operation.match_on is None):
+    def _check_kinds_have_keys(self, operation: Operation, *, has_entries: bool) -> None:
+        """Report the kinds that have no key to match on. A reconcile deletes, so it must ask for a match by value."""
+        if operation.match_on is not None:
+            return
+        entry_kinds = tuple(dict.fromkeys(entry.kind for entry in operation.entries))
+        kinds = entry_kinds if has_entries else operation.selector.kinds
+        keyless = [kind for kind in kinds if not self._get_default_key(kind)]
+        for kind in keyless:
             if operation.action == "upsert":
-                self.report.warn(operation.location, f"{name} is matched by value, so a changed entry is a new object.")
-            elif bodies or not any(keys.values()):
-                self.report.add(operation.location, f"{name} has no key to reconcile on", 'set matchOn, or use "*"')
-        seen: dict[str, Entry] = {}
+                self.report.warn(operation.location, f"{kind} is matched by value, so a changed entry is a new object.")
+            elif has_entries or len(keyless) == len(kinds):
+                self.report.add(operation.location, f"{kind} has no key to reconcile on", 'set matchOn, or use "*"')
+
+    def _check_entry_keys(self, operation: Operation, bodies: Table, scope: Any) -> None:
+        """Report each entry that lacks a field of its match key, or has the same key as another."""
+        scope_fields = set(scope) if isinstance(scope, Table) else set()
+        first_by_key: dict[str, Entry] = {}
         for entry in operation.entries:
-            kind, fields = self.schema.kinds[entry.kind], entry.values | entry.peers
-            given = {*bodies[entry.client_id or ""], *(scope if isinstance(scope, Table) else ())} - {"@type"}
-            key = keys[entry.kind] or sorted(given)
-            for name in (name for name in key if name not in given):
-                field = kind.attributes.get(name) or kind.relationships.get(name)
-                if operation.match_on or not (name == NAMESPACE_FIELD or (field and field.optional)):
+            # Use the fields as written, so that an invalid one is not also reported as missing.
+            written = (scope_fields | set(bodies[entry.client_id or ""])) - {"@type"}
+            key = self._get_key(operation, entry.kind) or sorted(written)
+            for name in key:
+                if name not in written and not _may_omit(operation, self.schema.kinds[entry.kind], name):
                     problem = f"Field {name!r} of the match key is missing"
                     self.report.add(entry.location, problem, "add it, or change matchOn", entry.client_id)
+
+            fields = entry.values | entry.peers
             if len(bodies) > 1 and all(name in fields for name in key):
-                first = seen.setdefault(repr([entry.kind, [(name, fields[name]) for name in key]]), entry)
+                key_text = repr([entry.kind, [(name, fields[name]) for name in key]])  # Values can be lists.
+                first = first_by_key.setdefault(key_text, entry)
                 if first is not entry:
                     problem = f"The entry is a duplicate of {first.label}"
                     self.report.add(entry.location, problem, "merge them, or add a field to matchOn", entry.client_id)
 
-    def _refer(
-        self, operation: Operation, at: Location, entry: str, peers: Iterable[Reference], kind: str, *, earlier: bool
-    ) -> None:
-        """Note client ids for ``check_references``. With ``earlier``, they must come from an earlier operation."""
-        for peer in peers:
-            if isinstance(peer, ClientId):
-                if operation.action == "destroy":
-                    raise ParseError(f"A destroy runs first, so it cannot use {peer}", "use a human-friendly id")
-                self.pending.append((at, entry, peer, kind, operation.number if earlier else None))
+    def _get_key(self, operation: Operation, kind: str) -> tuple[str, ...]:
+        if operation.match_on is None:
+            return self._get_default_key(kind)
+        return operation.get_match_key(self.schema.kinds[kind])
 
-    def check_references(self) -> None:
-        """Check that every client id exists, is known early enough (S28, S53, S74) and has the right kind."""
-        unknown = {peer.name for _, _, peer, _, _ in self.pending} - self.numbers.keys()
-        known = self.numbers if len(unknown) * len(self.numbers) <= _MAX_COMPARISONS else {}
-        suggestions = {name: with_close_match(name, known) for name in unknown}
-        for location, entry, peer, kind, before in self.pending:
-            if peer.name in unknown:
-                self.report.add(location, f"No entry is named #{suggestions[peer.name]}", "correct or add it", entry)
-            elif before is not None and self.numbers[peer.name] >= before:
-                problem = f"{peer} is needed for matching, but no earlier operation produces it"
-                self.report.add(location, problem, "move that entry to an earlier operation", entry)
-            elif kind and (actual := self.kinds.get(peer.name)) and actual not in self.get_variants(kind):
-                self.report.add(location, f"{peer} is a {actual}, not a {kind}", "correct the reference", entry)
+    def _list_fields(self, kinds: tuple[str, ...]) -> Collection[str]:
+        """Return the names of the fields that any of the kinds has, in the schema's order."""
+        names: list[str] = []
+        for kind in kinds:
+            names += [*self.schema.kinds[kind].attributes, *self.schema.kinds[kind].relationships]
+        return dict.fromkeys(names)
+
+
+def _name_selector(operation: Operation) -> str:
+    return "filter" if operation.action == "destroy" else "scope"
+
+
+def _require_selectable(operation: Operation, kind: Kind, name: str, value: Any) -> None:
+    # A null could be the result of a template that failed. It must never widen what is deleted.
+    if value is None or (name in kind.relationships and value in ([], {})):
+        problem = f"Field {name!r} of the {_name_selector(operation)} is null or empty"
+        raise ParseError(problem, "select on a field that is set")
+    field = kind.attributes.get(name) or kind.relationships[name]
+    if field.read_only and operation.action != "destroy":
+        raise ParseError(f"Field {name!r} of the scope is read-only", "scope on a field that entries can set")
+
+
+def _may_omit(operation: Operation, kind: Kind, name: str) -> bool:
+    """Return whether an entry may omit a field of its match key. Every field of an explicit ``matchOn`` is needed."""
+    if operation.match_on is not None:
+        return False
+    field = kind.attributes.get(name) or kind.relationships.get(name)
+    return name == NAMESPACE_FIELD or (field is not None and field.optional)
 
 
 def _contradicts(scope: Selector, name: str, value: Any) -> bool:
-    """Return whether a value is outside the scope (S61). Different forms of reference are compared once resolved."""
-    if name in scope.peers:
-        return set(value) != set(scope.peers[name]) and len(set(map(type, value + scope.peers[name]))) == 1
-    return name in scope.values and scope.values[name] != value
+    """Return whether the value of a field is outside the scope."""
+    if name not in scope.peers:
+        return name in scope.values and scope.values[name] != value
+    # Different forms of reference may name the same object. The compiler compares those once they are resolved.
+    forms = {type(reference) for reference in (*value, *scope.peers[name])}
+    return len(forms) == 1 and set(value) != set(scope.peers[name])

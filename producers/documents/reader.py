@@ -42,11 +42,14 @@ class Table(dict[str, Any]):
 
     def __init__(self, location: Location, items: Any = (), lines: dict[str, int] | None = None) -> None:
         super().__init__(items)
-        self.location, self.lines = location, lines
+        self.location = location
+        self.lines = lines
 
     def locate(self, key: str) -> Location:
         """Return the location of a key or, if it is missing, of the mapping."""
-        return Location(self.location.file, self.lines[key]) if self.lines and key in self.lines else self.location
+        if self.lines and key in self.lines:
+            return Location(self.location.file, self.lines[key])
+        return self.location
 
 
 def read_files(path: Path) -> list[DocumentFile]:
@@ -69,8 +72,12 @@ def compute_digest(files: list[DocumentFile]) -> str:
 def _list_files(path: Path) -> list[Path]:
     if not path.is_dir():
         return [path]
-    children = sorted(child for child in path.iterdir() if child.is_dir() or child.suffix.lower() in _SUFFIXES)
-    return [file for child in children if not child.name.startswith(".") for file in _list_files(child)]
+    files = []
+    for child in sorted(path.iterdir()):
+        is_relevant = child.is_dir() or child.suffix.lower() in _SUFFIXES
+        if is_relevant and not child.name.startswith("."):
+            files += _list_files(child)
+    return files
 
 
 def read_tables(file: DocumentFile, report: Report) -> Iterator[Table]:
@@ -81,19 +88,32 @@ def read_tables(file: DocumentFile, report: Report) -> Iterator[Table]:
         line = file.content.count(b"\n", 0, exc.start) + 1
         report.add(Location(file.name, line), "The text is not UTF-8", "save the file as UTF-8")
         return
-    suffix = Path(file.name).suffix.lower()
-    is_ndjson = suffix in (".ndjson", ".jsonl") or (suffix not in (".yaml", ".yml") and _NDJSON_START.match(text))
-    for location, value in (_JsonReader if is_ndjson else _YamlReader)(file.name, text, report).read():
-        for item in value if isinstance(value, list) else [value]:
+    reader_class = _JsonReader if _is_ndjson(file.name, text) else _YamlReader
+    for location, value in reader_class(file.name, text, report).read():
+        items = value if isinstance(value, list) else [value]
+        for item in items:
             if isinstance(item, Table):
                 yield item
             else:
                 report.add(location, "An operation must be a mapping", "give it the keys @type, object and value")
 
 
+def _is_ndjson(name: str, text: str) -> bool:
+    """Return whether a file has one JSON value on each line. For ``.json`` and standard input, the text decides."""
+    suffix = Path(name).suffix.lower()
+    if suffix in (".ndjson", ".jsonl"):
+        return True
+    if suffix in (".yaml", ".yml"):
+        return False
+    return _NDJSON_START.match(text) is not None
+
+
 class _Reader:
+    """Base class of the readers of one file. ``location`` is that of the mapping being built."""
+
     def __init__(self, name: str, text: str, report: Report) -> None:
-        self.text, self.report = text, report
+        self.text = text
+        self.report = report
         self.location = Location(name, 1)
 
     def build_table(self, pairs: list[tuple[str, Any]], lines: dict[str, int] | None = None) -> Table:
@@ -121,13 +141,20 @@ class _JsonReader(_Reader):
 class _YamlReader(_Reader):
     """Builds values from libyaml's events, because PyYAML's tree of nodes takes several times the memory."""
 
+    def __init__(self, name: str, text: str, report: Report) -> None:
+        super().__init__(name, text, report)
+        # A few nested aliases can stand for billions of values, so values are counted as if aliases were expanded.
+        self.size = 0
+        self.anchors: dict[str, tuple[Any, int]] = {}  # The value and its size.
+
     def read(self) -> Iterator[tuple[Location, Any]]:
         loader: Any = yaml.CSafeLoader(self.text)
-        self.anchors: dict[str, tuple[Any, int]] = {}
-        self.size = 0
         try:
             for event in iter(loader.get_event, None):
-                if isinstance(event, yaml.NodeEvent) and (value := self._build(loader, event)) is not None:
+                if not isinstance(event, yaml.NodeEvent):
+                    continue
+                value = self._build(loader, event)
+                if value is not None:
                     yield self._locate(event.start_mark), value
         except yaml.MarkedYAMLError as exc:
             advice = 'check the indentation, and quote text that starts with a symbol, such as "@type" and "#id"'
@@ -148,17 +175,16 @@ class _YamlReader(_Reader):
             return value
         if event.tag not in (None, "!", "tag:yaml.org,2002:str"):
             self.report.add(self._locate(mark), "YAML tags are not supported", "write a plain value")
-        start, self.size = self.size, self.size + 1
+        size_before = self.size
+        self.size += 1
         if isinstance(event, yaml.ScalarEvent):
             value = self._build_scalar(loader, event)
         elif isinstance(event, yaml.MappingStartEvent):
             value = self._build_mapping(loader, event)
         else:
-            value = []
-            while not isinstance(item := loader.get_event(), yaml.SequenceEndEvent):
-                value.append(self._build(loader, item))
+            value = [self._build(loader, item) for item in _iter_until(loader, yaml.SequenceEndEvent)]
         if event.anchor:
-            self.anchors[event.anchor] = value, self.size - start
+            self.anchors[event.anchor] = value, self.size - size_before
         return value
 
     def _build_scalar(self, loader: Any, event: Any) -> Any:
@@ -170,19 +196,29 @@ class _YamlReader(_Reader):
         return None
 
     def _build_mapping(self, loader: Any, start: Any) -> Table:
-        pairs, lines = [], {}
+        pairs = []
+        lines = {}
         merged: dict[str, Any] = {}
-        while not isinstance(event := loader.get_event(), yaml.MappingEndEvent):
+        for event in _iter_until(loader, yaml.MappingEndEvent):
             if not isinstance(event, yaml.ScalarEvent):
                 raise yaml.MarkedYAMLError(problem="a key is not text", problem_mark=event.start_mark)
             value = self._build(loader, loader.get_event())
             parents = value if isinstance(value, list) else [value]
-            if event.value == "<<" and not event.style and all(isinstance(parent, Table) for parent in parents):
-                merged.update(pair for parent in reversed(parents) for pair in parent.items())
+            is_merge_key = event.value == "<<" and not event.style
+            if is_merge_key and all(isinstance(parent, Table) for parent in parents):
+                for parent in reversed(parents):  # The first parent wins.
+                    merged.update(parent)
             else:
                 pairs.append((event.value, value))
                 lines[sys.intern(event.value)] = self._locate(event.start_mark).line
         self.location = self._locate(start.start_mark)
         table = self.build_table(pairs, lines)
-        table.update(merged | table)
+        table.update(merged | table)  # The mapping's own keys win.
         return table
+
+
+def _iter_until(loader: Any, end: type[yaml.Event]) -> Iterator[Any]:
+    """Yield the events of a sequence or a mapping. The caller consumes those of nested values."""
+    while not loader.check_event(end):
+        yield loader.get_event()
+    loader.get_event()

@@ -1,4 +1,4 @@
-"""Snapshots: the objects of a destination as a document of upserts (S4, S69).
+"""Snapshots: the objects of a destination as a document of upserts.
 
 A snapshot depends only on content. Client ids are derived from match keys, and node ids never appear.
 """
@@ -61,26 +61,44 @@ def _list_fields(schema: DestinationSchema, kind: Kind) -> list[str]:
         is_derived = link.kind in ("Template", "Group", "Profile") and name != PROFILES_FIELD
         if link.read_only or is_derived or name in kind.closed_ends:
             continue
-        ends = ((schema.kinds[peer], schema.find_reverse(link, peer)) for peer in schema.concrete_kinds(link.peer))
-        if any(name == PROFILES_FIELD or end is None or _rank(kind, link) >= _rank(peer, end) for peer, end in ends):
+        if any(_owns_link(schema, kind, link, peer) for peer in schema.concrete_kinds(link.peer)):
             names.append(name)
     return sorted(names)
 
 
+def _owns_link(schema: DestinationSchema, kind: Kind, link: Relationship, peer_kind: str) -> bool:
+    """Return whether a link is written from this end. In a tie, it is written from both."""
+    reverse = schema.find_reverse(link, peer_kind)
+    if reverse is None or link.name == PROFILES_FIELD:
+        return True
+    return _rank(kind, link) >= _rank(schema.kinds[peer_kind], reverse)
+
+
 def _rank(kind: Kind, end: Relationship) -> tuple[bool, ...]:
-    """Return how much an object needs its end of a link. One without a key is recognised by its peers."""
-    key, is_writable = find_default_key(kind), not end.read_only and end.kind != "Group"
-    return is_writable, end.name in key or not end.optional, not key, end.cardinality == "one", end.kind == "Attribute"
+    """Return how much an object needs its end of a link, as criteria in order of importance."""
+    key = find_default_key(kind)
+    is_writable = not end.read_only and end.kind != "Group"
+    is_required = end.name in key or not end.optional
+    is_recognised_by_peers = not key
+    return is_writable, is_required, is_recognised_by_peers, end.cardinality == "one", end.kind == "Attribute"
 
 
 def _iter_peers(nodes: Iterable[ObservedObject], fields: Collection[str]) -> Iterator[PeerPointer]:
     for node in nodes:
         for name in fields:
-            yield from filter(None, node.many.get(name) or [node.one.get(name)])
+            yield from node.many.get(name, ())
+            peer = node.one.get(name)
+            if peer is not None:
+                yield peer
 
 
 def _encode_key(node: ObservedObject, key: Sequence[str]) -> str:
-    values = [node.attributes.get(name, sorted(peer.id for peer in _iter_peers([node], [name]))) for name in key]
+    values = []
+    for name in key:
+        if name in node.attributes:
+            values.append(node.attributes[name])
+        else:
+            values.append(sorted(peer.id for peer in _iter_peers([node], [name])))
     return json.dumps(values, sort_keys=True)
 
 
@@ -90,58 +108,80 @@ class _Builder:
     def __init__(self, schema: DestinationSchema, chosen: set[str]) -> None:
         self._schema = schema
         self._chosen = chosen
+        # The attributes that human-friendly ids take from peers, as in site__name__value.
         paths = (path for kind in schema.kinds.values() for path in kind.human_friendly_id)
         self._peer_attributes = {path.attribute for path in paths if path.relationship}
-        self._fields: dict[str, list[str]] = {}
+        # By kind.
         self._nodes: dict[str, dict[str, ObservedObject]] = {}
+        self._fields: dict[str, list[str]] = {}  # The fields that an entry can have.
+        self._key_peers: dict[str, set[str]] = {}  # The kinds that its match keys refer to.
+        # By node id.
         self._keys: dict[str, Sequence[str]] = {}
-        self._key_peers: dict[str, set[str]] = {}
         self._names: dict[str, _Name] = {}
         self._entries: list[ObservedObject] = []
 
     async def read(self, reader: InfrahubReader) -> None:
+        """Read the chosen kinds, and then the keys of every kind that they lead to."""
         pending = set(self._chosen)
         while pending:
             kind = self._schema.kinds[pending.pop()]
-            key = () if kind.kind in self._chosen else find_default_key(kind)
-            self._fields[kind.kind] = list(key) or _list_fields(self._schema, kind)
+            key = find_default_key(kind)
+            needs_only_key = bool(key) and kind.kind not in self._chosen
+            self._fields[kind.kind] = list(key) if needs_only_key else _list_fields(self._schema, kind)
             names = {*self._fields[kind.kind], *(path.field for path in kind.human_friendly_id)}
-            links = [link for name, link in kind.relationships.items() if name in names or name == TEMPLATE_FIELD]
-            wanted = names | self._peer_attributes
-            attributes = [name for name, item in kind.attributes.items() if name in wanted and not item.is_secret]
-            one, many = ([link.name for link in links if link.cardinality == count] for count in ("one", "many"))
-            selection = FieldSelection(attributes, one, many, origins=attributes)
-            nodes = self._nodes[kind.kind] = {node.id: node async for node in reader.read(kind.kind, selection)}
-            self._key_peers[kind.kind] = {peer.kind for peer in _iter_peers(nodes.values(), find_default_key(kind))}
+            nodes = {node.id: node async for node in reader.read(kind.kind, self._select_fields(kind, names))}
+            self._nodes[kind.kind] = nodes
+            self._key_peers[kind.kind] = {peer.kind for peer in _iter_peers(nodes.values(), key)}
             pending |= {peer.kind for peer in _iter_peers(nodes.values(), names)} - self._nodes.keys()
 
     def build(self) -> Snapshot:
+        """Return the snapshot of what :meth:`read` has read."""
         for kind in sorted(self._nodes):
             self._choose_keys(self._schema.kinds[kind])
         for kind in self._chosen:
             for node in self._nodes[kind].values():
                 self._add_entry(node)
-        # Rendering can append peers to the entries.
+        # Rendering can append peers to the entries, and this loop then reaches them too.
         lines = sorted((self._names[node.id], self._render(node)) for node in self._entries)
+
         losses = [loss for kind in sorted(self._chosen) for loss in self._find_losses(self._schema.kinds[kind])]
         for name, count in Counter(name for name, _ in lines).items():
             if count > 1:
                 losses.append(f"{count - 1:,} of the {count:,} indistinguishable objects #{name.client_id}")
-        return Snapshot("".join(dict(lines).values()), tuple(losses))
+        one_line_per_name = dict(lines)
+        return Snapshot("".join(one_line_per_name.values()), tuple(losses))
+
+    def _select_fields(self, kind: Kind, names: set[str]) -> FieldSelection:
+        wanted = names | self._peer_attributes
+        attributes = [name for name, item in kind.attributes.items() if name in wanted and not item.is_secret]
+        links = [link for name, link in kind.relationships.items() if name in names or name == TEMPLATE_FIELD]
+        return FieldSelection(
+            attributes=attributes,
+            one=[link.name for link in links if link.cardinality == "one"],
+            many=[link.name for link in links if link.cardinality == "many"],
+            origins=attributes,
+        )
 
     def _choose_keys(self, kind: Kind) -> None:
         """Match each object on the kind's key. If that does not identify it, add its peers and then its values."""
-        nodes, default = self._nodes[kind.kind].values(), find_default_key(kind)
-        others = [name for name in self._fields[kind.kind] if name not in (*default, PROFILES_FIELD)]
-        pending = self._assign_key(nodes, nodes, default)
-        links = []
-        for name in (name for name in others if pending and name in kind.relationships):
-            peers = {peer.kind for peer in _iter_peers(nodes, [name])}
-            if peers and kind.kind not in self._follow_keys(peers):
-                self._key_peers[kind.kind] |= peers
-                links.append(name)
-        for node in self._assign_key(pending, nodes, [*default, *links]):
-            self._keys[node.id] = [*default, *links, *(name for name in others if name in kind.attributes)]
+        nodes = self._nodes[kind.kind].values()
+        default_key = find_default_key(kind)
+        ambiguous = self._assign_key(nodes, nodes, default_key)
+        if not ambiguous:
+            return
+
+        others = [name for name in self._fields[kind.kind] if name not in (*default_key, PROFILES_FIELD)]
+        key_with_peers = list(default_key)
+        for name in others:
+            peer_kinds = {peer.kind for peer in _iter_peers(nodes, [name])}
+            if peer_kinds and kind.kind not in self._follow_keys(peer_kinds):
+                self._key_peers[kind.kind] |= peer_kinds
+                key_with_peers.append(name)
+        ambiguous = self._assign_key(ambiguous, nodes, key_with_peers)
+
+        key_with_values = [*key_with_peers, *(name for name in others if name in kind.attributes)]
+        for node in ambiguous:
+            self._keys[node.id] = key_with_values
 
     def _assign_key(
         self, pending: Collection[ObservedObject], nodes: Iterable[ObservedObject], key: Sequence[str]
@@ -158,16 +198,22 @@ class _Builder:
         return kinds if reached == kinds else self._follow_keys(reached)
 
     def _add_entry(self, node: ObservedObject) -> _Name:
-        if node.id not in self._names:
-            key = self._keys[node.id]
-            values = [self._get_value(node, name) for name in key]
-            peers = sorted(self._names[peer.id] for peer in _iter_peers([node], key) if peer.id in self._names)
-            words = [*(peer.slug for peer in peers), *(str(node.attributes.get(name) or "") for name in key)]
-            slug = "-".join(re.findall(r"[a-z0-9]+", " ".join(words).lower()))[-_MAX_SLUG_LENGTH:].strip("-")
-            digest = hashlib.sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()[:10]
-            client_id = "-".join(filter(None, (node.kind, slug, digest)))
-            self._names[node.id] = _Name(peers[-1].depth + 1 if peers else 0, client_id, slug)
-            self._entries.append(node)
+        """Give an object an entry, unless it has one, and return its name: the kind, a slug and a hash of its key."""
+        if node.id in self._names:
+            return self._names[node.id]
+        key = self._keys[node.id]
+        values = [self._get_value(node, name) for name in key]  # This gives the peers in the key their entries.
+        digest = hashlib.sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()[:10]
+
+        peers = sorted(self._names[peer.id] for peer in _iter_peers([node], key) if peer.id in self._names)
+        texts = [peer.slug for peer in peers] + [str(node.attributes.get(name) or "") for name in key]
+        words = re.findall(r"[a-z0-9]+", " ".join(texts).lower())
+        slug = "-".join(words)[-_MAX_SLUG_LENGTH:].strip("-")
+
+        client_id = "-".join(part for part in (node.kind, slug, digest) if part)
+        depth = peers[-1].depth + 1 if peers else 0
+        self._names[node.id] = _Name(depth, client_id, slug)
+        self._entries.append(node)
         return self._names[node.id]
 
     def _render(self, node: ObservedObject) -> str:
@@ -186,22 +232,34 @@ class _Builder:
 
     def _build_reference(self, pointer: PeerPointer) -> Any:
         """Refer to a peer. One of another kind that has no human-friendly id gets an entry with only its key."""
-        node, parts = self._get_node(pointer), []
-        for path in () if node.kind in self._chosen else self._schema.kinds[node.kind].human_friendly_id:
-            holder = node.one.get(path.field) if path.relationship else pointer
-            parts.append(holder and self._get_node(holder).attributes.get(path.attribute or ""))
-        if parts and None not in parts:
-            return {"hfid": [str(part) for part in parts], "kind": node.kind}
+        node = self._get_node(pointer)
+        if node.kind not in self._chosen:
+            parts = self._find_friendly_id(node)
+            if parts:
+                return {"hfid": parts, "kind": node.kind}
         return f"#{self._add_entry(node).client_id}"
+
+    def _find_friendly_id(self, node: ObservedObject) -> list[str]:
+        """Return the parts of an object's human-friendly id, or nothing if one is missing."""
+        parts = []
+        for path in self._schema.kinds[node.kind].human_friendly_id:
+            holder = node
+            if path.relationship:
+                peer = node.one.get(path.field)
+                if peer is None:
+                    return []
+                holder = self._get_node(peer)
+            value = holder.attributes.get(path.attribute or "")
+            if value is None:
+                return []
+            parts.append(str(value))
+        return parts
 
     def _get_node(self, pointer: PeerPointer) -> ObservedObject:
         if node := self._nodes[pointer.kind].get(pointer.id):
             return node
         raise IncompleteExtractionError(
             f"The {pointer.kind} objects changed while the snapshot was being taken.",
-            checked="the peers in the snapshot",
-            expected=f"node {pointer.id}",
-            found="no such node",
             next_action="try again when the destination is idle",
         )
 

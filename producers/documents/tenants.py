@@ -1,4 +1,4 @@
-"""Tenant isolation: an object of a tenant may refer only to objects of that tenant (S78, S79).
+"""Tenant isolation: an object of a tenant may refer only to objects of that tenant.
 
 Kinds without the tenant relationship, such as tags, are shared by everyone.
 """
@@ -8,14 +8,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from ledger.core.errors import ConfigurationError, Finding
-from ledger.core.schema import DestinationSchema
+from ledger.core.schema import DestinationSchema, Relationship
 from ledger.core.text import with_close_match
 from producers.documents.graph import Graph
-from producers.errors import PlanningError
-
-
-class TenantIsolationError(PlanningError):
-    """An object of a tenant refers to an object of another tenant, or of none."""
+from producers.documents.model import InvalidDocumentError
 
 
 def find_tenant_links(schema: DestinationSchema, tenant: str, written: Collection[str]) -> dict[str, set[str]]:
@@ -29,36 +25,55 @@ def find_tenant_links(schema: DestinationSchema, tenant: str, written: Collectio
         hint = with_close_match(tenant, sorted({name for kind in schema.kinds.values() for name in kind.relationships}))
         raise ConfigurationError(
             f"No kind has the tenant relationship {hint}.",
-            checked="destination.tenant_relationship",
-            expected="a relationship of the destination's schema",
-            found=tenant,
             next_action="correct the setting tenant_relationship",
         )
     links: dict[str, set[str]] = {}
     for name, kind in kinds.items():
-        for link in (link for link in kind.relationships.values() if link.name != tenant and not link.read_only):
+        for link in kind.relationships.values():
+            if link.name == tenant or link.read_only:
+                continue
             for peer in kinds.keys() & schema.concrete_kinds(link.peer):
-                reverse = schema.find_reverse(link, peer)
-                # A site's list of devices only mirrors the references of those devices.
-                is_mirror = link.cardinality == "many" and reverse is not None and reverse.cardinality == "one"
-                if not is_mirror and (name in written or peer in written):
+                if (name in written or peer in written) and not _is_mirror(schema, link, peer):
                     links.setdefault(name, set()).add(link.name)
                     links.setdefault(peer, set())
     return links
 
 
 def check_tenants(graph: Graph, tenant: str, links: dict[str, set[str]], deleted: Collection[str]) -> Iterator[Finding]:
-    """Yield an error for each reference across tenants that the document states or brings about."""
+    """Yield an error for each reference across tenants that the document declares or brings about.
+
+    Args:
+        graph: The destination after the document's operations.
+        tenant: The name of the tenant relationship.
+        links: The result of :func:`find_tenant_links`.
+        deleted: The ids of the objects that the document deletes.
+    """
     for holder in graph.find(links, {}):
-        own, item = set(graph.get(holder, tenant)), graph.declared.get(holder)
-        for name in sorted(links[graph.get_kind(holder).kind]) if own and holder not in deleted else ():
+        own_tenants = set(graph.get(holder, tenant))
+        if not own_tenants or holder in deleted:
+            continue
+        for name in sorted(links[graph.get_kind(holder).kind]):
             for peer in graph.get(holder, name):
-                other = set(graph.get(peer, tenant))
-                if other == own or graph.get_kind(peer).kind not in links or peer in deleted:
+                is_shared = graph.get_kind(peer).kind not in links
+                if is_shared or peer in deleted or set(graph.get(peer, tenant)) == own_tenants:
                     continue
-                was_so = (own, other) == (_get_observed(graph, holder, tenant), _get_observed(graph, peer, tenant))
-                if (item and name in item.peers) or not was_so or peer not in _get_observed(graph, holder, name):
+                if _is_caused_by_document(graph, holder, name, peer, tenant):
                     yield from _build_error(graph, holder, name, peer, tenant).findings
+
+
+def _is_mirror(schema: DestinationSchema, link: Relationship, peer_kind: str) -> bool:
+    """Return whether a relationship only lists its peers' references, as a site's ``devices`` does."""
+    reverse = schema.find_reverse(link, peer_kind)
+    return link.cardinality == "many" and reverse is not None and reverse.cardinality == "one"
+
+
+def _is_caused_by_document(graph: Graph, holder: str, name: str, peer: str, tenant: str) -> bool:
+    """Return whether the document declares a link, adds it from its other end, or gives either end another tenant."""
+    if holder in graph.declared and name in graph.declared[holder].peers:
+        return True
+    if peer not in _get_observed(graph, holder, name):
+        return True
+    return any(set(graph.get(end, tenant)) != _get_observed(graph, end, tenant) for end in (holder, peer))
 
 
 def _get_observed(graph: Graph, object_id: str, name: str) -> set[str]:
@@ -66,14 +81,14 @@ def _get_observed(graph: Graph, object_id: str, name: str) -> set[str]:
     return {pointer.id for pointer in node.get_pointers(name)} if node else set()
 
 
-def _build_error(graph: Graph, holder: str, name: str, peer: str, tenant: str) -> TenantIsolationError:
-    own, other = (" and ".join(map(graph.describe, graph.get(end, tenant))) or "no tenant" for end in (holder, peer))
+def _build_error(graph: Graph, holder: str, name: str, peer: str, tenant: str) -> InvalidDocumentError:
+    def describe_tenants(object_id: str) -> str:
+        return " and ".join(map(graph.describe, graph.get(object_id, tenant))) or "no tenant"
+
     involved = (holder, peer, *graph.get(holder, tenant), *graph.get(peer, tenant))
     origin = next((graph.declared[end].origin for end in involved if end in graph.declared), "The document")
-    return TenantIsolationError(
-        f"{origin}: {graph.describe(holder)} refers in {name} to {graph.describe(peer)}, which is outside its tenant.",
-        checked=f"field {name} of {graph.describe(holder)} ({origin})",
-        expected=f"a peer of {own}",
-        found=f"a peer of {other}",
+    return InvalidDocumentError(
+        f"{origin}: {graph.describe(holder)} refers in {name} to {graph.describe(peer)}, which is outside its tenant: "
+        f"it belongs to {describe_tenants(peer)}, not to {describe_tenants(holder)}.",
         next_action="put both objects in the same tenant, or give each tenant its own copy",
     )

@@ -1,4 +1,4 @@
-"""The row-count guard, which keeps a truncated source from looking like a mass removal (FF02)."""
+"""The row-count guard, which keeps a truncated source from looking like a mass removal."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def require_no_rowcount_drop(
     since: str = "apply",
     causes: Mapping[str, str] | None = None,
 ) -> None:
-    """Compare the row counts with those of the source's last applied plan (C55).
+    """Compare the row counts with those of the source's last applied plan.
 
     Args:
         rows: Selected rows per kind. Kinds that are no longer mapped are not checked.

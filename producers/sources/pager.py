@@ -1,4 +1,4 @@
-"""Strict paging of a REST endpoint (FF01).
+"""Strict paging of a REST endpoint.
 
 A read yields every row that exists from its start to its end, or raises. Rows that are created or deleted in the
 meantime may or may not be included. The host of a ``next`` link is ignored, because a proxy can change it.

@@ -2,7 +2,7 @@
 
 This reads the mapped kinds, the kinds that share a uniqueness constraint with them, and the kinds of their peers. A
 peer that no page returned means that the read was incomplete. That is an error, because the missing object would be
-planned as a create (FF01).
+planned as a create.
 """
 
 from __future__ import annotations
@@ -121,7 +121,7 @@ async def load_destination(
         progress: Called with the number of objects read and the total counted so far.
 
     Raises:
-        IncompleteExtractionError: An id repeats, a count is wrong, or a peer was not returned (FF01).
+        IncompleteExtractionError: An id repeats, a count is wrong, or a peer was not returned.
     """
     side = DestinationSide()
     extraction = _Extraction(reader, mapping, snapshots, progress, side)

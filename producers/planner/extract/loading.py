@@ -1,4 +1,4 @@
-"""Concurrent or sequential extraction of source and destination (C57)."""
+"""Concurrent or sequential extraction of source and destination."""
 
 from __future__ import annotations
 

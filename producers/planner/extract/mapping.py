@@ -78,7 +78,7 @@ class KindMapping:
         declared_identifiers: The identifiers in the configuration, which a reference by name spells out.
         optional_identifiers: References that the destination's key does not need, such as the VRF of an address.
             An identity omits those that are null.
-        candidates: For each reference field, the kinds that any entry of this kind declares for it (A49).
+        candidates: For each reference field, the kinds that any entry of this kind declares for it.
         default_namespace_only: Whether the kind has a namespace that no entry maps.
     """
 
@@ -138,7 +138,7 @@ class CompiledMapping:
     def find_sibling_kinds(self) -> tuple[str, ...]:
         """Return the unmapped kinds that share a generic's uniqueness constraint with a mapped kind.
 
-        A create can collide with their objects, so they are read too (P61).
+        A create can collide with their objects, so they are read too.
         """
         siblings: set[str] = set()
         for kind in self.kinds:
@@ -159,7 +159,7 @@ class CompiledMapping:
     def select_fields(self, kind: str) -> FieldSelection:
         """Return the fields to read from the destination: mapped fields, identifiers and key parts.
 
-        The collision check needs key parts even if they are not mapped (P61).
+        The collision check needs key parts even if they are not mapped.
         """
         mapped, definition = self.kinds.get(kind), self.schema.kinds[kind]
         names = {*self.get_identifiers(kind), *self.find_profile_links(kind)}

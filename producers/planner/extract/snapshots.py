@@ -1,4 +1,4 @@
-"""Parquet snapshots of source and destination, with one file per kind (C4).
+"""Parquet snapshots of source and destination, with one file per kind.
 
 ``A/`` holds the selected source rows and is covered by the manifest. ``B/`` holds the destination objects and is
 informational.
@@ -27,7 +27,7 @@ _PYTHON_TYPES = {ColumnType.INTEGER: int, ColumnType.BOOLEAN: bool, ColumnType.T
 
 
 class SnapshotSet:
-    """All snapshots of one run. A source kind without rows still gets a file with its columns (FF04)."""
+    """All snapshots of one run. A source kind without rows still gets a file with its columns."""
 
     def __init__(
         self, run_dir: Path, mapping: CompiledMapping, *, extracted_at: datetime, has_source: bool = True
@@ -96,7 +96,7 @@ class SnapshotSet:
         self._destination[node.kind].write(node.id, row)
 
     def close(self) -> list[SourceSnapshotRecord]:
-        """Close all files and return the manifest records of the source snapshots, sorted by path (A61)."""
+        """Close all files and return the manifest records of the source snapshots, sorted by path."""
         for writer in self._destination.values():
             writer.close()
         return sorted((writer.close() for writer in self._source.values()), key=lambda record: record.path)

@@ -114,7 +114,7 @@ def load_source(
         progress: Called with the number of rows read and the total, if known.
 
     Raises:
-        IncompleteExtractionError: An id repeats, or the rows do not match the source's count (FF01).
+        IncompleteExtractionError: An id repeats, or the rows do not match the source's count.
         ApplyLedgerError: The source cannot be read.
     """
     side = SourceSide()
