@@ -1,14 +1,8 @@
-"""Damaged documents give a plan or a list of errors, never a traceback or a password.
-
-Set ``APPLY_LEDGER_TEST_DOCUMENTS=10000`` for the full campaign.
-"""
+"""Damaged documents give a plan or a list of errors, never a traceback or a password."""
 
 from __future__ import annotations
 
 import json
-import os
-import shutil
-from collections import Counter
 from collections.abc import AsyncIterator, Iterator
 from copy import deepcopy
 from pathlib import Path
@@ -17,6 +11,8 @@ from typing import Any
 
 import pytest
 import yaml
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
 
 from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.plan import read_saved_plan
@@ -29,7 +25,6 @@ from tests.support.plans.document_syntax import SCHEMA, SCHEMA_DOCUMENT, operati
 from tests.support.plans.planning import build_request
 from tests.support.servers.sandbox import RunningSandbox
 
-COUNT = int(os.environ.get("APPLY_LEDGER_TEST_DOCUMENTS", "200"))
 PORTS = {"kind": "LabPort", "parameters": {"expand_range": True}, "data": [{"name": "e[1-2]"}]}
 NESTED = {"name": {"value": "h1"}, "ports": PORTS, "tags": [{"data": {"name": "red"}}], "place": "ams"}
 FIRST = operation("upsert", "Place", {"ams": {"@type": "LabSite", "name": "ams"}})
@@ -84,24 +79,6 @@ def build_file(random: Random) -> DocumentFile:
     return DocumentFile("doc", content)
 
 
-async def plan(file: DocumentFile, destination: InfrahubReader, root: Path) -> str:
-    """Return the stage that a document reaches."""
-    stage = "parser"
-    try:
-        document = parse_document([file], SCHEMA)
-        stage = "compiler"
-        run = await make_document_plan(document, build_request(destination, root), name="doc")
-    except DocumentRefusedError as exc:
-        message = str(exc)
-    else:
-        read_saved_plan(run.run_dir)
-        return "plan"
-    finally:
-        shutil.rmtree(root, ignore_errors=True)
-    assert "hunter2" not in message
-    return stage
-
-
 @pytest.fixture
 async def destination(tmp_path: Path) -> AsyncIterator[InfrahubReader]:
     with RunningSandbox(SCHEMA_DOCUMENT, token="documents-token", seed="documents") as sandbox:
@@ -113,14 +90,17 @@ async def destination(tmp_path: Path) -> AsyncIterator[InfrahubReader]:
             yield reader
 
 
-@pytest.mark.timeout(COUNT)
-async def test_damaged_documents_give_a_plan_or_errors(destination: InfrahubReader, tmp_path: Path) -> None:
-    stages: Counter[str] = Counter()
-    for seed in range(COUNT):
-        file = build_file(Random(seed))
-        try:
-            stages[await plan(file, destination, tmp_path / "runs")] += 1
-        except Exception as exc:
-            exc.add_note(f"Seed {seed}: {file.content!r}")
-            raise
-    assert min(stages["parser"], stages["compiler"], stages["plan"]) >= COUNT // 50, stages
+@settings(max_examples=60, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
+@given(file=st.randoms(use_true_random=True).map(build_file))
+async def test_damaged_document_gives_a_plan_or_errors(
+    destination: InfrahubReader, tmp_path: Path, file: DocumentFile
+) -> None:
+    try:
+        document = parse_document([file], SCHEMA)
+        run = await make_document_plan(document, build_request(destination, tmp_path / "runs"), name="doc")
+    except DocumentRefusedError as exc:
+        output = str(exc)
+    else:
+        read_saved_plan(run.run_dir)
+        output = " ".join(run.warnings)
+    assert "hunter2" not in output

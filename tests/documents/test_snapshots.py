@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -21,8 +20,8 @@ from producers.planner.request import LedgerState, PlanRequest
 from producers.planner.run import PlannedRun
 from scripts.paths import ROOT
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
-from tests.support.harness.lab import Lab, is_settled
-from tests.support.harness.pipeline import Pipeline
+from tests.support.harness.lab import SCHEMA, Lab, is_settled
+from tests.support.harness.pipeline import Pipeline, open_branch
 from tests.support.plans.planning import CLOCK
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
 from tests.support.servers.sandbox import RunningSandbox
@@ -62,13 +61,13 @@ def server() -> Iterator[RunningSandbox]:
 
 @pytest.fixture
 def pipeline(server: RunningSandbox, tmp_path: Path) -> Pipeline:
-    return on_new_branch(Pipeline(tmp_path, server, "main"))
+    return open_branch(server, tmp_path)
 
 
-def on_new_branch(pipeline: Pipeline) -> Pipeline:
-    name = f"branch-{len(pipeline.sandbox.store.branches)}"
-    pipeline.sandbox.store.create_branch(name)
-    return replace(pipeline, branch=name)
+@pytest.fixture
+def lab(tmp_path: Path) -> Iterator[Lab]:
+    with RunningSandbox(SCHEMA, token="snapshot-token") as sandbox:
+        yield Lab(open_branch(sandbox, tmp_path))
 
 
 async def plan(pipeline: Pipeline, text: str) -> PlannedRun:
@@ -95,7 +94,7 @@ async def snapshot(pipeline: Pipeline, *kinds: str) -> Snapshot:
 @pytest.mark.rules("S4", "S13", "S69", "S76")
 async def test_snapshot_restores_equal_content_and_deletes_nothing(pipeline: Pipeline) -> None:
     await sync(pipeline, NETWORK)
-    text, copy = (await snapshot(pipeline)).text, on_new_branch(pipeline)
+    text, copy = (await snapshot(pipeline)).text, open_branch(pipeline.sandbox, pipeline.folder)
     operations = {item["object"]: item for item in map(json.loads, text.splitlines())}
     assert {item["@type"] for item in operations.values()} == {"upsert"}
     assert operations["InterfacePhysical"]["matchOn"] == ["device", "name"]
@@ -131,7 +130,7 @@ async def test_snapshot_lists_what_it_cannot_restore(pipeline: Pipeline) -> None
     await sync(pipeline, upsert("LabLogin", a={"user": "a", "next": "#b"}, b={"user": "b", "next": "#a"}))
     for _ in range(2):
         pipeline.add("LabLogin", user="twin", secret="hunter2")
-    result, copy = await snapshot(pipeline, "LabLogin"), on_new_branch(pipeline)
+    result, copy = await snapshot(pipeline, "LabLogin"), open_branch(pipeline.sandbox, pipeline.folder)
     assert "hunter2" not in repr(result)
     assert result.not_restorable[0] == "LabLogin.secret (a password)"
     assert result.not_restorable[1].startswith("1 of the 2 indistinguishable objects #LabLogin-twin-")

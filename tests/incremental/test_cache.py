@@ -78,7 +78,7 @@ async def test_damaged_cache_is_replaced(lab: DocumentLab, damage: Callable[[byt
     path = (await lab.plan("s", HOSTS)).run_dir.parent / CACHE_FILE
     path.write_bytes(damage(path.read_bytes()))
 
-    assert [describe(await lab.plan("s", HOSTS)) for _ in range(2)] == ["full (the cache is damaged)", IDLE]
+    assert [describe(await lab.plan("s", HOSTS)) for _ in range(2)] == ["full (the cache is unreadable)", IDLE]
 
 
 async def test_full_read_recurs_by_count_and_by_age(lab: DocumentLab, monkeypatch: pytest.MonkeyPatch) -> None:

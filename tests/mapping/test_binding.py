@@ -50,7 +50,7 @@ def test_environment_address_overrides_file(environ: dict[str, str], expected: s
 
 
 @pytest.mark.rules("A64", "C24", "C26", "G12")
-def test_g12_address_is_normalised_and_has_no_credential() -> None:
+def test_address_is_normalised_and_has_no_credential() -> None:
     config = _make_config(url="HTTP://user:pw@Infrahub.Example:80/#part")
     assert resolve_binding(config, environ={}).url == "http://infrahub.example"
 
@@ -74,7 +74,7 @@ def test_branch_falls_back_to_flag_then_environment_then_main() -> None:
 @pytest.mark.parametrize(
     "settings", [{}, {"url": ""}, {"url": 5}, {"url": "ftp://x"}, {"url": "http://a", "branch": " "}]
 )
-def test_g11_invalid_destination_settings_are_rejected(settings: dict[str, Any]) -> None:
+def test_invalid_destination_settings_are_rejected(settings: dict[str, Any]) -> None:
     with pytest.raises(ConfigurationError):
         resolve_binding(_make_config(**settings), environ={})
 

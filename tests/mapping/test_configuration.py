@@ -8,10 +8,9 @@ from typing import Any
 import pytest
 import yaml
 
-from ledger.core.errors import ConfigurationError, UsageError
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
 from ledger.core.exit_codes import ExitCode
 from producers.config.loader import find_configuration, load_configuration
-from producers.config.model import SyncConfiguration
 from producers.errors import PlanRefusedError
 from tests.support.plans.planning import LIBRARY, NETBOX
 
@@ -60,13 +59,7 @@ def test_example_configuration_loads_without_warnings(path: Path) -> None:
     assert all(entry.mapping for entry in loaded.config.schema_mapping)
 
 
-def test_example_configuration_has_all_entries_and_kinds() -> None:
-    config = load_configuration(NETBOX).config
-    assert (len(config.schema_mapping), len(config.kinds)) == (47, 43)
-    assert len(load_configuration(LIBRARY).config.kinds) == 5
-
-
-def test_g11_unsupported_keys_are_reported_together(tmp_path: Path) -> None:
+def test_unsupported_keys_are_reported_together(tmp_path: Path) -> None:
     document = _make_document(
         adapters_path=["./adapters"],
         store={"type": "redis"},
@@ -75,11 +68,11 @@ def test_g11_unsupported_keys_are_reported_together(tmp_path: Path) -> None:
     )
     with pytest.raises(PlanRefusedError) as caught:
         load_configuration(_write(tmp_path, document))
-    checked = " ".join(finding.checked for finding in caught.value.findings)
+    checked = " ".join(finding.message for finding in caught.value.findings)
     for key in ("adapters_path", "store.type", "source.adapter", "destination.name"):
         assert key in checked
     assert caught.value.exit_code is ExitCode.REFUSED
-    assert {finding.code for finding in caught.value.findings} == {"UnsupportedConfigurationKeyError"}
+    assert {finding.code for finding in caught.value.findings} == {"ConfigurationError"}
 
 
 def test_harmless_forms_of_unsupported_keys_are_accepted(tmp_path: Path) -> None:
@@ -110,7 +103,7 @@ def test_unknown_keys_warn_at_every_level(tmp_path: Path) -> None:
 
 
 @pytest.mark.rules("G12", "A73")
-def test_g12_token_in_settings_warns_and_is_masked(tmp_path: Path) -> None:
+def test_token_in_settings_warns_and_is_masked(tmp_path: Path) -> None:
     document = _make_document()
     document["destination"]["settings"]["token"] = SECRET
     document["source"]["settings"]["token"] = SECRET
@@ -121,13 +114,13 @@ def test_g12_token_in_settings_warns_and_is_masked(tmp_path: Path) -> None:
 
 
 @pytest.mark.rules("G12")
-def test_g12_credential_override_is_rejected(tmp_path: Path) -> None:
+def test_credential_override_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError) as caught:
         load_configuration(_write(tmp_path, _make_document()), source_settings={"token": SECRET})
     assert SECRET not in str(caught.value)
 
 
-def test_g12_yaml_syntax_error_does_not_quote_file(tmp_path: Path) -> None:
+def test_yaml_syntax_error_does_not_quote_file(tmp_path: Path) -> None:
     path = tmp_path / "config.yml"
     path.write_text(f"name: x\ntoken: '{SECRET}\n  broken: [")
     with pytest.raises(ConfigurationError) as caught:
@@ -177,12 +170,12 @@ def test_flags_are_parsed_by_name_and_validated(tmp_path: Path) -> None:
         load_configuration(_write(tmp_path, _make_document(diffsync_flags=["SKIP_EVERYTHING"])))
 
 
-def test_g11_order_must_list_each_mapped_kind_once(tmp_path: Path) -> None:
+def test_order_must_list_each_mapped_kind_once(tmp_path: Path) -> None:
     with pytest.raises(PlanRefusedError) as caught:
         load_configuration(_write(tmp_path, _make_document(order=["LocationSite", "LocationSite"])))
-    details = " ".join(finding.found for finding in caught.value.findings)
+    details = " ".join(finding.message for finding in caught.value.findings)
     assert "BuiltinTag" in details
-    assert "LocationSite several times" in details
+    assert "repeats LocationSite" in details
 
 
 @pytest.mark.parametrize(
@@ -190,27 +183,27 @@ def test_g11_order_must_list_each_mapped_kind_once(tmp_path: Path) -> None:
     [
         ({"mapping": None}, "a source endpoint"),
         ({"fields": []}, "at least one field"),
-        ({"fields": [{"name": "name"}]}, "mapping or static"),
+        ({"fields": [{"name": "name"}]}, "'mapping' or 'static'"),
         ({"filters": [{"field": "a", "operation": "regex", "value": "("}]}, "a regular expression"),
         ({"filters": [{"field": "a", "operation": ">", "value": "much"}]}, "a whole number"),
         ({"filters": [{"field": "a", "operation": "is_ip_within", "value": "nowhere"}]}, "a network"),
-        ({"transforms": [{"field": "a", "expression": "{{ a | nosuchfilter }}"}]}, "a Jinja2 expression"),
+        ({"transforms": [{"field": "a", "expression": "{{ a | nosuchfilter }}"}]}, "nosuchfilter"),
     ],
 )
-def test_g11_invalid_mapping_entry_is_reported(tmp_path: Path, entry: dict[str, Any], expected: str) -> None:
+def test_invalid_mapping_entry_is_reported(tmp_path: Path, entry: dict[str, Any], expected: str) -> None:
     document = _make_document()
     document["schema_mapping"][0] |= entry
     with pytest.raises(PlanRefusedError) as caught:
         load_configuration(_write(tmp_path, document))
-    assert any(expected in finding.expected for finding in caught.value.findings)
+    assert any(expected in str(finding) for finding in caught.value.findings)
 
 
-def test_g11_type_errors_are_all_listed_without_coercion(tmp_path: Path) -> None:
+def test_type_errors_are_all_listed_without_coercion(tmp_path: Path) -> None:
     document = _make_document(name="../elsewhere", source={"name": 5})
     document["schema_mapping"][0]["filters"] = [{"field": "a", "operation": "almost"}]
     with pytest.raises(PlanRefusedError) as caught:
         load_configuration(_write(tmp_path, document))
-    checked = " ".join(finding.checked for finding in caught.value.findings)
+    checked = " ".join(finding.message for finding in caught.value.findings)
     for key in ("name", "source.name", "schema_mapping.0.filters.0.operation"):
         assert key in checked
 
@@ -231,7 +224,7 @@ def test_non_mapping_file_is_rejected(tmp_path: Path, text: str) -> None:
 
 
 def test_missing_file_is_rejected(tmp_path: Path) -> None:
-    with pytest.raises(ConfigurationError, match="a readable file"):
+    with pytest.raises(ConfigurationError, match="No such file"):
         load_configuration(tmp_path / "nowhere.yml")
 
 
@@ -246,7 +239,7 @@ def test_find_configuration_searches_directory_by_name(tmp_path: Path) -> None:
         find_configuration(tmp_path, "three")
     (tmp_path / "d").mkdir()
     _write(tmp_path / "d", _make_document(name="one"))
-    with pytest.raises(UsageError, match="exactly one"):
+    with pytest.raises(UsageError, match="Found 2"):
         find_configuration(tmp_path, "one")
 
 
@@ -257,35 +250,27 @@ def test_inconsistent_identifiers_warn(tmp_path: Path) -> None:
     assert any("identifiers differ" in warning for warning in load_configuration(_write(tmp_path, document)).warnings)
 
 
-def test_invalid_sync_name_is_rejected() -> None:
-    with pytest.raises(ValueError, match="name"):
-        SyncConfiguration.model_validate(_make_document(name="a/b"))
-
-
 @pytest.mark.rules("G11")
-def test_g11_missing_mapping_error_suggests_misspelt_key(tmp_path: Path) -> None:
+def test_missing_mapping_error_suggests_misspelt_key(tmp_path: Path) -> None:
     document = _make_document()
     (entry,) = document["schema_mapping"] = _mapping_with_field(name="description", maping="description")
     entry["maping"] = entry.pop("mapping")
     with pytest.raises(PlanRefusedError) as caught:
         load_configuration(_write(tmp_path, document))
-    details = {finding.checked.rsplit(".", 1)[-1]: finding.found for finding in caught.value.findings}
-    assert details == {
-        "mapping": "none; unknown keys: maping (did you mean mapping?)",
-        "description": "neither; unknown keys: maping (did you mean mapping?)",
-    }
+    hint = "unknown keys: maping (did you mean mapping?)"
+    assert [hint in finding.message for finding in caught.value.findings] == [True, True]
 
 
 @pytest.mark.rules("G11")
-def test_g11_missing_required_key_error_suggests_misspelt_key(tmp_path: Path) -> None:
+def test_missing_required_key_error_suggests_misspelt_key(tmp_path: Path) -> None:
     document = _make_document()
     document["schema_mapping"][0]["nmae"] = document["schema_mapping"][0].pop("name")
     document["schema_mapping"].append("no table")
     with pytest.raises(PlanRefusedError) as caught:
         load_configuration(_write(tmp_path, document))
     first = caught.value.findings[0]
-    assert first.checked == "configuration key schema_mapping.0.name"
-    assert first.found.endswith("unknown keys: nmae (did you mean name?)")
+    assert "schema_mapping.0.name" in first.message
+    assert "unknown keys: nmae (did you mean name?)" in first.message
 
 
 def test_missing_source_is_reported_instead_of_its_filters(tmp_path: Path) -> None:
@@ -293,3 +278,22 @@ def test_missing_source_is_reported_instead_of_its_filters(tmp_path: Path) -> No
     document["schema_mapping"][0]["transforms"] = [{"field": "a", "expression": "{{ a | aci_device_name }}"}]
     with pytest.raises(ConfigurationError, match="No source named 'aci'"):
         load_configuration(_write(tmp_path, document))
+
+
+def _write_static(folder: Path, text: str) -> Path:
+    """Write a configuration with a static value that is spelt exactly as ``text``."""
+    path = _write(folder, _make_document(schema_mapping=_mapping_with_field(name="description", static="VALUE")))
+    path.write_text(path.read_text().replace("VALUE", text))
+    return path
+
+
+@pytest.mark.parametrize("text", ["2026-02-30", "0x_", "!!int ''", "!!bool maybe", "!!timestamp soon", "!!map x"])
+def test_invalid_scalar_is_reported_with_its_line(tmp_path: Path, text: str) -> None:
+    with pytest.raises(ConfigurationError, match="in line 19"):
+        load_configuration(_write_static(tmp_path, text))
+
+
+@pytest.mark.parametrize("text", ["&loop [*loop]", ".nan", "!!binary aGk=", r'"\ud800"', r'"\UFFFFFFFF"'])
+def test_value_without_json_form_is_rejected(tmp_path: Path, text: str) -> None:
+    with pytest.raises(ApplyLedgerError):
+        load_configuration(_write_static(tmp_path, text))

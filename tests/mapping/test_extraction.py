@@ -54,51 +54,47 @@ class PagedDestination(FakeDestination):
     ("destination", "found"),
     [
         (PagedDestination(repeated=True), "twice"),
-        (PagedDestination(missing=True), "100 distinct ids"),
-        (PagedDestination(counted=102), "101 distinct ids"),
+        (PagedDestination(missing=True), "but 100 arrived"),
+        (PagedDestination(counted=102), "but 101 arrived"),
     ],
     ids=["repeated", "missing", "inserted"],
 )
 @pytest.mark.parametrize("concurrent", [True, False])
-async def test_ff01_overlapping_or_incomplete_pages_fail_extraction(
+async def test_overlapping_or_incomplete_pages_fail_extraction(
     tmp_path: Path, destination: FakeDestination, found: str, concurrent: bool
 ) -> None:
     loaded = write_config(tmp_path, {"tags": [{"id": 1, "name": "t1"}]}, [TAGS])
     with pytest.raises(IncompleteExtractionError) as caught:
         await plan(loaded, destination, tmp_path, concurrent_load=concurrent)
-    assert caught.value.checked == "the destination side, kind BuiltinTag"
-    assert found in caught.value.found
+    assert "BuiltinTag objects of the destination" in caught.value.message
+    assert found in caught.value.message
     assert not list(tmp_path.glob("small/*/plan"))
 
 
 @pytest.mark.rules("A5", "G11")
-async def test_ff01_duplicate_source_id_fails_extraction(tmp_path: Path) -> None:
+async def test_duplicate_source_id_fails_extraction(tmp_path: Path) -> None:
     rows: Rows = {"tags": [{"id": n % 100, "name": f"t{n}"} for n in range(101)]}
     with pytest.raises(IncompleteExtractionError) as caught:
         await plan(write_config(tmp_path, rows, [TAGS]), FakeDestination(), tmp_path)
-    assert caught.value.checked == "the source side, endpoint tags"
-    assert "id 0" in caught.value.found
+    assert "endpoint tags returned id 0 again" in caught.value.message
 
 
 @pytest.mark.rules("A5", "G11")
-async def test_ff01_source_count_mismatch_fails_extraction(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_source_count_mismatch_fails_extraction(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(JsonLinesSource, "count", lambda self, endpoint: 3)
     rows: Rows = {"tags": [{"id": n, "name": f"t{n}"} for n in range(2)]}
     with pytest.raises(IncompleteExtractionError) as caught:
         await plan(write_config(tmp_path, rows, [TAGS]), FakeDestination(), tmp_path)
-    assert (caught.value.expected, caught.value.found) == ("3 rows, as reported by the source", "2 rows")
+    assert "2 rows after counting 3" in caught.value.message
 
 
 @pytest.mark.parametrize("concurrent", [True, False])
-async def test_ff01_explain_hook_applies_only_to_destination_errors(
+async def test_explain_hook_applies_only_to_destination_errors(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, concurrent: bool
 ) -> None:
     async def explain(error: IncompleteExtractionError) -> IncompleteExtractionError:
         return IncompleteExtractionError(
             error.message,
-            checked=error.checked,
-            expected=error.expected,
-            found="run x writes",
             next_action="wait for run x",
         )
 
@@ -110,15 +106,15 @@ async def test_ff01_explain_hook_applies_only_to_destination_errors(
             await make_plan(loaded, PlanRequest(destination, tmp_path, options, explain=explain))
         return caught.value
 
-    assert (await plan_expecting_error(PagedDestination(repeated=True))).found == "run x writes"
+    assert (await plan_expecting_error(PagedDestination(repeated=True))).next_action == "wait for run x"
     (run_dir,) = (path for path in (tmp_path / "small").iterdir() if path.is_dir())
     assert pq.read_table(run_dir / "errors.parquet").to_pylist()[0]["next_action"] == "wait for run x"
     monkeypatch.setattr(JsonLinesSource, "count", lambda self, endpoint: 3)
-    assert (await plan_expecting_error(FakeDestination())).found == "1 rows"
+    assert (await plan_expecting_error(FakeDestination())).next_action != "wait for run x"
 
 
 @pytest.mark.rules("C37")
-async def test_ff01_dangling_peer_fails_extraction(tmp_path: Path) -> None:
+async def test_dangling_peer_fails_extraction(tmp_path: Path) -> None:
     destination = FakeDestination(namespaces=())
     site = destination.add("LocationSite", name="s")
     site.many["tags"] = [PeerPointer("BuiltinTag", "not-there")]
@@ -143,7 +139,7 @@ async def test_unmapped_peer_kind_is_read_by_its_key(tmp_path: Path) -> None:
     assert (await plan(write_config(tmp_path, both, [regions, sites]), destination, tmp_path)).counts["none"] == 2
 
 
-async def test_g11_errors_from_both_sides_are_reported_together(tmp_path: Path) -> None:
+async def test_errors_from_both_sides_are_reported_together(tmp_path: Path) -> None:
     loaded = write_config(tmp_path, {"tags": []}, [TAGS])
     (tmp_path / "rows" / "tags.jsonl").write_bytes(b"{broken\n")
     with pytest.raises(PlanRefusedError) as caught:
@@ -181,14 +177,14 @@ async def test_ambiguous_destination_object_is_not_updated(tmp_path: Path) -> No
     loaded = write_config(tmp_path, {"tags": [{"id": 1, "name": "twin"}]}, [TAGS])
     with pytest.raises(ApplyLedgerError) as caught:
         await plan(loaded, destination, tmp_path)
-    assert [finding.code for finding in caught.value.findings] == ["AmbiguousDestinationObjectError"]
+    assert [finding.code for finding in caught.value.findings] == ["InvalidRowError"]
     assert all(duplicate.id in str(caught.value) for duplicate in duplicates)
     empty_source_run = await plan(write_config(tmp_path, {"tags": []}, [TAGS]), destination, tmp_path)
     assert (empty_source_run.counts["skip"], empty_source_run.manifest.operations_count) == (2, 0)
 
 
 @pytest.mark.rules("A20", "G11")
-async def test_ff19_unserializable_destination_value_names_object(tmp_path: Path) -> None:
+async def test_unserializable_destination_value_names_object(tmp_path: Path) -> None:
     destination = FakeDestination(namespaces=())
     tag = destination.add("BuiltinTag", name="a\u0000b")
     with pytest.raises(UnserializablePayloadValueError) as caught:

@@ -71,10 +71,10 @@ def test_filter_operation_result(operation: str, field: Any, value: Any, expecte
         ("contains", 5, "a"),
     ],
 )
-def test_g11_incompatible_operand_raises_row_error(operation: str, field: Any, value: Any) -> None:
+def test_incompatible_operand_raises_row_error(operation: str, field: Any, value: Any) -> None:
     with pytest.raises(InvalidRowError) as caught:
         _matches(operation, field, value)
-    assert operation in caught.value.checked
+    assert operation in caught.value.message
 
 
 def test_missing_path_segment_evaluates_to_none() -> None:

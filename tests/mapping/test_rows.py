@@ -40,7 +40,7 @@ def test_absent_is_not_null(row: dict[str, Any], path: str, expected: Any) -> No
     )
 
 
-def test_g11_path_through_string_is_rejected() -> None:
+def test_path_through_string_is_rejected() -> None:
     with pytest.raises(InvalidRowError, match=r"a\.b"):
         get_path_value({"a": "text"}, ("a", "b"))
 
@@ -51,7 +51,7 @@ SITES = entry(
 )
 
 
-async def test_ff12_null_is_planned_and_absent_field_is_omitted(tmp_path: Path) -> None:
+async def test_null_is_planned_and_absent_field_is_omitted(tmp_path: Path) -> None:
     destination = FakeDestination(namespaces=())
     destination.add("BuiltinTag", name="cleared", description="old")
     destination.add("BuiltinTag", name="left", description="old")
@@ -110,7 +110,7 @@ async def test_create_omits_null_attributes(tmp_path: Path) -> None:
     ("raw", "stored"),
     [("10.0.0.1", "10.0.0.1/32"), ("2001:DB8::1", "2001:db8::1/128"), ("10.0.0.1/255.255.255.0", "10.0.0.1/24")],
 )
-async def test_ff15_identity_payload_and_comparison_use_normal_form(tmp_path: Path, raw: str, stored: str) -> None:
+async def test_identity_payload_and_comparison_use_normal_form(tmp_path: Path, raw: str, stored: str) -> None:
     addresses = entry(
         "IpamIPAddress",
         "addresses",
@@ -191,7 +191,7 @@ async def test_missing_non_key_identifier_is_row_error(tmp_path: Path) -> None:
     with pytest.raises(PlanRefusedError) as caught:
         await plan(write_config(tmp_path, {"tags": [{"id": 1, "name": "t"}]}, [tags]), FakeDestination(), tmp_path)
     (finding,) = caught.value.findings
-    assert (finding.code, finding.found) == ("InvalidRowError", "description is absent")
+    assert "description" in finding.message
 
 
 @pytest.mark.rules("H10", "H19", "C56")
@@ -214,7 +214,7 @@ async def test_continue_on_error_skips_invalid_rows(tmp_path: Path) -> None:
 
 
 @pytest.mark.rules("P61", "P62", "G11")
-async def test_ff07_colliding_create_is_rejected_or_skipped(tmp_path: Path) -> None:
+async def test_colliding_create_is_rejected_or_skipped(tmp_path: Path) -> None:
     addresses = entry(
         "IpamIPAddress",
         "addresses",

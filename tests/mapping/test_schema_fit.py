@@ -25,7 +25,7 @@ def _with_attribute(kind: str, name: str, attribute_kind: str) -> DestinationSch
 
 
 @pytest.mark.rules("G11")
-async def test_ff13_all_mapping_errors_are_reported_before_reading(tmp_path: Path) -> None:
+async def test_all_mapping_errors_are_reported_before_reading(tmp_path: Path) -> None:
     mapping = [
         entry("NoSuchKind", "a", ["name"], mapped("name")),
         entry("LocationHosting", "a", ["name"], mapped("name")),
@@ -66,7 +66,7 @@ async def test_ff13_all_mapping_errors_are_reported_before_reading(tmp_path: Pat
 
 @pytest.mark.rules("G12", "G11")
 @pytest.mark.parametrize("attribute_kind", ["Password", "HashedPassword"])
-async def test_g12_mapping_to_password_attribute_is_rejected(tmp_path: Path, attribute_kind: str) -> None:
+async def test_mapping_to_password_attribute_is_rejected(tmp_path: Path, attribute_kind: str) -> None:
     schema = _with_attribute("BuiltinTag", "door_code", attribute_kind)
     mapping = [entry("BuiltinTag", "tags", ["name"], mapped("name"), mapped("door_code", "code"))]
     loaded = write_config(tmp_path, {"tags": [{"id": 1, "name": "t", "code": "4711"}]}, mapping)
@@ -77,7 +77,7 @@ async def test_g12_mapping_to_password_attribute_is_rejected(tmp_path: Path, att
     assert all(b"4711" not in path.read_bytes() for path in run_dir.rglob("*") if path.is_file())
 
 
-async def test_g12_secret_attributes_are_not_read(tmp_path: Path) -> None:
+async def test_secret_attributes_are_not_read(tmp_path: Path) -> None:
     schema = _with_attribute("BuiltinTag", "door_code", "Password")
     kind_schema = schema.kinds["BuiltinTag"]
     constraint = (parse_key_path("door_code__value", kind_schema.relationships),)

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from importlib.metadata import EntryPoint
 from typing import Any
 
 import pytest
 
 from ledger.core.errors import ConfigurationError
+from producers.config import transforms
 from producers.config.model import TransformTable
 from producers.config.transforms import apply_transforms, compile_transform
 from producers.errors import InvalidRowError
@@ -39,10 +41,10 @@ def test_transforms_chain_without_mutating_row() -> None:
 @pytest.mark.parametrize(
     "expression", ["{{ missing }}", "{{ missing.part }}", "{{ a.part }}", "{{ {'x': 1}[a] }}", "{{ 1 / 0 }}"]
 )
-def test_g11_failing_expression_raises_row_error(expression: str) -> None:
+def test_failing_expression_raises_row_error(expression: str) -> None:
     with pytest.raises(InvalidRowError) as caught:
         _transform({"a": "y"}, ("b", expression))
-    assert "b = " in caught.value.checked
+    assert "transform of 'b'" in caught.value.message
 
 
 @pytest.mark.parametrize(
@@ -64,3 +66,31 @@ def test_expressions_cannot_leave_the_sandbox_or_change_the_row(expression: str)
 def test_syntax_error_is_raised_at_compile_time() -> None:
     with pytest.raises(ConfigurationError):
         compile_transform(TransformTable(field="a", expression="{{ a"))
+
+
+CUSTOM_FILTER = TransformTable(field="name", expression="{{ name | custom }}")
+
+
+def install_filter(monkeypatch: pytest.MonkeyPatch, name: str, target: str) -> None:
+    monkeypatch.setattr(transforms, "entry_points", lambda group: [EntryPoint(name, target, group)])
+    monkeypatch.setattr(transforms, "_load_environment", transforms._load_environment.__wrapped__)
+
+
+def test_transform_can_use_a_plugin_filter(monkeypatch: pytest.MonkeyPatch) -> None:
+    install_filter(monkeypatch, "custom", "netutils.interface:canonical_interface_name")
+    row = {"name": "Gi0/1"}
+    transforms.compile_transform(CUSTOM_FILTER).apply(row)
+    assert row == {"name": "GigabitEthernet0/1"}
+    assert transforms.find_transform_paths(CUSTOM_FILTER) == {("name",)}
+
+
+def test_filter_that_takes_the_context_disables_field_selection(monkeypatch: pytest.MonkeyPatch) -> None:
+    install_filter(monkeypatch, "custom", "jinja2.filters:do_random")
+    assert transforms.find_transform_paths(CUSTOM_FILTER) is None
+
+
+@pytest.mark.parametrize(("name", "target"), [("custom", "missing_module:f"), ("upper", "string:capwords")])
+def test_broken_or_conflicting_plugin_is_named(monkeypatch: pytest.MonkeyPatch, name: str, target: str) -> None:
+    install_filter(monkeypatch, name, target)
+    with pytest.raises(ConfigurationError, match=target):
+        transforms.compile_transform(CUSTOM_FILTER)

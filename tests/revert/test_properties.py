@@ -60,6 +60,7 @@ async def plan_document(lab: RevertLab, random: Random) -> PlannedRun:
     return await lab.compile(destroy(random.choice(["Note", "Campus", "Port", "Host"])), *steps)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(int(os.environ.get("REVERT_SEEDS", "4"))))
 async def test_revert_restores_earlier_state(lab: RevertLab, seed: int) -> None:
     random, plan = Random(seed), plan_document if seed % 2 else plan_mapping

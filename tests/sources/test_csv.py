@@ -80,7 +80,7 @@ async def test_spreadsheet_export_is_planned_with_references_and_typed_filters(t
         (b"a\n\xe9\n", "not utf-8"),
     ],
 )
-def test_g11_malformed_file_is_refused(tmp_path: Path, content: bytes, message: str) -> None:
+def test_malformed_file_is_refused(tmp_path: Path, content: bytes, message: str) -> None:
     (tmp_path / "rows.csv").write_bytes(content)
     with pytest.raises(SourceUnreadableError, match=message):
         CsvSource(settings={"directory": "."}, base_directory=tmp_path).count("rows")

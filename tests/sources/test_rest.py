@@ -45,7 +45,7 @@ def read(
 
 @pytest.mark.parametrize("name", SOURCES)
 @pytest.mark.parametrize(("deleted", "inserted"), [(0, 0), (1, 0), (0, 1), (1, 1), (3, 1), (0, 4)])
-def test_ff01_concurrent_changes_lose_no_row(server: RestServer, name: str, deleted: int, inserted: int) -> None:
+def test_concurrent_changes_lose_no_row(server: RestServer, name: str, deleted: int, inserted: int) -> None:
     rows = read(server, name)
     first_page = list(islice(rows, 3))
     stored = server.rows["dcim.interfaces"]
@@ -70,7 +70,7 @@ def test_netbox_endpoint_without_id_filter_is_read_by_offset(server: RestServer)
         pytest.param(lambda page: page.update(results=[{"id": 1}, {"id": 2}], next="?offset=2"), id="same page"),
     ],
 )
-def test_ff01_short_read_is_refused(server: RestServer, name: str, fault: Callable[[dict[str, Any]], object]) -> None:
+def test_short_read_is_refused(server: RestServer, name: str, fault: Callable[[dict[str, Any]], object]) -> None:
     server.edit_page = fault
     with pytest.raises(IncompleteExtractionError, match="could not be read completely"):
         list(read(server, name))
@@ -89,7 +89,7 @@ def test_ff01_short_read_is_refused(server: RestServer, name: str, fault: Callab
         (httpx.Response(302, headers={"Location": "http://other.invalid/"}), "redirects to http://other.invalid"),
     ],
 )
-def test_g12_bad_response_is_explained_without_credentials(
+def test_bad_response_is_explained_without_credentials(
     server: RestServer, response: httpx.Response, message: str
 ) -> None:
     server.responses = [response]
@@ -164,13 +164,13 @@ def test_environment_overrides_file_but_not_command_line(overridden: list[str], 
 @pytest.mark.parametrize(
     ("name", "value"), [("url", "https://ada:canary@host"), ("token", None), ("token", "canary\nx"), ("page_size", "1")]
 )
-def test_g12_invalid_setting_is_named_but_not_shown(server: RestServer, name: str, value: str | None) -> None:
+def test_invalid_setting_is_named_but_not_shown(server: RestServer, name: str, value: str | None) -> None:
     with pytest.raises(ConfigurationError, match=f"setting '{name}'") as caught:
         list(read(server, "netbox", None, **{name: value}))
     assert "canary" not in str(caught.value)
 
 
-def test_g12_credential_in_params_is_not_logged(server: RestServer, caplog: pytest.LogCaptureFixture) -> None:
+def test_credential_in_params_is_not_logged(server: RestServer, caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level("INFO", logger="httpx"):
         list(read(server, "netbox", params={"api_key": "canary/key"}))
     assert ENDPOINT in caplog.text
@@ -178,7 +178,7 @@ def test_g12_credential_in_params_is_not_logged(server: RestServer, caplog: pyte
 
 
 @pytest.mark.parametrize("paging", [{"total_pages": 2}, {"count": 1, "totalPages": 2}, {"meta": {"last_page": 2}}])
-def test_ff01_first_of_several_pages_without_link_is_refused(server: RestServer, paging: dict[str, Any]) -> None:
+def test_first_of_several_pages_without_link_is_refused(server: RestServer, paging: dict[str, Any]) -> None:
     server.responses = [httpx.Response(200, json={"results": [{"id": 1}], **paging})]
     with pytest.raises(SourceUnreadableError, match="unsupported kind of paging"):
         list(read(server, "genericrestapi"))
@@ -214,7 +214,7 @@ def test_private_certificate_is_accepted_on_request(settings: dict[str, Any]) ->
     ("host", "ca_file", "advice"),
     [("127.0.0.1", None, "Set the source's ca_file"), ("127.1", str(CERTIFICATE), "host that the certificate names")],
 )
-def test_g12_untrusted_server_gets_no_request(host: str, ca_file: str | None, advice: str) -> None:
+def test_untrusted_server_gets_no_request(host: str, ca_file: str | None, advice: str) -> None:
     with serve_recording("netbox", tls=True) as server, pytest.raises(SourceUnreadableError, match=advice):
         list(read(server, "netbox", url=server.url.replace("127.0.0.1", host), verify_ssl=True, ca_file=ca_file))
     assert server.requests == []

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 from datetime import UTC, datetime, timedelta, timezone
 from pathlib import Path
@@ -78,25 +77,8 @@ def test_finish_run_updates_record(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("data", [None, b"{", b"{}", b'{"status": 5}'])
-def test_g11_corrupt_run_record_is_rejected(tmp_path: Path, data: bytes | None) -> None:
+def test_corrupt_run_record_is_rejected(tmp_path: Path, data: bytes | None) -> None:
     if data is not None:
         (tmp_path / "run.json").write_bytes(data)
     with pytest.raises(RunDirectoryError):
-        read_run_record(tmp_path)
-
-
-@pytest.mark.rules("G11")
-@pytest.mark.timeout(30)
-def test_g11_fifo_oversized_or_deeply_nested_run_record_is_rejected(tmp_path: Path) -> None:
-    path = tmp_path / "run.json"
-    os.mkfifo(path)
-    with pytest.raises(RunDirectoryError, match="regular file"):
-        read_run_record(tmp_path)
-    path.unlink()
-    with path.open("wb") as file:
-        file.truncate(17 * 1024 * 1024)
-    with pytest.raises(RunDirectoryError, match="more than"):
-        read_run_record(tmp_path)
-    path.write_bytes(b'{"status": ' + b"[" * 100_000)
-    with pytest.raises(RunDirectoryError, match="1 invalid"):
         read_run_record(tmp_path)

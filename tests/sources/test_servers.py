@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
 from ledger.app import Application
 from ledger.app.doctor import check_installation
 from producers.errors import SourceUnreadableError
+from scripts.paths import ROOT
 from tests.support.plans.planning import entry, mapped, write_config
 from tests.support.servers.rest_source import RECORDINGS, TOKEN, serve_recording
 from tests.support.servers.sandbox import RunningSandbox
@@ -26,6 +29,33 @@ async def assert_converges(app: Application, config: Path, objects: int) -> None
 
 async def check_source(app: Application, config: Path) -> str:
     return [result.status async for result in check_installation(app, config) if result.subject == "Sync"][-1]
+
+
+@pytest.fixture
+def sandbox() -> Iterator[RunningSandbox]:
+    with RunningSandbox(ROOT / "examples/data/schema-api.json", token="destination-token") as running:
+        yield running
+
+
+@pytest.fixture
+async def app(
+    sandbox: RunningSandbox, private_dsns: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[Application]:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("ledger.store.connection.check_server", AsyncMock())  # Test clusters run without fsync.
+    for name, value in {
+        "APPLY_LEDGER_DSN": private_dsns["writer"],
+        "INFRAHUB_ADDRESS": sandbox.url,
+        "INFRAHUB_API_TOKEN": sandbox.token,
+        "INFRAHUB_DEFAULT_BRANCH": "main",
+        "INFRAHUB_SYNC_CACHE_DIR": str(tmp_path / "runs"),
+        "XDG_CACHE_HOME": str(tmp_path / "cache"),
+        "NETBOX_TOKEN": TOKEN,
+        "NAUTOBOT_TOKEN": TOKEN,
+    }.items():
+        monkeypatch.setenv(name, value)
+    async with Application.open() as opened:
+        yield opened
 
 
 @pytest.mark.parametrize(("name", "objects"), [("netbox", 35), pytest.param("nautobot", 31, marks=pytest.mark.slow)])
@@ -67,7 +97,7 @@ async def test_infrahub_source_copies_a_branch(app: Application, sandbox: Runnin
     await assert_converges(app, config, 4)
 
 
-async def test_g12_destination_token_is_not_sent_to_another_infrahub(
+async def test_destination_token_is_not_sent_to_another_infrahub(
     app: Application, sandbox: RunningSandbox, tmp_path: Path
 ) -> None:
     with serve_recording("netbox") as server:

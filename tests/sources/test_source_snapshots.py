@@ -1,4 +1,4 @@
-"""FF04 and FF05: snapshots preserve every column and value, or planning fails."""
+"""Snapshots preserve every column and value, or planning fails."""
 
 from __future__ import annotations
 
@@ -43,10 +43,10 @@ def devices(*rows: dict[str, Any]) -> Rows:
 
 @pytest.mark.rules("A61", "A74", "C4")
 @pytest.mark.parametrize("order", [1, -1])
-async def test_ff04_snapshot_has_columns_from_all_rows(lab: Pipeline, order: int) -> None:
-    lab.add("LabSite", name="dc1")
+async def test_snapshot_has_columns_from_all_rows(pipeline: Pipeline, order: int) -> None:
+    pipeline.add("LabSite", name="dc1")
     rows = devices({}, {"height": 10}, {"notes": "n"}, {"settings": {"a": 1}}, {"labels": []}, {"enabled": False})
-    run = await lab.plan({"devices": rows["devices"][::order]}, [DEVICES])
+    run = await pipeline.plan({"devices": rows["devices"][::order]}, [DEVICES])
     by_name = {row["name"]: row for row in read_snapshot_rows(run, "LabDevice")}
     assert {frozenset(row) for row in by_name.values()} == {frozenset(field["name"] for field in DEVICES["fields"])}
     assert [by_name["d1"]["height"], by_name["d2"]["notes"], by_name["d3"]["settings"]] == [10, "n", '{"a":1}']
@@ -54,9 +54,9 @@ async def test_ff04_snapshot_has_columns_from_all_rows(lab: Pipeline, order: int
 
 
 @pytest.mark.rules("A61", "A74", "C4")
-async def test_ff04_empty_row_and_empty_kind_keep_all_columns(lab: Pipeline) -> None:
-    loaded = write_config(lab.folder, {"parts": [], "tags": [{}, {"id": 1, "name": "t"}]}, [TAGS, PARTS])
-    run = await lab.plan_loaded(loaded, continue_on_error=True)
+async def test_empty_row_and_empty_kind_keep_all_columns(pipeline: Pipeline) -> None:
+    loaded = write_config(pipeline.folder, {"parts": [], "tags": [{}, {"id": 1, "name": "t"}]}, [TAGS, PARTS])
+    run = await pipeline.plan_loaded(loaded, continue_on_error=True)
     assert read_snapshot_rows(run, "LabTag") == [{"name": None}, {"name": "t"}]
     empty = pq.read_table(run.run_dir / "A" / "LabPart.parquet")
     assert empty.num_rows == 0
@@ -66,8 +66,8 @@ async def test_ff04_empty_row_and_empty_kind_keep_all_columns(lab: Pipeline) -> 
 
 @pytest.mark.rules("A74", "C4", "G11")
 @pytest.mark.parametrize("loss", ["a column", "a value", "a row"])
-async def test_ff04_lossy_parquet_writer_fails_planning(
-    lab: Pipeline, monkeypatch: pytest.MonkeyPatch, loss: str
+async def test_lossy_parquet_writer_fails_planning(
+    pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch, loss: str
 ) -> None:
     class LossyWriter(pq.ParquetWriter):  # type: ignore[misc]  # pyarrow has no types
         """A Parquet writer that silently drops data."""
@@ -88,11 +88,11 @@ async def test_ff04_lossy_parquet_writer_fails_planning(
     monkeypatch.setattr("ledger.plan.snapshots.pq.ParquetWriter", LossyWriter)
     rows = {"parts": [{"id": n, "first": str(n), "second": "x", "notes": "kept"} for n in range(3)]}
     with pytest.raises(InvalidPlanError) as caught:
-        await lab.plan(rows, [PARTS])
+        await pipeline.plan(rows, [PARTS])
     assert caught.value.exit_code is ExitCode.REFUSED
     assert caught.value.checked == f"the snapshot of LabPart, {'notes' if loss == 'a column' else 'any field'}"
-    assert lab.saved_plans() == []
-    assert list(lab.root.glob("small/*/A/*.parquet")) == []
+    assert pipeline.saved_plans() == []
+    assert list(pipeline.root.glob("small/*/A/*.parquet")) == []
 
 
 VALUES: dict[str, tuple[str, list[Any], list[Any]]] = {
@@ -112,21 +112,21 @@ VALUES: dict[str, tuple[str, list[Any], list[Any]]] = {
 
 
 @pytest.mark.rules("A20", "A74", "A76")
-async def test_ff05_mixed_values_round_trip(lab: Pipeline, monkeypatch: pytest.MonkeyPatch) -> None:
-    lab.add("LabSite", name="dc1")
+async def test_mixed_values_round_trip(pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch) -> None:
+    pipeline.add("LabSite", name="dc1")
     cases = [(field, value, kept[n]) for field, inputs, kept in VALUES.values() for n, value in enumerate(inputs)]
     MemorySource(devices(*({field: value} for field, value, _ in cases))).install(monkeypatch)
-    run = await lab.plan({}, [DEVICES])
+    run = await pipeline.plan({}, [DEVICES])
     expected = [kept for _, _, kept in cases]
     assert _get_cells(read_snapshot_rows(run, "LabDevice"), cases) == expected
     # The plan, the destination and its next snapshot all have the same values.
     planned = {op.identity["name"]: op.payload or {} for op in operations(run)}
-    assert (await lab.apply(run)).exit_code is ExitCode.DONE
+    assert (await pipeline.apply(run)).exit_code is ExitCode.DONE
     for number, (field, _, _) in enumerate(cases):
-        stored = lab.values("LabDevice", name=f"d{number}")[field]
+        stored = pipeline.values("LabDevice", name=f"d{number}")[field]
         default = True if field == "enabled" else None
         assert json.dumps(stored) == json.dumps(planned[f"d{number}"].get(field, default))
-    second_run = await lab.plan({}, [DEVICES])
+    second_run = await pipeline.plan({}, [DEVICES])
     assert operations(second_run) == []
     assert _get_cells(read_snapshot_rows(second_run, "LabDevice", "B"), cases) == expected
 
@@ -158,20 +158,20 @@ INVALID_VALUES = [
 
 
 @pytest.mark.rules("A20", "A74", "G11")
-async def test_ff05_unsupported_value_error_names_kind_and_field(
-    lab: Pipeline, monkeypatch: pytest.MonkeyPatch
+async def test_unsupported_value_error_names_kind_and_field(
+    pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    lab.add("LabSite", name="dc1")
+    pipeline.add("LabSite", name="dc1")
     MemorySource(devices({}, *({field: value} for field, value, _ in INVALID_VALUES), {})).install(monkeypatch)
     with pytest.raises(PlanRefusedError) as caught:
-        await lab.plan({}, [DEVICES])
+        await pipeline.plan({}, [DEVICES])
     assert caught.value.exit_code is ExitCode.REFUSED
     messages = {number: str(f) for f in caught.value.findings for number in range(18) if f"id {number})" in str(f)}
     messages |= {number: str(f) for f in caught.value.findings for number in range(18) if f'"d{number}"' in str(f)}
     assert len(caught.value.findings) == len(INVALID_VALUES)
     for number, (field, _, detail) in enumerate(INVALID_VALUES, start=1):
         assert all(fragment in messages[number] for fragment in ("LabDevice", field, detail)), messages[number]
-    assert lab.saved_plans() == []
+    assert pipeline.saved_plans() == []
     # With continue_on_error, the valid rows are still planned.
-    run = await lab.plan({}, [DEVICES], continue_on_error=True)
+    run = await pipeline.plan({}, [DEVICES], continue_on_error=True)
     assert (run.counts["create"], run.counts["skip"]) == (2, len(INVALID_VALUES))
