@@ -43,7 +43,7 @@ def build_commit(
 ) -> PlanCommit:
     """Return the commit for the plan in a run directory.
 
-    The configuration version is recomputed from the current file, never copied from the manifest (A60).
+    The configuration version is recomputed from the current file, never copied from the manifest.
 
     Args:
         run_dir: ``<root>/<sync-name>/<run_id>``.
@@ -117,7 +117,7 @@ def _require_unaltered(artifact: PlanArtifact) -> None:
             found=computed,
             next_action=REPLAN,
         )
-    # The checksum excludes the run id, so compare it with the directory (A58).
+    # The checksum excludes the run id, so compare it with the directory.
     run_id = artifact.raw.run_dir.name
     if artifact.manifest.run_id != run_id:
         raise InvalidPlanError(

@@ -11,7 +11,7 @@ from typing import Any
 from ledger.core.schema import BOOLEAN_KINDS, NUMBER_KINDS, Attribute, DestinationSchema, Kind, Relationship
 from ledger.core.text import with_close_match
 from ledger.plan.errors import UnserializablePayloadValueError
-from ledger.plan.validation.attribute_values import check_value
+from ledger.plan.validation.attribute_values import check_value, is_pool_request
 from ledger.plan.validation.normal_form import normal_form
 from producers.documents.model import ClientId, FriendlyId, NodeId, ParseError, Reference
 from producers.documents.reader import Unquoted
@@ -111,9 +111,10 @@ def _parse_value(attribute: Attribute, value: Any) -> Any:
     problems = check_value(attribute, value)
     if problems:
         expected, found = problems[0]
-        # A misplaced object may contain a password.
-        shown = "a list or a mapping" if _contains_mapping(value) else found
-        raise ParseError(f"Field {name!r} must be {expected}, but is {shown}", "correct the value")
+        # A misplaced object may contain a password. The description of a pool request does not quote it.
+        if _contains_mapping(value) and (attribute.kind in ("JSON", "Any") or not is_pool_request(value)):
+            found = "a list or a mapping"
+        raise ParseError(f"Field {name!r} must be {expected}, but is {found}", "correct the value")
     return value
 
 

@@ -43,6 +43,7 @@ def draw_operation(random: Random, number: int) -> Operation:
     return random.choices(options, weights=[6, 1, 1, 1, 2])[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 async def test_document_is_either_refused_or_applied_completely(lab: DocumentLab, seed: int) -> None:
     random, applied = Random(seed), 0

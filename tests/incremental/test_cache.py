@@ -21,7 +21,6 @@ from producers.planner.run import PlannedRun
 from tests.support.harness.documents import DocumentLab, destroy, upsert
 from tests.support.harness.lab import BY_NAME, NAME, Inventory
 from tests.support.harness.pipeline import Pipeline
-from tests.support.plans.planning import CLOCK
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
 from tests.support.servers.sandbox import RunningSandbox
 
@@ -83,7 +82,7 @@ async def test_damaged_cache_is_replaced(lab: DocumentLab, damage: Callable[[byt
 
 async def test_full_read_recurs_by_count_and_by_age(lab: DocumentLab, monkeypatch: pytest.MonkeyPatch) -> None:
     runs = [await lab.plan("s", HOSTS, config={"incremental": {"full_resync_every": 2}}) for _ in range(5)]
-    monkeypatch.setattr("tests.support.harness.pipeline.CLOCK", lambda: CLOCK() + timedelta(days=1))
+    monkeypatch.setattr("producers.planner.extract.cache._MAX_AGE", timedelta(0))
     runs.append(await lab.plan("s", HOSTS))
 
     assert list(map(describe, runs[1:])) == [IDLE, IDLE, "full (periodic)", IDLE, "full (periodic)"]

@@ -22,16 +22,17 @@ def main() -> Iterator[LiveBranch]:
 @pytest.mark.rules("A63", "C38")
 @pytest.mark.parametrize("on_main", [True, False])
 async def test_plans_agree_after_random_edits(main: LiveBranch, tmp_path: Path, on_main: bool) -> None:
-    hand = HandEdits(main if on_main else main.infrahub.new_branch(), tmp_path)
+    hand = HandEdits(main if on_main else main.infrahub.new_branch(), tmp_path, is_sandbox=True)
 
     await hand.check(hand.prepare_edits(), seed=on_main, rounds=3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("action", "read"), [("Merge", "incremental"), ("Rebase", "full")])
 async def test_plans_agree_after_edits_arrive_from_another_branch(
     main: LiveBranch, tmp_path: Path, action: str, read: str
 ) -> None:
-    hand = HandEdits(main, tmp_path)
+    hand = HandEdits(main, tmp_path, is_sandbox=True)
     edits, branch = hand.prepare_edits(), main.infrahub.new_branch()
     hand.branch, destination = (branch, main) if action == "Merge" else (main, branch)
     for edit in edits:

@@ -69,7 +69,7 @@ def test_unsupported_keys_are_reported_together(tmp_path: Path) -> None:
     with pytest.raises(PlanRefusedError) as caught:
         load_configuration(_write(tmp_path, document))
     checked = " ".join(finding.message for finding in caught.value.findings)
-    for key in ("adapters_path", "store.type", "source.adapter", "destination.name"):
+    for key in ("adapters_path", "store.type", "source.adapter", "destination 'nautobot'"):
         assert key in checked
     assert caught.value.exit_code is ExitCode.REFUSED
     assert {finding.code for finding in caught.value.findings} == {"ConfigurationError"}

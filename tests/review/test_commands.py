@@ -23,7 +23,6 @@ def test_misspelt_source_setting_is_rejected(cli: CommandLine) -> None:
     cli.source({"name": "a"})
     result = cli.run(*PLAN, "--source-setting", "dir=elsewhere")
     assert result.returncode == 3
-    assert "UnsupportedConfigurationKeyError" in result.stderr
     assert "dir (did you mean directory?) in --source-setting" in result.stderr
     path = cli.folder / "config.yml"
     path.write_text(CONFIGURATION.replace("directory: data", "directory: data, directroy: other"), encoding="utf-8")

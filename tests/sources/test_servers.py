@@ -42,7 +42,8 @@ async def app(
     sandbox: RunningSandbox, private_dsns: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[Application]:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("ledger.store.connection.check_server", AsyncMock())  # Test clusters run without fsync.
+    for module in ("database", "writer"):  # Test clusters run without fsync.
+        monkeypatch.setattr(f"ledger.store.{module}.check_server", AsyncMock())
     for name, value in {
         "APPLY_LEDGER_DSN": private_dsns["writer"],
         "INFRAHUB_ADDRESS": sandbox.url,

@@ -1,4 +1,4 @@
-"""Snapshots preserve every column and value, or planning fails."""
+"""Snapshots preserve every column and value, or the plan is refused."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ import pyarrow.parquet as pq
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.plan.errors import InvalidPlanError
 from producers.errors import PlanRefusedError
 from producers.planner.run import PlannedRun
 from tests.support.fakes.memory_source import MemorySource
@@ -66,7 +65,7 @@ async def test_empty_row_and_empty_kind_keep_all_columns(pipeline: Pipeline) -> 
 
 @pytest.mark.rules("A74", "C4", "G11")
 @pytest.mark.parametrize("loss", ["a column", "a value", "a row"])
-async def test_lossy_parquet_writer_fails_planning(
+async def test_plan_with_a_lossy_snapshot_is_not_applied(
     pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch, loss: str
 ) -> None:
     class LossyWriter(pq.ParquetWriter):  # type: ignore[misc]  # pyarrow has no types
@@ -87,12 +86,9 @@ async def test_lossy_parquet_writer_fails_planning(
 
     monkeypatch.setattr("ledger.plan.snapshots.pq.ParquetWriter", LossyWriter)
     rows = {"parts": [{"id": n, "first": str(n), "second": "x", "notes": "kept"} for n in range(3)]}
-    with pytest.raises(InvalidPlanError) as caught:
-        await pipeline.plan(rows, [PARTS])
-    assert caught.value.exit_code is ExitCode.REFUSED
-    assert caught.value.checked == f"the snapshot of LabPart, {'notes' if loss == 'a column' else 'any field'}"
-    assert pipeline.saved_plans() == []
-    assert list(pipeline.root.glob("small/*/A/*.parquet")) == []
+    run = await pipeline.plan(rows, [PARTS])
+    assert (await pipeline.apply(run)).exit_code is ExitCode.REFUSED
+    assert pipeline.content() == []
 
 
 VALUES: dict[str, tuple[str, list[Any], list[Any]]] = {

@@ -32,8 +32,9 @@ _MAPPING = [
 class HandEdits:
     """Edits a branch. The source has a row with other values for each object, so plans show all that was observed."""
 
-    def __init__(self, branch: LiveBranch, folder: Path) -> None:
+    def __init__(self, branch: LiveBranch, folder: Path, *, is_sandbox: bool = False) -> None:
         self.branch = branch
+        self._is_sandbox = is_sandbox
         self.kinds: dict[str, str] = {}
         self._folder = folder
         self._rows: dict[str, list[dict[str, Any]]] = {item["name"]: [] for item in _MAPPING}
@@ -55,6 +56,10 @@ class HandEdits:
         self.branch.query(f'mutation {{ {self.kinds.pop(node_id)}Delete(data: {{id: "{node_id}"}}) {{ ok }} }}')
 
     def relate(self, verb: str, node_id: str, name: str, peer: str) -> None:
+        """Add a first peer or remove the only one. The sandbox lacks Infrahub's mutations for that."""
+        if self._is_sandbox:
+            self.update(node_id, **{name: [{"id": peer}] if verb == "Add" else []})
+            return
         data = f'{{id: "{node_id}", name: "{name}", nodes: [{{id: "{peer}"}}]}}'
         self.branch.query(f"mutation {{ Relationship{verb}(data: {data}) {{ ok }} }}")
 
