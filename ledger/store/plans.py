@@ -155,8 +155,8 @@ class PlanQueries:
         """Store the raw manifest of a run. Retrying with the same content is safe.
 
         Raises:
-            AlarmError: The run already has a different artifact.
-            ConstraintRefusedError: The plan has not been stored.
+            IntegrityError: The run already has a different artifact.
+            StoreError: The plan has not been stored.
         """
         await self._session.fetch_value(
             "store_artifact", binding_id, run_id, bytes.fromhex(checksum), source, manifest, bytes.fromhex(digest)

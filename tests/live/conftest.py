@@ -46,10 +46,10 @@ async def relay(live_branch: LiveBranch) -> AsyncIterator[HttpProxy]:
 
 @pytest.fixture
 async def live_writer(
-    postgres18_ledger_dsns: dict[str, str], live_branch: LiveBranch, relay: HttpProxy, tmp_path: Path
+    private_dsns: dict[str, str], live_branch: LiveBranch, relay: HttpProxy, tmp_path: Path
 ) -> AsyncIterator[LiveWriter]:
     """Yield an in-process writer that has its own ledger and connects through the relay."""
-    dsn = postgres18_ledger_dsns["writer"]
+    dsn = private_dsns["writer"]
     async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
         yield LiveWriter(
             dsn=dsn,

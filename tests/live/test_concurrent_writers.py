@@ -87,22 +87,20 @@ async def run_lanes(writer: LiveWriter, admin_dsn: str, *lanes: Sequence[WorkerF
 
 @pytest.mark.live
 @pytest.mark.rules("P93", "G2", "G4", "G6")
-async def test_takeover_never_duplicates_writes(
-    live_writer: LiveWriter, postgres18_ledger_dsns: dict[str, str]
-) -> None:
+async def test_takeover_never_duplicates_writes(live_writer: LiveWriter, private_dsns: dict[str, str]) -> None:
     """A request is still in flight when the next attempt on the same object is due."""
     lanes: list[list[WorkerFault]] = [["frozen", "late"], ["killed", "frozen"]]
-    assert await run_lanes(live_writer, postgres18_ledger_dsns["admin"], *lanes) == []
+    assert await run_lanes(live_writer, private_dsns["admin"], *lanes) == []
 
 
 @pytest.mark.live_crash
 async def test_overlap_corrupts_object_without_settle_period(
-    live_writer: LiveWriter, postgres18_ledger_dsns: dict[str, str]
+    live_writer: LiveWriter, private_dsns: dict[str, str]
 ) -> None:
     """Negative control: the checks detect corruption after both a retry and a takeover."""
 
     async def corrupt(worker_fault: WorkerFault) -> list[str]:
-        async with open_lane(live_writer, postgres18_ledger_dsns["admin"], settle_seconds=0.0) as running:
+        async with open_lane(live_writer, private_dsns["admin"], settle_seconds=0.0) as running:
             return await _overlap_until_corrupted(running, worker_fault)
 
     for problems in await asyncio.gather(corrupt("late"), corrupt("frozen")):
@@ -119,11 +117,9 @@ async def _overlap_until_corrupted(running: Lane, worker_fault: WorkerFault) -> 
 
 @pytest.mark.live_crash
 @pytest.mark.rules("P93", "G2", "G4", "G6")
-async def test_two_hundred_overlaps_cause_no_corruption(
-    live_writer: LiveWriter, postgres18_ledger_dsns: dict[str, str]
-) -> None:
+async def test_two_hundred_overlaps_cause_no_corruption(live_writer: LiveWriter, private_dsns: dict[str, str]) -> None:
     """Mix retries by the same worker with takeovers by the other."""
     turns: list[WorkerFault] = ["late", "frozen", "late", "killed", "frozen"] * 7
     lanes = [turns] * 6
     assert sum(map(len, lanes)) >= 200
-    assert await run_lanes(live_writer, postgres18_ledger_dsns["admin"], *lanes) == []
+    assert await run_lanes(live_writer, private_dsns["admin"], *lanes) == []

@@ -26,14 +26,14 @@ PASSWORD = "it's a $tr\\ange one"
 
 @pytest.mark.rules("G12")
 async def test_g12_compose_role_works_with_unencoded_password(
-    postgres18_server: PostgresServer, postgres18_admin_dsn: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    postgres: PostgresServer, private_dsns: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     script = tmp_path / "role.sql"
     script.write_text(COMPOSE["configs"]["role"]["content"], encoding="utf-8")
     psql = [str(get_binaries("18") / "psql"), "--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1"]
     for _ in range(2):  # The script runs on every start.
         done = subprocess.run(
-            [*psql, f"--file={script}", postgres18_admin_dsn],
+            [*psql, f"--file={script}", private_dsns["admin"]],
             env={**os.environ, "LEDGER_PASSWORD": PASSWORD},
             capture_output=True,
             text=True,
@@ -41,7 +41,7 @@ async def test_g12_compose_role_works_with_unencoded_password(
         )
         assert done.returncode == 0, done.stderr
         assert PASSWORD not in done.stdout + done.stderr
-    database = urlsplit(postgres18_admin_dsn)
+    database = urlsplit(private_dsns["admin"])
     monkeypatch.setenv("PGPASSWORD", PASSWORD)
     dsn = f"postgresql://apply_ledger@/{database.path.lstrip('/')}?{database.query}"
     async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:

@@ -73,45 +73,6 @@ def empty_dsn(postgres: PostgresServer) -> Iterator[str]:
     postgres.drop_database(name)
 
 
-# OLD NAMES BEGIN
-@pytest.fixture(scope="session")
-def postgres18_server(postgres: PostgresServer) -> PostgresServer:
-    return postgres
-
-
-@pytest.fixture(scope="session")
-def postgres_server(postgres: PostgresServer) -> PostgresServer:
-    return postgres
-
-
-@pytest.fixture
-def postgres18_ledger_dsns(private_dsns: dict[str, str]) -> dict[str, str]:
-    return private_dsns
-
-
-@pytest.fixture
-def postgres18_admin_dsn(private_dsns: dict[str, str]) -> str:
-    return private_dsns["admin"]
-
-
-@pytest.fixture
-def admin_dsn(private_dsns: dict[str, str]) -> str:
-    return private_dsns["admin"]
-
-
-@pytest.fixture
-def postgres18_empty_admin_dsn(empty_dsn: str) -> str:
-    return empty_dsn
-
-
-@pytest.fixture
-def empty_admin_dsn(empty_dsn: str) -> str:
-    return empty_dsn
-
-
-# OLD NAMES END
-
-
 @pytest.fixture(scope="session")
 def live_infrahub() -> LiveInfrahub:
     """Return the configured live Infrahub, or fail if there is none."""

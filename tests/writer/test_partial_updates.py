@@ -27,8 +27,8 @@ SITE_A, SITE_B = one("site", "LabSite", **A), one("site", "LabSite", **B)
 
 
 @pytest.fixture
-async def real(postgres18_ledger_dsns: dict[str, str], tmp_path: Path) -> AsyncIterator[RealWriter]:
-    dsn = postgres18_ledger_dsns["writer"]
+async def real(private_dsns: dict[str, str], tmp_path: Path) -> AsyncIterator[RealWriter]:
+    dsn = private_dsns["writer"]
     with RunningSandbox(sandbox_schema(), token=TOKEN) as sandbox:
         async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
             yield RealWriter(dsn=dsn, ledger=ledger, sandbox=sandbox, branch="main", root=tmp_path)
@@ -111,7 +111,7 @@ async def test_every_identity_finds_the_node(real: RealWriter) -> None:
 
 
 async def test_drift_lists_only_changes_from_outside(
-    real: RealWriter, postgres18_ledger_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
+    real: RealWriter, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     c, z = {"name": "c"}, {"name": "z"}
     parent, children = one("parent", "LabSite", **A), many("children", "LabSite", B)
@@ -130,7 +130,7 @@ async def test_drift_lists_only_changes_from_outside(
     monkeypatch.setenv("HUB_TOKEN", TOKEN)
     monkeypatch.setenv("XDG_CACHE_HOME", str(real.root))
     settings = Settings(destination=(DestinationSettings(url=real.url, token_env="HUB_TOKEN"),))
-    async with served(postgres18_ledger_dsns, settings=settings) as api, api.client(Role.AUDITOR) as client:
+    async with served(private_dsns, settings=settings) as api, api.client(Role.AUDITOR) as client:
         assert (await client.get(f"{BASE}/bindings/1/drift")).json() == []
         real.sandbox.store.update(a, {"status": "drained"})
         real.sandbox.store.update(b, {"parent": a})

@@ -34,9 +34,9 @@ def branch(sandbox: RunningSandbox) -> Iterator[str]:
 
 @pytest.fixture
 async def real(
-    postgres18_ledger_dsns: dict[str, str], sandbox: RunningSandbox, branch: str, tmp_path: Path
+    private_dsns: dict[str, str], sandbox: RunningSandbox, branch: str, tmp_path: Path
 ) -> AsyncIterator[RealWriter]:
-    dsn = postgres18_ledger_dsns["writer"]
+    dsn = private_dsns["writer"]
     async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
         yield RealWriter(dsn=dsn, ledger=ledger, sandbox=sandbox, branch=branch, root=tmp_path)
 
