@@ -69,8 +69,6 @@ def build_commit(
     if not policy.allow_deletes and (removed := collect_removed(artifact.operations)):
         raise DeletesNotAllowedError(manifest.run_id, len(removed))
     record = _load_run_record(run_dir, configuration)
-    if record.approve_deletes and not policy.require_approval:
-        policy = policy.model_copy(update={"require_approval": "deletes"})
     config_version = _verify_config_version(record, manifest, configuration or record.find_input(run_dir))
     with _report_invalid_fields(manifest):
         binding = select_binding(manifest.destination_binding) if select_binding else None

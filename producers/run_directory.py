@@ -54,7 +54,6 @@ class RunRecord(BaseModel):
         document: The path of the document that replaces a configuration, or ``-`` for standard input.
         reverts: The id of the run that the plan undoes.
         prune: Which objects the plan was asked to prune, as in its manifest.
-        approve_deletes: Whether a schedule made the plan, so that its deletes wait for approval in any commit.
         disposable: Whether a later pass may remove the directory, unless the plan has been committed.
         source_settings: Overrides of source settings, never credentials.
         source_location: Where the source was read from.
@@ -73,7 +72,6 @@ class RunRecord(BaseModel):
     document: str | None = None
     reverts: str | None = None
     prune: str | None = None
-    approve_deletes: bool = False
     disposable: bool = False
     source_settings: dict[str, str] = {}
     source_location: str | None = None

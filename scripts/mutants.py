@@ -236,6 +236,20 @@ MUTANTS = (
         "tests/plans/test_read.py::test_file_must_have_one_canonical_record_per_line_in_order",
     ),
     Mutant(
+        "G1 staleness is decided by the checksummed revision",
+        "producers/planner/run.py",
+        "source_revision=self.request.ledger.revision,",
+        "",
+        "tests/plans/test_commands.py::test_editing_unchecksummed_data_does_not_hide_that_a_plan_is_stale",
+    ),
+    Mutant(
+        "a schedule's approve_deletes binds every commit of its source",
+        "consumers/writer/policy.py",
+        '"approve_deletes": await ledger.list_approve_deletes(lease.binding_id),',
+        "",
+        "tests/schedules/test_passes.py::test_schedule_makes_the_deletes_of_a_manual_sync_wait",
+    ),
+    Mutant(
         "G1 plan is read once",
         "ledger/plan/read.py",
         'return self.files.get(OPERATIONS_FILE, b"")',

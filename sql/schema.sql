@@ -1403,6 +1403,8 @@ create table ledger.schedule (
     url text collate "C" not null,
     branch text collate "C" not null,
     cron text not null,
+    -- The writer copies this into policy.changed, so that it binds every commit of the source.
+    approve_deletes boolean not null,
     next_pass timestamptz not null,
     triggered boolean not null default false,
     retry_requested_at timestamptz,
@@ -1439,7 +1441,8 @@ create table ledger.receiver (
 
 -- Create or update a schedule. An empty p_url means that the worker could not read the sync's configuration.
 create function ledger.declare_schedule(
-    p_name text, p_source text, p_url text, p_branch text, p_cron text, p_next_pass timestamptz)
+    p_name text, p_source text, p_url text, p_branch text, p_cron text, p_next_pass timestamptz,
+    p_approve_deletes boolean)
 returns void
 language plpgsql strict security definer set search_path = pg_catalog, pg_temp as $$
 declare
@@ -1448,9 +1451,10 @@ begin
     -- A sync that was renamed stays paused.
     select * into v_former from ledger.schedule where (source, url, branch) = (p_source, p_url, p_branch)
     order by polled_at desc nulls last limit 1;
-    insert into ledger.schedule (name, source, url, branch, cron, next_pass, paused_by, pause_reason)
-    values (p_name, p_source, p_url, p_branch, p_cron, p_next_pass, v_former.paused_by, v_former.pause_reason)
-    on conflict (name) do nothing;
+    insert into ledger.schedule (name, source, url, branch, cron, approve_deletes, next_pass, paused_by, pause_reason)
+    values (p_name, p_source, p_url, p_branch, p_cron, p_approve_deletes, p_next_pass, v_former.paused_by,
+            v_former.pause_reason)
+    on conflict (name) do update set approve_deletes = p_approve_deletes;
     update ledger.schedule set cron = p_cron, next_pass = p_next_pass where name = p_name and cron <> p_cron;
     update ledger.schedule set source = p_source, url = p_url, branch = p_branch where name = p_name and p_url <> '';
 end

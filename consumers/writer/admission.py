@@ -250,10 +250,9 @@ class Admission:
         error = await check_staleness(
             self.ledger,
             self.binding_id,
+            artifact.manifest,
             source=self.commit.source,
-            run_id=self.commit.run_id,
-            ledger_position=self.commit.ledger_position,
-            created_at=artifact.manifest.created_at,
+            bindings=self.bindings,
         )
         return [] if error is None else error.findings
 

@@ -27,7 +27,7 @@ def needs_schema(settings: WriterSettings) -> bool:
 
 
 async def record_policy(ledger: Ledger, keeper: LeaseKeeper, schema: DestinationSchema) -> PolicyChanged:
-    """Append ``policy.changed`` if the settings differ from the last recorded ones, and return the policy in force.
+    """Append ``policy.changed`` if the settings or schedules differ from the record, and return the policy in force.
 
     Raises:
         ConfigurationError: The settings do not match the schema.
@@ -38,6 +38,7 @@ async def record_policy(ledger: Ledger, keeper: LeaseKeeper, schema: Destination
         "precedence": settings.precedence and resolve_precedence(settings.precedence, schema),
         "max_deletes": settings.max_deletes,
         "require_approval": settings.require_approval,
+        "approve_deletes": await ledger.list_approve_deletes(lease.binding_id),
     }
     position, recorded = await ledger.get_last_policy(lease.binding_id)
     policy = recorded.model_copy(update={name: value for name, value in declared.items() if value is not None})

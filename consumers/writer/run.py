@@ -201,7 +201,9 @@ class _Run:
         plan = await admission.admit(raw)
         if approval is not None:
             return plan, GateResult()
-        gate = await check_approval(admission, plan.artifact, recorded_policy.require_approval)
+        gate = await check_approval(
+            admission, plan.artifact, recorded_policy.get_approval_policy(admission.commit.source)
+        )
         if gate.request is not None or gate.superseded is not None:
             await self._control.raise_if_stopped()  # Otherwise an approval would undo the stop.
         return plan, gate

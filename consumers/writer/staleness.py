@@ -1,70 +1,73 @@
 """Detection of stale plans, shared by admission and review.
 
-A plan is stale if another plan of the same source was applied, or its claims were transferred, after it was created.
+A plan is stale if another run of the same source had an effect, or its claims were transferred, after it was created.
+The evidence comes from the manifest, so the plan's checksum covers it (G1).
 """
 
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from datetime import datetime
 
 from consumers.writer.errors import StalePlanError
+from ledger.core.binding import DestinationBinding
+from ledger.core.text import format_count
+from ledger.plan.manifest import PlanManifest, SourceRevision
 from ledger.store.ledger import Ledger
 
 
 async def check_staleness(
-    ledger: Ledger, binding_id: int, *, source: str, run_id: str, ledger_position: int | None, created_at: str
+    ledger: Ledger, binding_id: int, manifest: PlanManifest, *, source: str, bindings: Sequence[DestinationBinding]
 ) -> StalePlanError | None:
-    """Return an error if the plan is stale, otherwise None.
+    """Return an error if the plan is stale, otherwise None. The writes of its own run do not make it stale.
 
     Args:
         ledger: The ledger to query.
         binding_id: The destination.
+        manifest: The plan's manifest.
         source: The source that created the plan.
-        run_id: The plan's own run, whose writes do not make it stale.
-        ledger_position: The ledger's head when the destination was read, or None if the ledger was unreachable.
-        created_at: The plan's creation time in ISO 8601, used if there is no position.
+        bindings: The names of the destination. A revision says nothing about any other.
     """
-    if ledger_position is None:
-        return await _check_by_time(ledger, binding_id, source, run_id, created_at)
-    transfer = await ledger.find_last_transfer(binding_id, source)
-    if transfer is not None and transfer > ledger_position:
-        return _stale_error(
-            source,
-            message=f"Claims of source '{source}' were released or transferred after this plan was created.",
-            expected=f"no release or transfer after ledger position {ledger_position}",
-            found=f"one at position {transfer}",
-        )
-    newer = await ledger.find_newer_apply(binding_id, source=source, run_id=run_id, after_position=ledger_position)
-    if newer is None:
+    planned, planned_binding = manifest.source_revision, manifest.destination_binding
+    if planned is None or planned_binding is None or not any(map(planned_binding.same_as, bindings)):
+        return await _check_by_time(ledger, binding_id, manifest, source)
+    current = await ledger.get_source_revision(binding_id, source, without_run=manifest.run_id)
+    if current == planned:
         return None
-    return _stale_error(
-        source,
-        expected=f"no operation or claim of this source applied by another run after ledger position {ledger_position}",
-        found=f"one at position {newer}",
-    )
+    message = f"Another plan of source '{source}' was applied after this one was created."
+    if current.transfers != planned.transfers:
+        message = f"Claims of source '{source}' were released or transferred after this plan was created."
+    return _stale_error(message, source, expected=_describe_revision(planned), found=_describe_revision(current))
 
 
-async def _check_by_time(
-    ledger: Ledger, binding_id: int, source: str, run_id: str, created_at: str
-) -> StalePlanError | None:
-    """Compare creation times, for a plan that has no ledger position."""
+def _describe_revision(revision: SourceRevision) -> str:
+    applied = "no applied plan"
+    if revision.last_plan is not None:
+        applied = f"plan {revision.last_plan} applied last (progress {revision.progress:,})"
+    return f"{applied} and {format_count(revision.transfers, 'transfer')} of claims"
+
+
+async def _check_by_time(ledger: Ledger, binding_id: int, manifest: PlanManifest, source: str) -> StalePlanError | None:
+    """Compare creation times, for a plan that was made without this destination's ledger."""
     stored = await ledger.get_last_applied_manifest(binding_id, source)
     if stored is None:
         return None
     last = json.loads(stored)
-    if last["run_id"] == run_id or datetime.fromisoformat(last["created_at"]) <= datetime.fromisoformat(created_at):
+    is_newer = datetime.fromisoformat(last["created_at"]) > datetime.fromisoformat(manifest.created_at)
+    if last["run_id"] == manifest.run_id or not is_newer:
         return None
     return _stale_error(
+        f"Another plan of source '{source}' was applied after this one was created.",
         source,
-        expected="no later plan of this source applied (this plan has no ledger position, so created_at decides)",
-        found=f"run {last['run_id']} from {last['created_at']}; this plan is from {created_at}",
+        expected="no later plan of this source applied (this plan was made without the ledger, so created_at decides)",
+        found=f"run {last['run_id']} from {last['created_at']}; this plan is from {manifest.created_at}",
     )
 
 
-def _stale_error(source: str, *, expected: str, found: str, message: str = "") -> StalePlanError:
+def _stale_error(message: str, source: str, *, expected: str, found: str) -> StalePlanError:
     return StalePlanError(
-        message or f"Another plan of source '{source}' was applied after this one was created.",
+        message,
         checked=f"whether the plan of source {source} is still the newest",
         expected=expected,
         found=found,

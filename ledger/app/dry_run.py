@@ -85,7 +85,9 @@ async def dry_run(
         )
         try:
             admitted = await admission.admit(read_committed_plan(settings.cache_dir, commit))
-            reasons = list_approval_reasons(admitted.artifact, opened.schema, enforced.require_approval, policy)
+            reasons = list_approval_reasons(
+                admitted.artifact, opened.schema, enforced.get_approval_policy(commit.source), policy
+            )
         except ErrorGroup as refusal:
             findings = list(refusal.findings)
     return DryRunResult(

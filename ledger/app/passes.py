@@ -61,10 +61,9 @@ def describe_error(error: ApplyLedgerError) -> str:
     return " ".join(sentences)
 
 
-def mark_disposable(plan: Plan, *, approve_deletes: bool = False) -> None:
+def mark_disposable(plan: Plan) -> None:
     """Let a later pass remove a plan's directory, unless the plan has been committed."""
-    update = {"disposable": True, "approve_deletes": approve_deletes}
-    write_run_record(plan.run_dir, read_run_record(plan.run_dir).model_copy(update=update))
+    write_run_record(plan.run_dir, read_run_record(plan.run_dir).model_copy(update={"disposable": True}))
 
 
 async def remove_old_runs(context: Context, source: str) -> None:

@@ -30,7 +30,7 @@ from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.plan.files import write_durably
-from ledger.plan.manifest import decode_manifest, parse_manifest
+from ledger.plan.manifest import SourceRevision, decode_manifest, parse_manifest
 from ledger.plan.read import load_plan_artifact
 from ledger.store.errors import LedgerUnavailableError
 from producers.config.loader import LoadedConfiguration
@@ -104,16 +104,19 @@ async def read_ledger_state(
     try:
         ledger = await context.get_ledger()
         row = await ledger.get_binding(binding)
+        # This comes first, so that a write during any of the later reads makes the plan stale.
+        revision = await ledger.get_source_revision(row.id, source.name) if row else SourceRevision()
         ownership = await read_ownership(context, binding, apply_here=apply_here)
         warn_about_misspelt_source(context, source.name, ownership)
         if row is None:
-            return LedgerState(position=0, ownership=ownership)
+            return LedgerState(position=0, revision=revision, ownership=ownership)
         baseline = None
         if stored := await ledger.get_baseline_manifest(row.id, source.name):
             baseline = count_snapshot_rows(parse_manifest(decode_manifest(stored)).source_snapshot)
         rejections = await ledger.read_rejected_operations(row.id, source.name)
         return LedgerState(
             position=row.head_position,
+            revision=revision,
             baseline=baseline,
             ownership=ownership,
             history=await ledger.list_manifests(row.id, source.name) if options.prune_mode else (),
@@ -170,10 +173,11 @@ async def describe_plan(context: Context, planned: PlannedRun, reader: InfrahubR
             f"The plan deletes more objects ({plan.deletes_count:,}) than max_deletes allows "
             f"({policy.max_deletes:,}). Delete fewer at a time, or raise that setting of the writer."
         )
-    if policy.require_approval == "never":
+    required = policy.get_approval_policy(planned.run_dir.parent.name)
+    if required == "never":
         return plan
     artifact = await asyncio.to_thread(load_plan_artifact, plan.run_dir)
-    reasons = list_approval_reasons(artifact, await reader.schema(), policy.require_approval)
+    reasons = list_approval_reasons(artifact, await reader.schema(), required)
     if reasons:
         context.reporter.info(f"This plan will wait for approval, because {' and '.join(reasons)}.")
     return plan.model_copy(update={"approval_reasons": tuple(reasons)})

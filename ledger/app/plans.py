@@ -178,7 +178,7 @@ async def _compare_with_ledger(
     if not committed and position != row.head_position:
         await _warn_about_new_conflicts(ledger, row.id, plan, reporter)
     return ReviewContext(
-        stale=await find_staleness(ledger, row.id, plan.manifest, plan.run_dir),
+        stale=await find_staleness(ledger, row.id, plan.manifest),
         committed=committed,
         approval=await ledger.get_approval(row.id, plan.manifest.run_id) if committed else None,
     )
@@ -206,18 +206,12 @@ def _read_position(run_dir: Path) -> int | None:
         return None
 
 
-async def find_staleness(ledger: Ledger, binding_id: int, manifest: PlanManifest, run_dir: Path) -> list[Finding]:
-    """Return the findings with which admission would refuse the plan as stale. An applied plan has none."""
-    if manifest.source is None:
+async def find_staleness(ledger: Ledger, binding_id: int, manifest: PlanManifest) -> list[Finding]:
+    """Return the findings with which the plan's own destination would refuse it as stale. An applied plan has none."""
+    if manifest.source is None or manifest.destination_binding is None:
         return []
-    error = await check_staleness(
-        ledger,
-        binding_id,
-        source=manifest.source,
-        run_id=manifest.run_id,
-        ledger_position=_read_position(run_dir),
-        created_at=manifest.created_at,
-    )
+    bindings = [manifest.destination_binding]
+    error = await check_staleness(ledger, binding_id, manifest, source=manifest.source, bindings=bindings)
     if error is None:
         return []
     history = await read_history(manifest.run_id, ledger.iter_events(binding_id, run_id=manifest.run_id))

@@ -54,10 +54,11 @@ async def save_revert_plan(
     ledger: Ledger, binding_id: int, run_id: str, request: PlanRequest, *, configuration: str | None = None
 ) -> PlannedRun:
     """Save the inverse plan of a run. This sets the options and the ledger state of ``request`` itself."""
-    # Take the position first, so that resuming the run makes this plan stale.
+    artifact = await ledger.get_artifact(binding_id, run_id)
+    # Take the revision first, so that resuming the run makes this plan stale.
+    revision = await ledger.get_source_revision(binding_id, artifact.source) if artifact else None
     ownership = await ledger.read_ownership(binding_id)
     history = await _read_ended_run(ledger, binding_id, run_id)
-    artifact = await ledger.get_artifact(binding_id, run_id)
     if artifact is None or not history.started:
         raise UsageError(
             f"Run {run_id} never started, so there is nothing to revert.",
@@ -71,9 +72,8 @@ async def save_revert_plan(
         outcomes={**dict.fromkeys(history.in_doubt), **history.node_ids},
         derive_id=lambda operation_id: derive_client_id(binding, run_id=run_id, operation_id=operation_id),
     )
-    request = replace(
-        request, options=PlanOptions(continue_on_error=True), ledger=LedgerState(position=ownership.position)
-    )
+    state = LedgerState(position=ownership.position, revision=revision)
+    request = replace(request, options=PlanOptions(continue_on_error=True), ledger=state)
     with open_run(artifact.source, request) as run:
         run.details["configuration"] = configuration
         if history.in_doubt:

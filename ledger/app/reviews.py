@@ -101,7 +101,7 @@ class Reviews:
         checksum, binding = manifest.plan_checksum, manifest.destination_binding
         changes = await self._load(checksum, lambda: asyncio.to_thread(_read_saved, run_dir, checksum))
         row = await self._ledger.get_binding(self._settings.resolve_alias(binding)) if binding else None
-        stale = await find_staleness(self._ledger, row.id, manifest, run_dir) if row else []
+        stale = await find_staleness(self._ledger, row.id, manifest) if row else []
         warnings = [f"This plan is stale. {finding.message}" for finding in stale]
         return PlanReview(
             run_id=run_id,

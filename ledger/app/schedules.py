@@ -125,10 +125,14 @@ async def _declare(context: Context, entry: SyncSettings) -> ResolvedSource | No
     try:
         source = await asyncio.to_thread(resolve_source, context.settings, get_scheduled_source(entry))
     except ApplyLedgerError as error:
-        await ledger.declare_schedule(entry.name, SyncTarget(entry.name), cron, next_pass)
+        await ledger.declare_schedule(
+            entry.name, SyncTarget(entry.name), cron, next_pass, approve_deletes=entry.approve_deletes
+        )
         await record_sync_error(context, entry.name, describe_error(error))
         return None
-    await ledger.declare_schedule(entry.name, get_sync_target(source), cron, next_pass)
+    await ledger.declare_schedule(
+        entry.name, get_sync_target(source), cron, next_pass, approve_deletes=entry.approve_deletes
+    )
     return source
 
 
@@ -188,7 +192,7 @@ async def _plan_and_commit(context: Context, entry: SyncSettings, source: Resolv
         on_unknown="converge", allow_deletes=True, require_approval="deletes" if entry.approve_deletes else None
     )
     plan = await plan_source(context, source, PlanOptions(prune=entry.prune, continue_on_error=entry.continue_on_error))
-    mark_disposable(plan, approve_deletes=entry.approve_deletes)
+    mark_disposable(plan)
     review = await review_plan(context, plan.run)
     has_news = await needs_commit(context, source, plan, review.plan, policy)
     # A revert pauses the sync before its first write. One that starts after this check makes the plan stale.

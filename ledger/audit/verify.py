@@ -36,7 +36,7 @@ from ledger.events.catalog import (
 )
 from ledger.events.chain import ChainVerifier
 from ledger.events.commit import PlanCommit
-from ledger.events.policy import ApprovalPolicy
+from ledger.events.policy import Precedence
 from ledger.plan.claims import ClaimChange
 from ledger.plan.manifest import artifact_digest
 from ledger.plan.model import PlannedOperation
@@ -234,12 +234,12 @@ async def verify_log(
 
 @dataclass(slots=True)
 class _Run:
-    """The events of a run. ``policies`` has the approval policy at each start or resumption, by position."""
+    """The events of a run. ``policies`` has the recorded policy at each start or resumption, by position."""
 
     id: str
     commit: PlanCommit | None = None
     events: list[StoredEvent] = field(default_factory=list)
-    policies: dict[int, ApprovalPolicy] = field(default_factory=dict)
+    policies: dict[int, PolicyChanged] = field(default_factory=dict)
 
 
 class _LogVerifier:
@@ -252,7 +252,7 @@ class _LogVerifier:
         self._keys = keys
         self._hashes: dict[int, bytes] = {}
         self._epoch = 0
-        self._approval_policy: ApprovalPolicy = "never"
+        self._policy = PolicyChanged(precedence=Precedence())
         self._open_runs: dict[str, _Run] = {}
 
     async def check_event(self, event: StoredEvent) -> None:
@@ -266,7 +266,7 @@ class _LogVerifier:
             message = f"It is not a valid {event.kind} event of a known version."
             self._report.add_problem(Check.EVENTS, event.position, message)
         elif isinstance(body, PolicyChanged):
-            self._approval_policy = body.require_approval
+            self._policy = body
         elif isinstance(body, Checkpoint):
             self._check_recorded_checkpoint(event, body)
 
@@ -322,7 +322,7 @@ class _LogVerifier:
         if isinstance(body, PlanCommitted):
             run.commit = body.commit
         elif event.kind in _START_KINDS:
-            run.policies[event.position] = self._approval_policy
+            run.policies[event.position] = self._policy
         elif event.kind == "run.applied":
             # Only an applied run cannot be resumed. Checking it now keeps its events out of memory.
             await self._check_run(self._open_runs.pop(run_id))
@@ -440,7 +440,7 @@ def _check_approvals(run: _Run, commit: PlanCommit, plan: PlanContent, report: V
         approval = fold_approval(run.id, [event for event in approval_events if event.position < position])
         if approval is None:
             # The destination's schema is not in the log, so a rule on a generic kind cannot be evaluated here.
-            reasons = list_approval_reasons(plan, None, policy, commit.policy)
+            reasons = list_approval_reasons(plan, None, policy.get_approval_policy(commit.source), commit.policy)
             if not reasons:
                 continue
             problem = f"none was requested, although {' and '.join(reasons)}"

@@ -17,7 +17,7 @@ from pydantic import BaseModel, ConfigDict, Field
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding, Remedy
 from ledger.events.commit import NAMESPACE, FreshnessMode, PlanCommit, Policy, SourceName
-from ledger.events.policy import ApprovalPolicy, Precedence
+from ledger.events.policy import ApprovalPolicy, ApprovalRules, Precedence
 from ledger.plan.canonical import canonical_json_bytes
 
 SCHEMA_VERSION = 1
@@ -196,6 +196,17 @@ class PolicyChanged(Body):
     precedence: Precedence
     max_deletes: int = DEFAULT_MAX_DELETES
     require_approval: ApprovalPolicy = "never"
+    approve_deletes: list[str] = Field(
+        default_factory=list, description="The sources whose schedule makes their deletes wait for approval."
+    )
+
+    def get_approval_policy(self, source: str) -> ApprovalPolicy:
+        """Return the plans of a source that need an approval, whoever commits them."""
+        if source not in self.approve_deletes or self.require_approval == "always":
+            return self.require_approval
+        if self.require_approval == "never":
+            return ApprovalRules(deletes=True)
+        return self.require_approval.model_copy(update={"deletes": True})
 
 
 class ApprovalRequested(Body):

@@ -81,6 +81,23 @@ class Lineage(StrictModel):
     owner: Account | None = None
 
 
+class SourceRevision(StrictModel):
+    """How far a source had got at a destination. A plan is stale once this differs from the one that it records.
+
+    Unlike a position in the log, it changes only when this source has an effect, so equal inputs give equal plans.
+
+    Attributes:
+        last_plan: The checksum of the source's last plan that was applied, wholly or in part. None if there is none.
+        progress: The operations of that plan that were applied, plus one if it also changed claims and has finished.
+            It adds up all runs of the plan, so a revision never recurs, even if the same plan is applied again.
+        transfers: The number of times that claims were released or transferred from or to the source.
+    """
+
+    last_plan: Sha256Hex | None = None
+    progress: int = Field(default=0, ge=0)
+    transfers: int = Field(default=0, ge=0)
+
+
 def _require_utc(value: str) -> str:
     try:
         timestamp = datetime.fromisoformat(value)
@@ -113,6 +130,7 @@ class PlanHeader(StrictModel):
         source_snapshot: One record per source snapshot.
         delete_operations_computed: False if the destination was not read completely.
         source: The name of the sync. Plans from other tools have none.
+        source_revision: The source's revision before planning. None if the ledger was not consulted.
         partial_updates: An identity field of an update changes only if the coverage report says so.
         rebind_rows: Rows were matched by key in spite of their tracked ids.
         prune: The objects that the plan was allowed to prune.
@@ -125,6 +143,7 @@ class PlanHeader(StrictModel):
     delete_operations_computed: bool
     destination_binding: Annotated[DestinationBinding, AfterValidator(_require_no_credentials)] | None = None
     source: str | None = None
+    source_revision: SourceRevision | None = None
     lineage: Lineage | None = None
     partial_updates: bool = False
     rebind_rows: bool = False

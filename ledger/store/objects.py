@@ -12,7 +12,7 @@ from itertools import count
 from ledger.events.catalog import PolicyChanged
 from ledger.events.policy import Precedence
 from ledger.plan.canonical import canonical_json_text
-from ledger.plan.manifest import PlanManifest, decode_manifest, parse_manifest
+from ledger.plan.manifest import PlanManifest, SourceRevision, decode_manifest, parse_manifest
 from ledger.store.database import Session, build_record
 
 _SEARCH_SCAN_LIMIT = 200_000
@@ -76,17 +76,12 @@ class ObjectHistoryQueries:
             return 0, PolicyChanged(precedence=Precedence())
         return row["position"], PolicyChanged.model_validate_json(row["body"])
 
-    async def find_last_transfer(self, binding_id: int, source: str) -> int | None:
-        """Return the position of the last release or transfer of claims from or to ``source``, or None."""
-        position: int | None = await self._session.fetch_value("last_transfer", binding_id, source)
-        return position
-
-    async def find_newer_apply(self, binding_id: int, *, source: str, run_id: str, after_position: int) -> int | None:
-        """Return the last position after ``after_position`` at which another run of ``source`` wrote or claimed."""
-        position: int | None = await self._session.fetch_value(
-            "newer_apply", binding_id, source, run_id, after_position
-        )
-        return position
+    async def get_source_revision(
+        self, binding_id: int, source: str, *, without_run: str | None = None
+    ) -> SourceRevision:
+        """Return how far a source has got, optionally leaving out the effects of one run."""
+        row = await self._session.fetch_one("source_revision", binding_id, source, without_run)
+        return SourceRevision(**row)
 
     async def get_last_applied_manifest(self, binding_id: int, source: str) -> bytes | None:
         """Return the raw manifest of the source's last fully applied run, or None."""

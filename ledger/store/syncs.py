@@ -107,9 +107,15 @@ class SyncQueries(ApprovalQueries):
             facts["error"] = _describe_failure(latest["run_id"], latest["kind"], latest["body"])
         return _set_state(SyncStatus(**(status.model_dump() | facts)), last_event=last_event)
 
-    async def declare_schedule(self, name: str, target: SyncTarget, cron: str, next_pass: datetime) -> None:
+    async def declare_schedule(
+        self, name: str, target: SyncTarget, cron: str, next_pass: datetime, *, approve_deletes: bool = True
+    ) -> None:
         """Create or update a schedule. ``next_pass`` only counts if ``cron`` is new."""
-        await self._session.fetch_value("declare_schedule", name, *target, cron, next_pass)
+        await self._session.fetch_value("declare_schedule", name, *target, cron, next_pass, approve_deletes)
+
+    async def list_approve_deletes(self, binding_id: int) -> list[str]:
+        """Return the sorted sources whose schedule has ``approve_deletes``."""
+        return [row["source"] for row in await self._session.fetch_all("approve_deletes", binding_id)]
 
     async def read_schedule_clock(self, name: str) -> datetime | None:
         """Return the database's time, or None if the schedule does not exist."""

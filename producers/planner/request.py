@@ -11,7 +11,7 @@ from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership.model import Ownership
 from ledger.plan.coverage import OnConflict
-from ledger.plan.manifest import PlanManifest, PruneMode
+from ledger.plan.manifest import PlanManifest, PruneMode, SourceRevision
 from producers.planner.progress import PlanProgress
 
 
@@ -65,6 +65,7 @@ class LedgerState:
 
     Attributes:
         position: The position of the destination's last event.
+        revision: How far the source has got. The writer refuses the plan as stale if this changes.
         baseline: Rows per kind in the source's last applied plan. None reads them from the sync's directory.
         ownership: The claims of all sources. None plans as if this were the only source, and claims nothing.
         history: The manifests of the source's started runs, newest first. Only pruning needs them.
@@ -72,6 +73,7 @@ class LedgerState:
     """
 
     position: int | None = None
+    revision: SourceRevision | None = None
     baseline: Mapping[str, int] | None = None
     ownership: Ownership | None = None
     history: Sequence[PlanManifest] = ()

@@ -169,6 +169,7 @@ class Run:
         self._write_sidecars(context.mapping)
         plan_header = PlanHeader(
             source=self.name,
+            source_revision=self.request.ledger.revision,
             destination_binding=self.request.reader.binding,
             delete_operations_computed=context.records_deletes,
             partial_updates=True,

@@ -11,22 +11,29 @@ select position, body from ledger.event
 where binding_id = $1 and kind = 'policy.changed'
 order by position desc limit 1;
 
--- name: last_transfer
--- The latest release or transfer of claims from or to source $2.
-select position from ledger.event
-where binding_id = $1 and kind = 'ownership.transferred'
-  and $2::text in (body::jsonb ->> 'source', body::jsonb ->> 'to')
-order by position desc limit 1;
-
--- name: newer_apply
--- The latest write or change of claims after position $4 by a run of source $2 other than $3.
-select max(e.position)
-from ledger.event e
-join ledger.inbox i on i.binding_id = e.binding_id and i.run_id = e.run_id and i.kind = 'commit'
-where e.binding_id = $1 and e.position > $4 and i.source = $2 and i.run_id <> $3
-  and (e.kind = 'operation.applied'
-       or e.kind = 'run.applied'
-          and exists (select from ledger.plan p where p.checksum = i.plan_checksum and p.claims <> ''));
+-- name: source_revision
+-- The revision of source $2, leaving out run $3. An effect is a write, or the end of a run that changes claims.
+with effect as not materialized (
+    select a.run_id, a.plan_checksum, e.position
+    from ledger.artifact a
+    join ledger.event e using (binding_id, run_id)
+    where a.binding_id = $1 and a.source = $2 and a.run_id is distinct from $3
+      and (e.kind = 'operation.applied'
+           or e.kind = 'run.applied'
+              and exists (select from ledger.plan p where p.checksum = a.plan_checksum and p.claims <> ''))
+), last_plan as (
+    -- One lookup for each run of the source, so that the cost does not grow with the number of operations.
+    select a.plan_checksum
+    from ledger.artifact a
+    cross join lateral (select position from effect where effect.run_id = a.run_id order by position desc limit 1) last
+    where a.binding_id = $1 and a.source = $2
+    order by last.position desc limit 1
+)
+select (select encode(plan_checksum, 'hex') from last_plan) as last_plan,
+       (select count(*) from effect where plan_checksum = (select plan_checksum from last_plan)) as progress,
+       (select count(*) from ledger.event
+        where binding_id = $1 and kind = 'ownership.transferred'
+          and $2 in (body::jsonb ->> 'source', body::jsonb ->> 'to')) as transfers;
 
 -- name: last_applied_manifest
 -- The manifest of the last fully applied run of source $2, after passing over $3 of them.

@@ -1,7 +1,12 @@
 -- name: declare_schedule
 -- action: store the schedule
 -- Create or update a schedule. An unchanged expression keeps its next pass.
-select ledger.declare_schedule($1, $2, $3, $4, $5, $6);
+select ledger.declare_schedule($1, $2, $3, $4, $5, $6, $7);
+
+-- name: approve_deletes
+-- The sources of binding $1 whose schedule makes their deletes wait for approval.
+select distinct s.source from ledger.schedule s join ledger.binding b using (url, branch)
+where b.id = $1 and s.approve_deletes order by s.source;
 
 -- name: schedule_clock
 -- The database's time, if the schedule exists.

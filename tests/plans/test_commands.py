@@ -37,6 +37,23 @@ def test_saved_run_has_its_layout_and_line_separators_are_data(cli: CommandLine)
     assert repeated["counts"]["none"] == pq.read_table(Path(repeated["run_dir"], "B/BuiltinTag.parquet")).num_rows == 2
 
 
+@pytest.mark.rules("G1", "A78")
+def test_editing_unchecksummed_data_does_not_hide_that_a_plan_is_stale(cli: CommandLine) -> None:
+    cli.source({"name": "old"})
+    older = cli.plan()
+    cli.source({"name": "new"})
+    assert cli.apply(cli.plan()).returncode == ExitCode.DONE
+    first, second = cli.plan(), cli.plan()
+    assert first["plan_checksum"] == second["plan_checksum"]
+
+    run_dir = Path(older["run_dir"])
+    shutil.copy(Path(second["run_dir"], "run.json"), run_dir)  # It has the current position of the ledger.
+    edit(MANIFEST_FILE, b'"created_at":"2', b'"created_at":"3')(run_dir)
+
+    assert "This plan is stale" in cli.run("show", older["run"]).stdout
+    assert (cli.apply(older).returncode, cli.mutations()) == (ExitCode.STALE, 1)
+
+
 def edit(name: str, old: bytes, new: bytes) -> Callable[[Path], object]:
     return lambda run_dir: (run_dir / name).write_bytes((run_dir / name).read_bytes().replace(old, new))
 

@@ -81,7 +81,7 @@ async def scenario(private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr("ledger.projections.ownership.progress.BATCH_SIZE", 2)
     monkeypatch.setattr("ledger.store.ownership._EVENTS_PER_TRANSACTION", 2)
     monkeypatch.setattr("ledger.store.ownership.PAGE_SIZE", 2)
-    monkeypatch.setattr("ledger.store.plans._CHUNK_LINES", 2)
+    monkeypatch.setattr("ledger.store.plans.PAGE_SIZE", 2)
     async with (
         recorder(private_dsns) as recording,
         await ProjectionStore.open(private_dsns["projector"], allow_unsafe_fsync=True) as store,

@@ -32,6 +32,7 @@ from ledger.app.schedules import (
 from ledger.app.settings import DestinationSettings
 from ledger.app.submit import decide_plan
 from ledger.app.tokens import Role, create_token
+from ledger.core.exit_codes import ExitCode
 from ledger.events.policy import ApprovalRules
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.schedules.conftest import NAME
@@ -105,6 +106,18 @@ async def test_delete_waits_unless_sync_opts_out(site: Installation) -> None:
     assert (await site.app.wait(copy)).duplicate_of == waiting.waiting_run
     assert (await site.sync(approve_deletes=False)).state == "in_sync"
     assert len(site.read()) == 2
+
+
+async def test_schedule_makes_the_deletes_of_a_manual_sync_wait(site: Installation) -> None:
+    await site.sync()
+    site.write("ab")
+
+    result = site.cli.run("sync", "--config-file", "config.yml", "--yes", "--prune", "--allow-deletes")
+
+    assert (result.returncode, len(site.read())) == (ExitCode.APPROVAL_MISSING, 3), result.stderr
+    _, policy = await (await site.app.get_ledger()).get_last_policy(1)
+    assert policy.approve_deletes == ["tags"]
+    assert policy.get_approval_policy("another source") == "never"
 
 
 async def test_status_says_why_run_was_refused(site: Installation) -> None:
@@ -196,7 +209,7 @@ async def test_revert_pauses_sync(site: Installation, caplog: pytest.LogCaptureF
 
 
 async def test_pass_that_commits_after_revert_is_stale(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
-    revert = await site.app.revert(str((await site.sync()).last_run))
+    revert = await site.app.revert(str((await site.sync(approve_deletes=False)).last_run))
 
     async def revert_first(*_: object) -> bool:
         await site.app.apply(revert.run, expected_checksum=None, policy=Policy(allow_deletes=True))
@@ -205,7 +218,7 @@ async def test_pass_that_commits_after_revert_is_stale(site: Installation, monke
     site.write("abcd")
     with monkeypatch.context() as patched:
         patched.setattr("ledger.app.schedules._is_backing_off", revert_first)
-        assert "refused" in str((await site.sync()).error)
+        assert "refused" in str((await site.sync(approve_deletes=False)).error)
     assert site.read() == {}
     await unpause_sync(site.app, NAME)
     assert (await site.sync()).state == "in_sync"

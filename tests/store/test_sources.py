@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 from dataclasses import dataclass
+from functools import partial
 
 import pytest
 
 from ledger.core.binding import DestinationBinding
+from ledger.plan.manifest import SourceRevision
 from ledger.store.ledger import Ledger
 from ledger.store.log import Lease
 from ledger.store.writer import WriterStore
@@ -25,7 +27,7 @@ class Recorder:
 
     async def run(self, run_id: str, source: str = "one", *, ended: bool = True, **manifest: str) -> int:
         """Record a run and return the position of its write."""
-        plan, binding_id = TinyPlan.of([run_id]), self.lease.binding_id
+        plan, binding_id = TinyPlan.of([run_id.removesuffix(".again")]), self.lease.binding_id
         await plan.store(self.ledger)
         await self.ledger.submit_commit(
             binding_id, make_commit(run_id, plan.checksum, source=source, binding=self.binding)
@@ -52,16 +54,21 @@ def recorder(ledger: Ledger, writer: WriterStore, lease: Lease, binding: Destina
     return Recorder(ledger, writer, lease, binding)
 
 
-async def test_only_another_run_of_the_same_source_is_newer(recorder: Recorder, ledger: Ledger, lease: Lease) -> None:
-    position = await recorder.run("run-1")
+async def test_revision_follows_the_effects_of_one_source_and_never_recurs(recorder: Recorder, ledger: Ledger) -> None:
+    get_revision = partial(ledger.get_source_revision, recorder.lease.binding_id, "one")
+    a, b = (TinyPlan.of([name]).checksum for name in "ab")
+    assert await get_revision() == SourceRevision()
 
-    async def find_newer(source: str, run_id: str, after: int) -> int | None:
-        return await ledger.find_newer_apply(lease.binding_id, source=source, run_id=run_id, after_position=after)
+    await recorder.run("a", ended=False)
+    await recorder.run("foreign", "two")
+    assert await get_revision() == SourceRevision(last_plan=a, progress=1)
 
-    assert await find_newer("one", "run-0", 0) == position
-    assert await find_newer("one", "run-0", position) is None
-    assert await find_newer("one", "run-1", 0) is None
-    assert await find_newer("two", "run-0", 0) is None
+    await recorder.run("b")
+    assert await get_revision() == SourceRevision(last_plan=b, progress=1)
+
+    await recorder.run("a.again")
+    assert await get_revision() == SourceRevision(last_plan=a, progress=2)
+    assert await get_revision(without_run="a.again") == SourceRevision(last_plan=b, progress=1)
 
 
 async def test_baseline_is_the_last_complete_run_that_was_not_reverted(recorder: Recorder) -> None:

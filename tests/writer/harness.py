@@ -18,7 +18,7 @@ from ledger.store.log import BindingRow
 from tests.support.fakes.scripted_destination import Answer, ScriptedDestination
 from tests.support.harness.pipeline import Pipeline
 from tests.support.harness.real_writer import WriterOnLedger
-from tests.support.plans.committed import commit_of, in_order, save
+from tests.support.plans.committed import SOURCE, commit_of, in_order, save
 
 RUN = "run-1"
 
@@ -55,6 +55,9 @@ class Harness(WriterOnLedger):
     ) -> list[str]:
         """Save and commit a plan, and return its operation ids. ``commit`` overrides fields of the commit."""
         manifest.setdefault("binding", self.binding)
+        binding_id = await self.ledger.register_binding(self.binding)
+        revision = await self.ledger.get_source_revision(binding_id, manifest.get("source") or SOURCE)
+        manifest.setdefault("source_revision", revision)
         run_dir = save(self.root, run_id, in_order(operations), **manifest)
         fields = {"ledger_position": await self.head()} | (commit or {})
         await self.submit(commit_of(self.root, run_dir, binding=self.binding, policy=policy, **fields))

@@ -268,9 +268,7 @@ async def test_plan_that_is_older_than_an_applied_one_needs_allow_stale(harness:
 
 
 @pytest.mark.parametrize(("minutes", "ending"), [(5, "plan.refused"), (-5, "run.applied")])
-async def test_creation_time_decides_for_a_plan_without_a_ledger_position(
-    harness: Harness, minutes: int, ending: str
-) -> None:
+async def test_creation_time_decides_for_a_plan_without_a_revision(harness: Harness, minutes: int, ending: str) -> None:
     await harness.plan(tag("b"), run_id="other", created_at=CREATED_AT + timedelta(minutes=minutes))
-    await harness.plan(tag("a"), commit={"ledger_position": None})
+    await harness.plan(tag("a"), source_revision=None)
     assert (await harness.drain()).ending == ending

@@ -10,7 +10,7 @@ from typing import Any
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit, Policy, commit_id
 from ledger.plan.coverage import CoverageLine
-from ledger.plan.manifest import PlanHeader
+from ledger.plan.manifest import PlanHeader, SourceRevision
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import read_raw_artifact
 from ledger.plan.write import write_plan_artifact
@@ -77,6 +77,7 @@ def save(
     created_at: datetime = CREATED_AT,
     coverage: list[CoverageLine] | None = None,
     partial_updates: bool = False,
+    source_revision: SourceRevision | None = None,
 ) -> Path:
     """Write the artifact of a run below ``root`` and return its run directory."""
     run_dir = root / "sync" / run_id
@@ -88,6 +89,7 @@ def save(
         source_snapshot=[],
         delete_operations_computed=True,
         partial_updates=partial_updates,
+        source_revision=source_revision,
     )
     write_plan_artifact(run_dir, header, operations, created_at=created_at, coverage=coverage)
     return run_dir

@@ -41,7 +41,11 @@ CLOCK = SteppingClock()
 
 def build_request(reader: Any, root: Path, *, ledger_position: int | None = None, **options: Any) -> PlanRequest:
     """Build a request from the fields of ``PlanOptions`` and ``LedgerState``."""
-    known = {name: options.pop(name) for name in ("baseline", "ownership", "history", "rejected") if name in options}
+    known = {
+        name: options.pop(name)
+        for name in ("revision", "baseline", "ownership", "history", "rejected")
+        if name in options
+    }
     return PlanRequest(reader, root, PlanOptions(**options), LedgerState(position=ledger_position, **known), CLOCK)
 
 
