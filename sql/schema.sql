@@ -1364,11 +1364,165 @@ $$;
 -- =====================================================================================================================
 -- Projections
 --
--- Projections are computed from events and can be rebuilt at any time (G9), so ledger_projector changes these tables
--- directly. A cursor moves in the same transaction as its documents. The slot `rebuild` holds a second set of documents
--- while it is compared with the live one.
+-- These tables are computed from the log and the stored plans, and `apply-ledger rebuild` computes the same rows again
+-- (G9). They are a public interface for dashboards and auditors. A position refers to ledger.event of the same binding.
 
+-- The last event that the tables below include. It moves in the same transaction as their rows.
 create table ledger.projection_cursor (
+    binding_id bigint primary key references ledger.binding,
+    position bigint not null default 0 check (position >= 0),
+    hash bytea not null default decode(repeat('00', 32), 'hex') check (length(hash) = 32)
+) with (fillfactor = 10);
+
+-- One row for each committed plan.
+create table ledger.run (
+    binding_id bigint not null,
+    run_id text collate "C" not null,
+    url text not null,
+    branch text not null,
+    source text not null,
+    actor text not null,
+    reason text not null,
+    -- How the run last ended: applied, stopped, failed, interrupted, refused, waiting, rejected or superseded. It is
+    -- `open` before its first ending, and after an approval.
+    state text not null,
+    -- Whether it has started or resumed since then.
+    running boolean not null,
+    plan_checksum text not null,
+    -- The ID of the run that this one undoes.
+    reverts text,
+    -- Operations, each counted once, by the overall outcome of its attempts.
+    planned integer not null,
+    applied integer not null,
+    skipped integer not null,
+    failed integer not null,
+    unknown integer not null,
+    -- The part of `unknown` that Infrahub answered with an error. Such a write may still have had an effect (G5).
+    rejected integer not null,
+    -- The objects that the applied operations created, updated and deleted.
+    created integer not null,
+    updated integer not null,
+    deleted integer not null,
+    committed_at timestamptz not null,
+    started_at timestamptz,
+    ended_at timestamptz,
+    committed_position bigint not null,
+    started_position bigint,
+    ended_position bigint,
+    -- The run's latest event.
+    position bigint not null,
+    approved_by text,
+    approved_at timestamptz,
+    -- Why the run is refused, or the error of the operation that stopped it.
+    error text,
+    message text,
+    -- The remaining fields of the Run model in ledger/projections/run.py, such as the timeline.
+    details jsonb not null,
+    primary key (binding_id, run_id)
+) with (fillfactor = 80);
+create index run_by_time on ledger.run (committed_at, binding_id, run_id);
+create index run_by_source on ledger.run (source, committed_at);
+create index run_by_id on ledger.run (run_id);
+
+-- One row for each outcome of an operation. An operation that was retried has several.
+create table ledger.operation (
+    binding_id bigint not null,
+    position bigint not null,
+    run_id text collate "C" not null,
+    ordinal integer not null,
+    attempt integer not null,
+    operation_id text collate "C" not null,
+    source text not null,
+    recorded_at timestamptz not null,
+    -- create, update or delete.
+    action text not null,
+    -- Whether it only adds links to an object that another operation of the run writes.
+    is_step boolean not null,
+    kind text not null,
+    name text not null,
+    object_key bytea not null,
+    -- Null for a create that was not confirmed.
+    node_id text collate "C",
+    -- applied, skipped, failed or unknown.
+    outcome text not null,
+    -- Whether the outcome is unknown because Infrahub answered with an error.
+    rejected boolean not null,
+    error text,
+    message text,
+    primary key (binding_id, position)
+);
+create index operation_by_run on ledger.operation (binding_id, run_id, ordinal);
+create index operation_by_time on ledger.operation (recorded_at);
+create index operation_unsuccessful on ledger.operation (binding_id, object_key) where outcome in ('failed', 'unknown');
+
+-- One row for each Infrahub object that a run wrote or claimed, with its latest name.
+create table ledger.node (
+    binding_id bigint not null,
+    node_id text collate "C" not null,
+    kind text not null,
+    name text not null,
+    identity jsonb not null,
+    -- The source that created the object, and the one that no longer declares it.
+    created_by text,
+    orphan_of text,
+    former_ids text[] not null default '{}',
+    created_position bigint,
+    deleted_position bigint,
+    primary key (binding_id, node_id)
+);
+
+-- The present and former names of each node. `position` is where the node last got the name.
+create table ledger.node_name (
+    binding_id bigint not null,
+    node_id text collate "C" not null,
+    object_key bytea not null,
+    kind text not null,
+    identity jsonb not null,
+    name text not null,
+    position bigint not null,
+    primary key (binding_id, node_id, object_key)
+);
+create index node_name_by_key on ledger.node_name (binding_id, object_key);
+
+-- One row for each write to a field. The state of an object at a position is the last confirmed row of each field.
+create table ledger.field_write (
+    binding_id bigint not null,
+    node_id text collate "C" not null,
+    field text collate "C" not null,
+    position bigint not null,
+    run_id text collate "C" not null,
+    source text not null,
+    recorded_at timestamptz not null,
+    -- SQL null means that the value is not known, and JSON null that the field is empty.
+    old jsonb,
+    new jsonb,
+    -- The nodes that a relationship refers to after the write.
+    peer_ids text[],
+    -- False if the outcome of the operation is unknown.
+    confirmed boolean not null,
+    primary key (binding_id, node_id, field, position)
+);
+
+-- What a source declares about a node, from one position until another. `to_position` is null for a current claim.
+create table ledger.claim (
+    binding_id bigint not null,
+    node_id text collate "C" not null,
+    source text not null,
+    from_position bigint not null,
+    to_position bigint,
+    identity jsonb,
+    rows jsonb,
+    "values" jsonb,
+    links jsonb,
+    peers jsonb,
+    owned_fields text[] not null default '{}',
+    peer_ids text[] not null default '{}',
+    primary key (binding_id, node_id, source, from_position)
+);
+
+-- The former projections, which the tables above replace.
+
+create table ledger.document_cursor (
     projection text collate "C" not null,
     version integer not null check (version > 0),
     slot text collate "C" not null check (slot in ('live', 'rebuild')),
@@ -1640,7 +1794,11 @@ declare
 begin
     grant usage on schema ledger to ledger_writer, ledger_committer, ledger_projector, ledger_reader;
     grant select on all tables in schema ledger to ledger_writer, ledger_committer, ledger_projector, ledger_reader;
-    grant insert, update, delete on ledger.projection_cursor, ledger.projection_document to ledger_projector;
+    grant insert, update, delete on ledger.document_cursor, ledger.projection_document to ledger_projector;
+    grant insert, update, delete on
+        ledger.projection_cursor, ledger.run, ledger.operation, ledger.node, ledger.node_name, ledger.field_write,
+        ledger.claim
+        to ledger_projector, ledger_writer;
     grant execute on function ledger.submit_checked, ledger.decide_plan, ledger.pause_source, ledger.record_pass
         to ledger_committer;
     for v_function in select oid from pg_proc where pronamespace = 'ledger'::regnamespace and prosecdef loop

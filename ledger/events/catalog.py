@@ -135,12 +135,17 @@ class OperationFailed(Body):
 
 
 class OperationUnknown(Body):
-    """The operation may have written. ``sent`` is False if the request is known not to have been sent."""
+    """The operation may have written.
+
+    ``sent`` is False if the request is known not to have been sent. ``rejected`` is True if the destination answered
+    with an error, which does not prove that it wrote nothing (G5).
+    """
 
     error: str
     message: str
     wrote: None = None
     sent: bool
+    rejected: bool = False
     http_status: int | None = None
     server_code: str | None = None
     next_action: str

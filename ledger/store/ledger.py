@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple, Self
 
+from ledger.projections.projector import Projector
 from ledger.store.approvals import ApprovalQueries
 from ledger.store.checkpoints import CheckpointQueries
 from ledger.store.connection import Timeouts
@@ -16,6 +17,7 @@ from ledger.store.ownership import OwnershipQueries
 from ledger.store.pages import PageQueries
 from ledger.store.plans import PlanQueries
 from ledger.store.relay import RelayQueries
+from ledger.store.runs import RunQueries
 from ledger.store.syncs import SyncQueries
 from ledger.store.tokens import TokenQueries
 from ledger.store.workers import WorkerQueries
@@ -37,6 +39,8 @@ class Ledger(
     ObjectHistoryQueries,
     CheckpointQueries,
     OwnershipQueries,
+    RunQueries,
+    Projector,
     RelayQueries,
     MetricQueries,
     WorkerQueries,
@@ -88,7 +92,7 @@ class Ledger(
         )
         ledger = cls(session)
         try:
-            ledger.is_committer = await session.fetch_value("is_committer")
+            ledger.is_committer, ledger.is_projector = await session.fetch_one("read_privileges")
         except BaseException:  # Close the pool on cancellation too.
             await session.close()
             raise

@@ -4,7 +4,7 @@ set transaction isolation level repeatable read, read only;
 
 -- name: try_lock_projection_cursor
 -- Returns no row while another process updates the projection.
-select position, hash from ledger.projection_cursor
+select position, hash from ledger.document_cursor
 where projection = $1 and version = $2 and slot = $3 and binding_id = $4
 for update skip locked;
 

@@ -150,7 +150,7 @@ from ledger.worker where expires_at >= clock_timestamp() order by worker_id;
 
 -- name: projection_positions
 -- A projection's position on each binding.
-select binding_id, position from ledger.projection_cursor
+select binding_id, position from ledger.document_cursor
 where projection = $1 and version = $2 and slot = 'live';
 
 -- name: projections_behind
@@ -158,6 +158,6 @@ where projection = $1 and version = $2 and slot = 'live';
 select exists (
     select from ledger.binding b
     cross join unnest($1::text[], $2::integer[]) as n (projection, version)
-    left join ledger.projection_cursor c
+    left join ledger.document_cursor c
         on c.projection = n.projection and c.version = n.version and c.slot = 'live' and c.binding_id = b.id
     where coalesce(c.position, 0) < b.head_position);

@@ -1,21 +1,21 @@
 -- name: ensure_projection_cursor
 -- Create a cursor at position 0 unless one exists.
-insert into ledger.projection_cursor (projection, version, slot, binding_id, position, hash)
+insert into ledger.document_cursor (projection, version, slot, binding_id, position, hash)
 values ($1, $2, $3, $4, 0, decode(repeat('00', 32), 'hex'))
 on conflict do nothing;
 
 -- name: projection_cursor
-select position, hash from ledger.projection_cursor
+select position, hash from ledger.document_cursor
 where projection = $1 and version = $2 and slot = $3 and binding_id = $4;
 
 -- name: lock_projection_cursor
-select position, hash from ledger.projection_cursor
+select position, hash from ledger.document_cursor
 where projection = $1 and version = $2 and slot = $3 and binding_id = $4
 for update;
 
 -- name: move_projection_cursor
 -- Compare-and-set. Returns no row if another process moved the cursor.
-update ledger.projection_cursor set position = $5, hash = $6
+update ledger.document_cursor set position = $5, hash = $6
 where projection = $1 and version = $2 and slot = $3 and binding_id = $4 and position = $7 and hash = $8
 returning position;
 
@@ -45,14 +45,14 @@ order by subject, item;
 delete from ledger.projection_document where projection = $1 and version = $2 and slot = $3 and binding_id = $4;
 
 -- name: drop_projection_cursor
-delete from ledger.projection_cursor where projection = $1 and version = $2 and slot = $3 and binding_id = $4;
+delete from ledger.document_cursor where projection = $1 and version = $2 and slot = $3 and binding_id = $4;
 
 -- name: promote_projection_documents
 update ledger.projection_document set slot = 'live'
 where projection = $1 and version = $2 and slot = 'rebuild' and binding_id = $3;
 
 -- name: promote_projection_cursor
-update ledger.projection_cursor set slot = 'live'
+update ledger.document_cursor set slot = 'live'
 where projection = $1 and version = $2 and slot = 'rebuild' and binding_id = $3;
 
 -- name: try_lock_rebuild

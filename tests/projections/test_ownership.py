@@ -190,7 +190,7 @@ async def test_read_refolds_nothing_and_refuses_foreign_cursor(
     monkeypatch.delattr("ledger.store.ownership.fold_event")
     assert list(await scenario.read()) == [RED]
     async with connection_to(private_dsns["projector"]) as connection:
-        await connection.execute("update ledger.projection_cursor set position = position + 9")
+        await connection.execute("update ledger.document_cursor set position = position + 9")
     with pytest.raises(TamperingError):
         await scenario.reader.read_ownership(1)
 

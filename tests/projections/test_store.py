@@ -115,7 +115,7 @@ async def test_recomputed_documents_are_identical(
     assert live
 
     await _execute(private_dsns["projector"], "delete from ledger.projection_document")
-    await _execute(private_dsns["projector"], "delete from ledger.projection_cursor")
+    await _execute(private_dsns["projector"], "delete from ledger.document_cursor")
     assert await store.catch_up(page_size=page_size) == processed
 
     assert await _read_table(private_dsns["reader"]) == live
@@ -235,7 +235,7 @@ async def test_cursor_hash_mismatch_raises_drift(
     await _record_runs(recording)
     await store.catch_up()
     await _execute(
-        private_dsns["projector"], "update ledger.projection_cursor set hash = decode(repeat('ab', 32), 'hex')"
+        private_dsns["projector"], "update ledger.document_cursor set hash = decode(repeat('ab', 32), 'hex')"
     )
 
     with pytest.raises(TamperingError, match="apply-ledger verify"):
@@ -307,8 +307,8 @@ async def test_only_the_projector_changes_projections_and_it_changes_nothing_els
         ("projector", "delete from ledger.event"),
         ("projector", "update ledger.binding set head_position = 0"),
         ("projector", "create table ledger.mine (n int)"),
-        ("reader", "delete from ledger.projection_cursor"),
-        ("writer", "delete from ledger.projection_cursor"),
+        ("reader", "delete from ledger.document_cursor"),
+        ("writer", "delete from ledger.document_cursor"),
     ):
         with pytest.raises(asyncpg.InsufficientPrivilegeError):
             await _execute(private_dsns[role], statement)
@@ -340,7 +340,7 @@ async def test_drift_does_not_block_other_bindings(
 ) -> None:
     await recording.whole_run(make_plan("run-1"))
     await store.catch_up()
-    await edit(private_dsns, "update ledger.projection_cursor set hash = decode(repeat('ab', 32), 'hex')")
+    await edit(private_dsns, "update ledger.document_cursor set hash = decode(repeat('ab', 32), 'hex')")
     later = make_commit(make_plan("later")).model_copy(update={"binding": LATER})
     healthy = await recording.ledger.register_binding(LATER)
     await recording.ledger.submit_commit(healthy, later)

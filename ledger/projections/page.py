@@ -1,0 +1,116 @@
+"""The input of a fold: a page of events with the plan lines that they refer to, and the transaction to write in."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from ledger.core.errors import TamperingError
+from ledger.events.catalog import BODIES, SCHEMA_VERSION, Body, StoredEvent
+from ledger.store.database import PinnedSession, Session
+from ledger.store.log import BindingQueries, parse_event
+from ledger.store.plans import PlanQueries
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """What the stored plan says about the operation of an outcome event.
+
+    Attributes:
+        source: The source of the run.
+        plan_checksum: The checksum of the plan, in hex.
+        object_key: The SHA-256 of the object's kind and identity.
+        operation: The decoded line of the operation.
+        coverage: Its decoded coverage line. A step has none, and neither has a plan from another tool.
+    """
+
+    source: str
+    plan_checksum: str
+    object_key: bytes
+    operation: dict[str, Any]
+    coverage: dict[str, Any] | None
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """An event with everything that a fold needs to know about it.
+
+    Attributes:
+        event: The stored event.
+        body: Its parsed body, or None if a newer version of apply-ledger wrote it.
+        outcome: For ``operation.*``, the operation. It is None if the plan was removed, which ``verify`` reports.
+        manifest: For ``run.started``, the decoded manifest of the plan.
+    """
+
+    event: StoredEvent
+    body: Body | None
+    outcome: Outcome | None = None
+    manifest: dict[str, Any] | None = None
+
+
+Page = Sequence[Entry]
+"""Consecutive events of one binding. The rows that a fold writes must not depend on where a page ends (G9)."""
+
+
+class Transaction(BindingQueries, PlanQueries):
+    """The transaction in which a page is folded. It can read the log and the plans, and run named queries."""
+
+    def __init__(self, connection: Any, binding_id: int) -> None:
+        self.binding_id = binding_id
+        self.session = self._session = PinnedSession(connection)
+        self._connection = connection
+
+    async def insert(self, table: str, rows: Sequence[NamedTuple]) -> None:
+        """Insert rows whose fields are named like the columns of ``ledger.<table>``. Give ``jsonb`` as JSON text."""
+        if rows:
+            columns = rows[0]._fields
+            await self._connection.copy_records_to_table(table, schema_name="ledger", columns=columns, records=rows)
+
+
+async def read_page(session: Session, binding_id: int, after: int, limit: int) -> Page:
+    """Return up to ``limit`` events after a position. Raise ``TamperingError`` if one is malformed."""
+    rows = await session.fetch_all("projection_page", binding_id, after, limit)
+    # Parse in a thread, so that a writer can renew its lease meanwhile.
+    return await asyncio.to_thread(lambda: [_parse_entry(row) for row in rows])
+
+
+def parse_body(event: StoredEvent) -> Body | None:
+    """Return the body of an event, or None if it is from a newer version. Raise ``TamperingError`` if it is invalid."""
+    if event.kind not in BODIES or event.schema_version > SCHEMA_VERSION:
+        return None
+    try:
+        return BODIES[event.kind].model_validate_json(event.body)
+    except ValueError as exc:
+        raise _malformed_error(event, "body") from exc
+
+
+def _parse_entry(row: Any) -> Entry:
+    event = parse_event(row[: len(StoredEvent._fields)])
+    outcome = None
+    if row["line"] is not None:
+        outcome = Outcome(
+            source=row["source"],
+            plan_checksum=row["plan_checksum"].hex(),
+            object_key=row["object_key"],
+            operation=_decode(event, row["line"]),
+            coverage=_decode(event, row["coverage"]) if row["coverage"] else None,
+        )
+    manifest = _decode(event, row["manifest"]) if row["manifest"] else None
+    return Entry(event, parse_body(event), outcome, manifest)
+
+
+def _decode(event: StoredEvent, text: str | bytes) -> dict[str, Any]:
+    try:
+        return dict(json.loads(text))
+    except (TypeError, ValueError) as exc:
+        raise _malformed_error(event, "plan") from exc
+
+
+def _malformed_error(event: StoredEvent, part: str) -> TamperingError:
+    return TamperingError(
+        f"Event {event.position} of {event.url} [{event.branch}] has an invalid {event.kind} {part}.",
+        next_action="run `apply-ledger verify`",
+    )

@@ -1,0 +1,177 @@
+"""The projector, which keeps the projection tables up to date with the log (G9).
+
+Each binding has one cursor for all tables. A projector locks it, folds the next page of events and moves it, all in one
+transaction. Any number of projectors can therefore run at once, and each event is folded exactly once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
+
+from ledger.core.errors import TamperingError
+from ledger.events.chain import GENESIS
+from ledger.projections.nodes import fold_nodes
+from ledger.projections.page import Page, Transaction, read_page
+from ledger.projections.run_tables import fold_runs
+from ledger.store.database import Session, transaction
+
+T = TypeVar("T")
+PAGE_SIZE = 2000
+_LOCK_POLL_SECONDS = 0.05
+
+
+class Cursor(NamedTuple):
+    """The position and hash of the last event that the tables include."""
+
+    position: int = 0
+    hash: bytes = GENESIS
+
+
+class Rebuild(NamedTuple):
+    """The result of a rebuild: the number of events and rows, and the tables whose former rows differed."""
+
+    events: int
+    rows: int
+    changed_tables: list[str]
+
+
+class _CursorLockedError(Exception):
+    """Another projector holds the cursor."""
+
+
+class Projector:
+    """The methods of ``Ledger`` that maintain the projection tables."""
+
+    _session: Session
+    is_projector: bool = False
+    """Whether this login may change the tables."""
+
+    async def update_projections(self, binding_id: int, *, wait: bool = True, page_size: int = PAGE_SIZE) -> int:
+        """Fold a binding's events up to its present head, and return the position that the tables have reached.
+
+        Args:
+            binding_id: The binding.
+            wait: Wait for another projector or a rebuild. Otherwise, return as soon as one is in the way.
+            page_size: The number of events per transaction.
+
+        Raises:
+            LedgerPermissionError: There is something to fold, and this login may not change the tables.
+            TamperingError: The log does not continue from the cursor, or stored data was edited.
+        """
+        head, position = await self._read_progress(binding_id)
+        while position < head:
+            try:
+                position = await self._run_locked(binding_id, partial(_advance, head=head, page_size=page_size))
+            except _CursorLockedError:
+                if not wait:
+                    break
+                # Poll, because a rebuild can outlast the lock timeout, and a waiting query would occupy a connection.
+                await asyncio.sleep(_LOCK_POLL_SECONDS)
+                _, position = await self._read_progress(binding_id)
+        return position
+
+    async def catch_up(self, binding_id: int | None = None) -> None:
+        """Prepare a read of one binding or of all: update the tables if this login may, unless another process is."""
+        if not self.is_projector:
+            return
+        for row in await self._session.fetch_all("projection_progress", binding_id):
+            if (row["position"] or 0) < row["head_position"]:
+                await self.update_projections(row["binding_id"], wait=False)
+
+    async def get_projection_lags(self) -> dict[int, int]:
+        """Return the number of events that the tables do not include yet, by binding ID."""
+        rows = await self._session.fetch_all("projection_progress", None)
+        return {row["binding_id"]: row["head_position"] - (row["position"] or 0) for row in rows}
+
+    async def rebuild(self, binding_id: int, *, page_size: int = PAGE_SIZE) -> Rebuild:
+        """Compute a binding's rows again. This is one transaction, so readers see the old rows until it is complete.
+
+        Raises:
+            TamperingError: The log is not an unbroken chain, or stored data was edited.
+        """
+        await self._session.fetch_all("create_cursor", binding_id)
+        while True:
+            with suppress(_CursorLockedError):
+                return await self._run_locked(binding_id, partial(_rebuild, page_size=page_size))
+            await asyncio.sleep(_LOCK_POLL_SECONDS)
+
+    async def _read_progress(self, binding_id: int) -> tuple[int, int]:
+        """Return the positions of the head and of the cursor, after checking that the log has the cursor's event."""
+        row = await self._session.fetch_one("projection_progress", binding_id)
+        if row is None or row["head_position"] == 0:
+            return 0, 0
+        if row["position"] is None:
+            await self._session.fetch_all("create_cursor", binding_id)
+        if row["position"] and row["hash"] != row["logged_hash"]:
+            raise _mismatch_error(binding_id, row["position"])
+        return row["head_position"], row["position"] or 0
+
+    async def _run_locked(self, binding_id: int, func: Callable[[Transaction, Cursor], Awaitable[T]]) -> T:
+        async def run(connection: Any) -> T:
+            async with transaction(connection):
+                tx = Transaction(connection, binding_id)
+                row = await tx.session.fetch_one("try_lock_cursor", binding_id)
+                if row is None:
+                    raise _CursorLockedError
+                return await func(tx, Cursor(*row))
+
+        return await self._session.run(run, action="update the projections")
+
+
+async def _advance(tx: Transaction, cursor: Cursor, *, head: int, page_size: int) -> int:
+    if cursor.position < head:
+        cursor = await _fold_page(tx, cursor, min(page_size, head - cursor.position))
+        await tx.session.fetch_all("move_cursor", tx.binding_id, *cursor)
+    return cursor.position
+
+
+async def _rebuild(tx: Transaction, former: Cursor, *, page_size: int) -> Rebuild:
+    progress = await tx.session.fetch_one("projection_progress", tx.binding_id)
+    head: int = progress["head_position"]
+    old_digests = await tx.session.fetch_all("digest_projections", tx.binding_id)
+    await tx.session.fetch_all("delete_projections", tx.binding_id)
+
+    # Compare at the former cursor, because the old rows do not include later events.
+    end = min(former.position, head)
+    cursor = Cursor()
+    while cursor.position < end:
+        cursor = await _fold_page(tx, cursor, min(page_size, end - cursor.position))
+    new_digests = await tx.session.fetch_all("digest_projections", tx.binding_id)
+    changed_tables = [new["name"] for old, new in zip(old_digests, new_digests, strict=True) if old != new]
+
+    while cursor.position < head:
+        cursor = await _fold_page(tx, cursor, min(page_size, head - cursor.position))
+    await tx.session.fetch_all("move_cursor", tx.binding_id, *cursor)
+    if head > end:
+        new_digests = await tx.session.fetch_all("digest_projections", tx.binding_id)
+    return Rebuild(head, sum(table["count"] for table in new_digests), changed_tables)
+
+
+async def _fold_page(tx: Transaction, cursor: Cursor, limit: int) -> Cursor:
+    page = await read_page(tx.session, tx.binding_id, cursor.position, limit)
+    reached = _follow_chain(tx.binding_id, cursor, page)
+    await fold_runs(tx, page)
+    await fold_nodes(tx, page)
+    return reached
+
+
+def _follow_chain(binding_id: int, cursor: Cursor, page: Page) -> Cursor:
+    """Return the cursor after a page. Raise ``TamperingError`` unless the page continues the chain without a gap."""
+    if not page:
+        raise _mismatch_error(binding_id, cursor.position + 1)
+    for entry in page:
+        if entry.event.position != cursor.position + 1 or entry.event.prev_hash != cursor.hash:
+            raise _mismatch_error(binding_id, cursor.position + 1)
+        cursor = Cursor(entry.event.position, entry.event.hash)
+    return cursor
+
+
+def _mismatch_error(binding_id: int, position: int) -> TamperingError:
+    return TamperingError(
+        f"The projections of binding {binding_id} do not match the log at position {position}.",
+        next_action="run `apply-ledger verify` and, if the log is intact, `apply-ledger rebuild`",
+    )

@@ -1,0 +1,5 @@
+"""Runs."""
+
+
+class RunQueries:
+    """The run methods of ``Ledger``."""
