@@ -27,7 +27,7 @@ from ledger.cli.output import (
 )
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import escape_text
-from ledger.plan.describe import format_name
+from ledger.plan.describe import escape_name
 
 T = TypeVar("T")
 DEFAULT_TABLE_ROWS = 50
@@ -203,7 +203,7 @@ def summarize_event(kind: str, body: object) -> str:
         codes = [_get_text(finding, "code") for finding in findings[:3]] if isinstance(findings, list) else []
         return "; ".join(filter(None, [", ".join(filter(None, codes)), _format_values(body, _ORIGIN_KEYS)]))
     if kind == "checkpoint.published":
-        return f"events up to {format_name(str(body.get('position')))}"
+        return f"events up to {escape_name(str(body.get('position')))}"
     if kind.startswith(("plan.", "run.")):
         commit = body.get("commit")
         return _format_values(commit if isinstance(commit, Mapping) else body, _ORIGIN_KEYS)
@@ -216,4 +216,4 @@ def _format_values(body: Mapping[str, Any], keys: Sequence[str]) -> str:
 
 def _get_text(body: object, key: str) -> str:
     value = body.get(key) if isinstance(body, Mapping) else None
-    return format_name(value) if isinstance(value, str) else ""
+    return escape_name(value) if isinstance(value, str) else ""

@@ -16,7 +16,7 @@ from pydantic import Field
 
 from ledger.core.errors import Finding
 from ledger.plan.canonical import canonical_json_bytes
-from ledger.plan.describe import format_name
+from ledger.plan.describe import escape_name
 from ledger.plan.errors import build_finding
 from ledger.plan.files import CLAIMS_FILE
 from ledger.plan.manifest import ClaimsRecord
@@ -111,7 +111,7 @@ def check_claims(changes: Sequence[ClaimChange]) -> list[Finding]:
 
 def _report(change: ClaimChange, problem: str) -> Finding:
     return build_finding(
-        f"The claim on {format_name(change.kind)} {format_name(change.node)} {problem}.",
+        f"The claim on {escape_name(change.kind)} {escape_name(change.node)} {problem}.",
         checked=CLAIMS_FILE,
         expected="one valid claim for each object, in the order of their nodes",
         found=f"a claim that {problem}",

@@ -17,7 +17,7 @@ from pydantic import Field, ValidationInfo, model_validator
 
 from ledger.core.errors import Finding
 from ledger.plan.canonical import Identity, canonical_identity, canonical_json_bytes, canonical_operation_id, same_bytes
-from ledger.plan.describe import SecretFields, format_field, format_name, format_object
+from ledger.plan.describe import SecretFields, escape_name, format_field, format_object
 from ledger.plan.errors import build_finding
 from ledger.plan.files import COVERAGE_FILE
 from ledger.plan.manifest import CoverageRecord
@@ -311,11 +311,11 @@ def _compare_line(line: CoverageLine, operation: PlannedOperation, steps: list[P
     if operation.action == "update":
         for step in steps:
             for name in sorted(get_step_values(step, operation).keys() - line.differences.keys()):
-                yield _report(step.operation_id, "an observed value", f"no observed value of {format_name(name)}")
+                yield _report(step.operation_id, "an observed value", f"no observed value of {escape_name(name)}")
     final = merge_steps(operation, steps)
     for name, difference in line.differences.items():
         if not _writes_value(final, name, difference.desired):
-            yield _report(operation.operation_id, "the operation's value", f"the wrong value of {format_name(name)}")
+            yield _report(operation.operation_id, "the operation's value", f"the wrong value of {escape_name(name)}")
 
 
 def _writes_value(operation: PlannedOperation, name: str, desired: Any) -> bool:

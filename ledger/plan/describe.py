@@ -26,6 +26,8 @@ MAX_PARTS = 1_000
 """The maximum number of identity fields or peers on one line."""
 
 _MAX_REPR_LENGTH = 80
+_SHORT_ID_LENGTH = 8
+_DEFAULT_NAMESPACE = {"identity": {"name": "default"}, "peer_kind": "IpamNamespace"}
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,299}")
 _SECRET_NAME = re.compile(
     r"passw(?:or)?d|passphrase|passcode|secret|credential"  # These match anywhere in a name.
@@ -79,9 +81,41 @@ def is_reference(value: Any) -> TypeGuard[Mapping[str, Any]]:
     )
 
 
-def format_name(text: str) -> str:
+def escape_name(text: str) -> str:
     """Escape and truncate a name or id."""
     return shorten_text(text, MAX_NAME_LENGTH)
+
+
+def format_name(identity: Mapping[str, Any], *, kind: str = "", secrets: SecretFields | None = None) -> str:
+    """Return the name that a person would say, such as ``Juniper / MX80`` or ``fra-edge-1 / xe-0/0/1``.
+
+    The names of peers come first, then ``name``, then the other values. The default IP namespace is left out, and an
+    object without a key is named by the end of its id. The result is escaped and truncated, and secrets are masked.
+    Pass ``kind`` and ``secrets`` to let the schema decide what is secret, instead of the field's name.
+    """
+    parts = _list_name_parts(kind, identity, secrets or SecretFields())
+    return escape_name(" / ".join(parts)) or "(unnamed)"
+
+
+def _list_name_parts(kind: str, identity: Mapping[str, Any], secrets: SecretFields) -> list[str]:
+    if list(identity) == ["id"]:
+        # Infrahub's ids start with a timestamp, so objects that were created together differ only at the end.
+        return ["#" + str(identity["id"]).removeprefix("#")[-_SHORT_ID_LENGTH:]]
+    peer_names: list[str] = []
+    values: list[str] = []
+    for field in sorted(identity, key=lambda field: (field != "name", field)):
+        value = identity[field]
+        if value in (None, "", _DEFAULT_NAMESPACE):
+            continue
+        if secrets.is_secret(kind, field):
+            values.append(SENSITIVE)
+        elif is_reference(value):
+            peer_names.extend(_list_name_parts(value["peer_kind"], value["identity"], secrets))
+        elif isinstance(value, str):
+            values.append(value)
+        else:
+            values.append(format_field(kind, field, value, secrets=secrets))
+    return peer_names + values
 
 
 def short_repr(value: object) -> str:
@@ -111,14 +145,14 @@ def format_value(value: Any, *, limit: int | None = MAX_VALUE_LENGTH) -> str:
 
 def format_object(kind: str, identity: Mapping[str, Any], *, secrets: SecretFields | None = None) -> str:
     """Format an object as ``LocationRack(name="r1", site=LocationSite(name="dc1"))``."""
-    return f"{format_name(kind)}({format_identity(kind, identity, secrets=secrets)})"
+    return f"{escape_name(kind)}({format_identity(kind, identity, secrets=secrets)})"
 
 
 def format_identity(kind: str, identity: Mapping[str, Any], *, secrets: SecretFields | None = None) -> str:
     """Format an identity as ``name="r1", site=LocationSite(name="dc1")``."""
     names = sorted(identity)
     parts = [
-        f"{format_name(name)}={format_field(kind, name, identity[name], secrets=secrets)}" for name in names[:MAX_PARTS]
+        f"{escape_name(name)}={format_field(kind, name, identity[name], secrets=secrets)}" for name in names[:MAX_PARTS]
     ]
     return ", ".join(parts) + _format_omitted(len(names))
 

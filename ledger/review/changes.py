@@ -16,8 +16,8 @@ from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.coverage import FieldConflict
 from ledger.plan.describe import (
     SENSITIVE,
+    escape_name,
     format_field,
-    format_name,
     format_object,
     format_value,
     is_reference,
@@ -143,18 +143,18 @@ def format_change(resource: Resource, change: FieldChange) -> ChangeText:
 
 def describe_protection(owners: Sequence[str]) -> str:
     """Describe a protected value, with its owners if they are known."""
-    return f"protected by {', '.join(map(format_name, owners))}" if owners else "protected"
+    return f"protected by {', '.join(map(escape_name, owners))}" if owners else "protected"
 
 
 def describe_conflict(resource: Resource, conflict: FieldConflict) -> str:
     """Describe a conflict with both values and the owner."""
     kind, identity = conflict.locate(resource.kind, resource.identity)
     value, owner_value = conflict.format_values(kind)
-    label = f"{format_object(kind, identity)} {format_name(conflict.field)}"
+    label = f"{format_object(kind, identity)} {escape_name(conflict.field)}"
     if conflict.status == "changed":
-        holder = f", which {format_name(conflict.owner)} claims" if conflict.owner else ""
+        holder = f", which {escape_name(conflict.owner)} claims" if conflict.owner else ""
         return f"{label}: was {value} before the run, and is now {owner_value}{holder}"
-    return f"{label}: this source has {value}, the owner {format_name(conflict.owner)} has {owner_value}"
+    return f"{label}: this source has {value}, the owner {escape_name(conflict.owner)} has {owner_value}"
 
 
 def mask_value(field: str, value: Any) -> Any:

@@ -10,7 +10,7 @@ from typing import Any
 from ledger.approvals import Approval
 from ledger.core.errors import Finding
 from ledger.core.text import sanitize_message
-from ledger.plan.describe import SENSITIVE, format_name, is_secret_name
+from ledger.plan.describe import SENSITIVE, escape_name, is_secret_name
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,10 +83,10 @@ class PlanOrigin:
         """Return the rows of the review header, by label."""
         read = {"extract": sanitize_message(self.destination_read)} if self.destination_read else {}
         if self.document is not None:
-            return {"document": "standard input" if self.document == "-" else format_name(self.document)} | read
+            return {"document": "standard input" if self.document == "-" else escape_name(self.document)} | read
         if self.configuration is None:
             return {"file": "not recorded (no run.json)"}
-        header = {"file": format_name(self.configuration)}
+        header = {"file": escape_name(self.configuration)}
         if self.location is not None:
             header["read from"] = sanitize_message(self.location)
         if self.overrides:
@@ -108,6 +108,6 @@ class PlanOrigin:
     def _mask_overrides(self) -> dict[str, str]:
         """Return the overrides with secrets masked, because ``run.json`` is untrusted (G12)."""
         return {
-            format_name(name): SENSITIVE if is_secret_name(name) else sanitize_message(value)
+            escape_name(name): SENSITIVE if is_secret_name(name) else sanitize_message(value)
             for name, value in self.overrides.items()
         }

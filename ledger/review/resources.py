@@ -14,7 +14,7 @@ from rich.text import Text
 
 from ledger.core.text import escape_text, shorten_text
 from ledger.plan.coverage import COVERAGE_ACTIONS, ConflictStatus
-from ledger.plan.describe import MAX_PARTS, format_field, format_identity, format_name, format_object, format_value
+from ledger.plan.describe import MAX_PARTS, escape_name, format_field, format_identity, format_object, format_value
 from ledger.plan.model import NODE_ID, RemovedObject
 from ledger.plan.records import get_removed_fields
 from ledger.plan.saved import Resource, SavedPlan
@@ -51,7 +51,7 @@ def print_changes(printer: Printer, resources: Iterable[Resource], *, detail: bo
     listed.sort(key=lambda item: (item.tier, item.kind, COVERAGE_ACTIONS.index(item.action), _get_name_order(item)))
     for (tier, kind), members in groupby(listed, key=lambda item: (item.tier, item.kind)):
         group = list(members)
-        heading = Text(f"tier {tier} · {format_name(kind)}", style="bold")
+        heading = Text(f"tier {tier} · {escape_name(kind)}", style="bold")
         if detail:
             _print_detailed_group(printer, heading, group)
         else:
@@ -88,7 +88,7 @@ def _format_resource(resource: Resource, *, detail: bool) -> Text:
     name = format_identity(resource.kind, resource.identity)
     text.append(f"{SIGNS[resource.action]} {name}", style=STYLES[resource.action])
     if resource.destination_id is not None:
-        text.append(f"  id {format_name(resource.destination_id)}", style="dim")
+        text.append(f"  id {escape_name(resource.destination_id)}", style="dim")
     elif resource.action == "update":
         text.append("  id not recorded", style="dim")
     if resource.differences and not detail:
@@ -107,7 +107,7 @@ def _format_resource(resource: Resource, *, detail: bool) -> Text:
 def _print_fields(printer: Printer, resource: Resource, *, origin: str) -> None:
     for change in get_field_changes(resource):
         formatted = format_change(resource, change)
-        text = Text.assemble((format_name(change.field), "bold"), f": {formatted.line}")
+        text = Text.assemble((escape_name(change.field), "bold"), f": {formatted.line}")
         if change.field in resource.protected:
             text.append(f"  {describe_protection(resource.protected[change.field])}", style="yellow")
         printer.add_line(text, 6)
@@ -132,16 +132,16 @@ def _describe_origin(resource: Resource) -> str:
     line = resource.line
     if line is None:
         return ""
-    providers = f"through {format_name(line.providers.source)} → {format_name(line.providers.destination)}"
+    providers = f"through {escape_name(line.providers.source)} → {escape_name(line.providers.destination)}"
     if line.entry is None or line.providers.source in ("document", "revert"):
         return providers
     filters = " and ".join(_format_filter(item) for item in line.filters[:MAX_PARTS])
     where = f" where {filters}" if filters else ""
-    return f"from mapping entry {line.entry.index} ({format_name(line.entry.name)}){where}, {providers}"
+    return f"from mapping entry {line.entry.index} ({escape_name(line.entry.name)}){where}, {providers}"
 
 
 def _format_filter(item: Mapping[str, Any]) -> str:
-    condition = f"{format_name(str(item.get('field')))} {format_name(str(item.get('operation')))}"
+    condition = f"{escape_name(str(item.get('field')))} {escape_name(str(item.get('operation')))}"
     return f"{condition} {format_value(item['value'])}" if "value" in item else condition
 
 
@@ -161,7 +161,7 @@ def print_recorded_deletes(printer: Printer, saved: SavedPlan, resources: Iterab
 
 def _describe_last_owner(resource: Resource, saved: SavedPlan) -> str:
     if resource.line is not None and resource.line.orphan_of is not None:
-        return f"orphans of {format_name(resource.line.orphan_of)}, which no longer maps them"
+        return f"orphans of {escape_name(resource.line.orphan_of)}, which no longer maps them"
     return "ownership unknown" if saved.manifest.claims is None else "claimed by no source"
 
 
@@ -170,7 +170,7 @@ def _print_delete_group(printer: Printer, deletes: Sequence[Resource], *, detail
     for resource in visible:
         text = Text(f"- {format_object(resource.kind, resource.identity)}", style="red")
         if resource.destination_id is not None:
-            text.append(f"  id {format_name(resource.destination_id)}", style="dim")
+            text.append(f"  id {escape_name(resource.destination_id)}", style="dim")
         printer.add_line(text, 4)
         if detail:
             _print_fields(printer, resource, origin=_describe_origin(resource))
@@ -198,7 +198,7 @@ def print_executed_deletes(printer: Printer, resources: Sequence[Resource], *, d
     counts = Counter(item.kind for resource in deletes for item in resource.cascade)
     title = f"Objects to delete ({counts.total():,}): removed from the destination."
     printer.add_line(Text(title if committed else f"{title} Applying needs --allow-deletes.", style="bold red"))
-    by_kind = ", ".join(f"{count:,} {format_name(kind)}" for kind, count in sorted(counts.items()))
+    by_kind = ", ".join(f"{count:,} {escape_name(kind)}" for kind, count in sorted(counts.items()))
     printer.add_line(Text(by_kind, style="bold"), 2)
     for resource in deletes:
         target, *dependants = resource.cascade
@@ -213,17 +213,17 @@ def _print_removed_object(
     printer: Printer, item: RemovedObject, *, cause: str | None, indent: int, detail: bool
 ) -> None:
     text = Text(f"- {format_object(item.kind, item.identity)}", style="red")
-    text.append(f"  id {format_name(item.id)}", style="dim")
+    text.append(f"  id {escape_name(item.id)}", style="dim")
     if cause:
-        text.append(f"  {format_name(cause)}", style="italic")
+        text.append(f"  {escape_name(cause)}", style="italic")
     printer.add_line(text, indent)
     is_keyless = NODE_ID in item.identity  # Only its fields tell a reviewer which object this is.
     if detail or is_keyless:
         for name, value in get_removed_fields(item).items():
             shown = format_field(item.kind, name, value)
-            printer.add_line(Text.assemble((format_name(name), "bold"), f": was {shown}"), indent + 4)
+            printer.add_line(Text.assemble((escape_name(name), "bold"), f": was {shown}"), indent + 4)
     for name in item.secrets:
-        warning = f"{format_name(name)}: not restorable (passwords are never stored)"
+        warning = f"{escape_name(name)}: not restorable (passwords are never stored)"
         printer.add_line(Text(warning, style="yellow"), indent + 4)
 
 
@@ -251,7 +251,7 @@ def print_protected(printer: Printer, resources: Sequence[Resource]) -> None:
     for resource in resources:
         for field, owners in resource.protected.items():
             name = format_object(resource.kind, resource.identity)
-            lines.append(f"{name}: {format_name(field)} is {describe_protection(owners)}")
+            lines.append(f"{name}: {escape_name(field)} is {describe_protection(owners)}")
     if lines:
         printer.add_line(Text(f"Protected values that this plan overwrites ({len(lines):,})", style="bold yellow"))
         _print_bullets(printer, lines, limit=SUMMARY_LIMIT, hint="--detail marks all")

@@ -12,7 +12,7 @@ from ledger.approvals import Approval
 from ledger.core.errors import Finding
 from ledger.core.text import format_count, sanitize_message, shorten_text
 from ledger.plan.coverage import COVERAGE_ACTIONS, CoverageAction
-from ledger.plan.describe import format_name
+from ledger.plan.describe import escape_name
 from ledger.plan.manifest import APPLICABLE_FORMATS, Lineage
 from ledger.plan.model import collect_removed
 from ledger.plan.saved import PlanSummary, Resource, SavedPlan, format_counts
@@ -44,18 +44,18 @@ def _describe_plan(saved: SavedPlan, origin: PlanOrigin | None) -> dict[str, str
     """Return the rows of the header, by label."""
     manifest, summary = saved.manifest, saved.summary
     binding = manifest.destination_binding
-    rows = {"source": format_name(manifest.source or "not recorded")}
+    rows = {"source": escape_name(manifest.source or "not recorded")}
     if manifest.reverts:
-        rows["reverts"] = format_name(manifest.reverts)
+        rows["reverts"] = escape_name(manifest.reverts)
     elif origin is not None:
         rows |= origin.format_header()
-    rows["destination"] = format_name(str(binding)) if binding else "not recorded (an older plan)"
+    rows["destination"] = escape_name(str(binding)) if binding else "not recorded (an older plan)"
     if manifest.lineage:
         rows["lineage"] = _describe_lineage(manifest.lineage)
     rows |= {
-        "run": format_name(manifest.run_id),
-        "created": format_name(manifest.created_at),
-        "config": format_name(manifest.config_version),
+        "run": escape_name(manifest.run_id),
+        "created": escape_name(manifest.created_at),
+        "config": escape_name(manifest.config_version),
         "checksum": manifest.plan_checksum,
         "format": _describe_format(manifest.format_version),
         "operations": _describe_operations(summary),
@@ -67,7 +67,7 @@ def _describe_plan(saved: SavedPlan, origin: PlanOrigin | None) -> dict[str, str
 
 
 def _describe_lineage(lineage: Lineage) -> str:
-    roles = ", ".join(f"{role} {format_name(account.name)}" for role, account in lineage if account is not None)
+    roles = ", ".join(f"{role} {escape_name(account.name)}" for role, account in lineage if account is not None)
     return f"{roles}; new objects are protected"
 
 
@@ -125,7 +125,7 @@ def print_approval(printer: Printer, approval: Approval | None) -> None:
         if decision:
             printer.add_line(Text(shorten_text(f"{action} by {decision.actor}: {decision.reason}")), 2)
     if approval.superseded_by:
-        printer.add_line(Text(f"Superseded by run {format_name(approval.superseded_by)}."), 2)
+        printer.add_line(Text(f"Superseded by run {escape_name(approval.superseded_by)}."), 2)
     printer.add_blank()
 
 
@@ -161,7 +161,7 @@ def print_table(printer: Printer, resources: Sequence[Resource]) -> None:
         cells = [_format_cell(totals[kind, action], STYLES[action]) for action in COVERAGE_ACTIONS]
         if cascaded:
             cells.append(_format_cell(cascaded[kind], "red"))
-        table.add_row(Text(format_name(kind)), Text(_format_tiers(tiers[kind])), *cells)
+        table.add_row(Text(escape_name(kind)), Text(_format_tiers(tiers[kind])), *cells)
     printer.add_block(table, 2)
 
 
@@ -189,7 +189,7 @@ def print_filtered_rows(
     total = sum(count.left_out for count in counts.values())
     printer.add_line(Text(f"Source rows excluded by filters ({total:,})", style="bold"))
     for name, count in counts.items():
-        printer.add_line(Text(f"{count.left_out:,} of {count.read:,} rows of {format_name(name)}"), 2)
+        printer.add_line(Text(f"{count.left_out:,} of {count.read:,} rows of {escape_name(name)}"), 2)
     printer.add_blank()
 
 
@@ -198,7 +198,7 @@ def print_shared(printer: Printer, resources: Sequence[Resource]) -> None:
     shared = [resource.line.shared_with for resource in resources if resource.line and resource.line.shared_with]
     if shared:
         counts = Counter(source for sources in shared for source in sources)
-        by_source = ", ".join(f"{format_name(source)} ({count:,})" for source, count in sorted(counts.items()))
+        by_source = ", ".join(f"{escape_name(source)} ({count:,})" for source, count in sorted(counts.items()))
         subject = "update affects an object" if len(shared) == 1 else "updates affect objects"
         printer.add_line(Text(f"{len(shared):,} {subject} shared with another source: {by_source}"))
         printer.add_blank()
@@ -215,7 +215,7 @@ def print_released(printer: Printer, saved: SavedPlan, kind: str | None) -> None
         title = f"No longer mapped by this source ({counts.total():,}). These objects stay at the destination."
         printer.add_line(Text(title, style="bold"))
         for name, count in sorted(counts.items()):
-            printer.add_line(Text(f"{count:,} {format_name(name)}"), 2)
+            printer.add_line(Text(f"{count:,} {escape_name(name)}"), 2)
         printer.add_blank()
 
 
@@ -250,6 +250,6 @@ def print_notes(printer: Printer, saved: SavedPlan, resources: Sequence[Resource
 def _describe_filter(saved: SavedPlan, resources: Sequence[Resource], kind: str) -> str:
     if not resources:
         kinds = shorten_text(", ".join(saved.kinds)) or "none"
-        return f"No resource of kind {format_name(kind)} in this plan. Available kinds: {kinds}."
+        return f"No resource of kind {escape_name(kind)} in this plan. Available kinds: {kinds}."
     totals = format_counts(Counter(resource.action for resource in resources))
-    return f"Showing only {format_name(kind)} ({totals}). Totals for the whole plan:"
+    return f"Showing only {escape_name(kind)} ({totals}). Totals for the whole plan:"
