@@ -15,12 +15,12 @@ from collections.abc import Collection, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 
-from consumers.writer.errors import StalePlanError
 from consumers.writer.history import RunHistory
 from ledger.core.errors import Finding, RefusalError, Remedy
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema, Kind
 from ledger.events.catalog import Freshness
 from ledger.events.commit import FreshnessMode
+from ledger.events.refusals import StalePlanError
 from ledger.infrahub.cascades import DeleteGraph, Link, read_graph
 from ledger.infrahub.nodes import NodeLookup, get_pointers, is_readable, is_unset, iter_batches
 from ledger.infrahub.objects import NodeReader, ObservedObject, PeerPointer

@@ -6,14 +6,15 @@ import hashlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
-from typing import Any, Literal, NamedTuple, Protocol
+from functools import reduce
+from typing import Any, Literal, NamedTuple
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count, shorten_text, with_close_match
-from ledger.events.catalog import ApprovalRequested, PlanDecided, PlanSuperseded
+from ledger.events.catalog import ApprovalRequested, PlanDecided, PlanSuperseded, StoredEvent
 from ledger.events.commit import Policy
 from ledger.events.policy import ApprovalPolicy, ApprovalRules
 from ledger.plan.canonical import canonical_json_bytes
@@ -183,22 +184,6 @@ def _hash(value: object) -> str:
 # The state of a request
 
 
-class RunEvent(Protocol):
-    """A stored event of a run."""
-
-    @property
-    def position(self) -> int: ...  # noqa: D102
-
-    @property
-    def kind(self) -> str: ...  # noqa: D102
-
-    @property
-    def recorded_at(self) -> datetime: ...  # noqa: D102
-
-    @property
-    def body(self) -> bytes: ...  # noqa: D102
-
-
 class Decision(PlanDecided):
     """An approver's decision and its place in the log."""
 
@@ -247,22 +232,27 @@ class Approval(BaseModel):
         return has_changes or self.request.reverts is None
 
 
-def fold_approval(run_id: str, events: Iterable[RunEvent]) -> Approval | None:
-    """Return the approval in a run's events, given oldest first. Unreadable events are left to ``verify``."""
-    approval = None
-    for event in events:
-        with suppress(ValidationError):
-            if approval is not None:
-                approval = approval.model_copy(update=_get_changes(approval, event))
-            elif event.kind == "approval.requested":
-                request = ApprovalRequested.model_validate_json(event.body)
-                approval = Approval(
-                    run_id=run_id, request=request, requested_at=event.recorded_at, requested_position=event.position
-                )
+def advance_approval(approval: Approval | None, event: StoredEvent) -> Approval | None:
+    """Return a run's approval after its next event. An unreadable event changes nothing, and ``verify`` reports it."""
+    with suppress(ValidationError):
+        if approval is not None:
+            return approval.model_copy(update=_get_changes(approval, event))
+        if event.kind == "approval.requested":
+            return Approval(
+                run_id=str(event.run_id),
+                request=ApprovalRequested.model_validate_json(event.body),
+                requested_at=event.recorded_at,
+                requested_position=event.position,
+            )
     return approval
 
 
-def _get_changes(approval: Approval, event: RunEvent) -> dict[str, object]:
+def fold_approval(events: Iterable[StoredEvent]) -> Approval | None:
+    """Return only the ``approval`` of a run, from its events, given oldest first."""
+    return reduce(advance_approval, events, None)
+
+
+def _get_changes(approval: Approval, event: StoredEvent) -> dict[str, object]:
     """Return the fields that an event changes. An event that does not fit the state changes none."""
     match approval.state, event.kind:
         case ("waiting", "plan.approved" | "plan.rejected") | ("rejected", "plan.reopened"):

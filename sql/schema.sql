@@ -1405,6 +1405,7 @@ create table ledger.run (
     deleted integer not null,
     committed_at timestamptz not null,
     started_at timestamptz,
+    last_outcome_at timestamptz,
     ended_at timestamptz,
     committed_position bigint not null,
     started_position bigint,
@@ -1422,6 +1423,7 @@ create table ledger.run (
 ) with (fillfactor = 80);
 create index run_by_time on ledger.run (committed_at, binding_id, run_id);
 create index run_by_source on ledger.run (source, committed_at);
+create index run_by_outcome_time on ledger.run (last_outcome_at);
 create index run_by_id on ledger.run (run_id);
 
 -- One row for each outcome of an operation. An operation that was retried has several.

@@ -37,6 +37,7 @@ def classify_failure(failure: ProvenUnwrittenError | OutcomeUnknownError, origin
         error=code,
         message=f"{message} {_MAY_HAVE_WRITTEN}" if failure.sent else message,
         sent=failure.sent,
+        rejected=failure.rejected,
         http_status=failure.http_status,
         server_code=failure.server_code and sanitize_message(failure.server_code),
         next_action=failure.next_action,

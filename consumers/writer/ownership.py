@@ -9,10 +9,10 @@ from functools import cached_property, lru_cache
 from typing import Any, NamedTuple
 
 from consumers.writer.effects import LinkChange, NodeField, PlanEffects
-from consumers.writer.errors import OwnershipConflictError
 from consumers.writer.history import RunHistory
 from ledger.core.errors import Finding
 from ledger.core.schema import DestinationSchema
+from ledger.events.refusals import OwnershipConflictError
 from ledger.infrahub.destination import OpenDestination
 from ledger.infrahub.nodes import NodeKey, NodeLookup
 from ledger.infrahub.objects import PeerPointer

@@ -15,13 +15,7 @@ from consumers.writer.apply import ApplyLoop, Ending, RemainderRefused
 from consumers.writer.approval import GateResult, check_approval
 from consumers.writer.commands import build_command_error, is_executed, load_commit, parse_policy
 from consumers.writer.control import ControlledReader, RunControl, ShutdownRequested, Signals, StopRequested
-from consumers.writer.errors import (
-    LeaseExpiringError,
-    LeaseLostError,
-    StoppedBeforeStartError,
-    find_exhausted_resource,
-    get_refusal_exit_code,
-)
+from consumers.writer.errors import LeaseExpiringError, LeaseLostError, find_exhausted_resource
 from consumers.writer.history import RunHistory, read_history
 from consumers.writer.hooks import Failpoint
 from consumers.writer.lease import LeaseGuard, LeaseKeeper, run_to_completion
@@ -45,6 +39,7 @@ from ledger.events.catalog import (
     new_event,
 )
 from ledger.events.commit import PlanCommit, Policy
+from ledger.events.refusals import StoppedBeforeStartError, get_refusal_exit_code
 from ledger.infrahub.destination import DestinationOpener, OpenDestination
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.store.errors import StoreError

@@ -10,9 +10,9 @@ import json
 from collections.abc import Sequence
 from datetime import datetime
 
-from consumers.writer.errors import StalePlanError
 from ledger.core.binding import DestinationBinding
 from ledger.core.text import format_count
+from ledger.events.refusals import StalePlanError
 from ledger.plan.manifest import PlanManifest, SourceRevision
 from ledger.store.ledger import Ledger
 

@@ -16,9 +16,9 @@ from ledger.app.context import Context
 from ledger.app.destinations import Target, read_destination, resolve_run_destination
 from ledger.app.lookup import require_kind, select_binding, select_bindings
 from ledger.app.ownership import get_projected_ledger
-from ledger.app.queries.models import Position, View
 from ledger.app.settings import DestinationSettings, Settings
 from ledger.core.errors import ConfigurationError, UnavailableError
+from ledger.core.models import Position, View
 from ledger.core.schema import DestinationSchema
 from ledger.infrahub.nodes import NodeLookup, get_pointers, is_readable, iter_batches, list_peers
 from ledger.infrahub.objects import NodeReader, ObservedObject

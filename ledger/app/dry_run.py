@@ -6,7 +6,6 @@ from pydantic import BaseModel
 
 from consumers.freshness import FreshnessMonitor
 from consumers.writer.admission import Admission, read_committed_plan
-from consumers.writer.errors import get_refusal_exit_code
 from consumers.writer.history import read_history
 from ledger.app.context import Context
 from ledger.app.destinations import Target, build_infrahub_settings, get_schema_cache
@@ -17,6 +16,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ErrorGroup, Finding
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
+from ledger.events.refusals import get_refusal_exit_code
 from ledger.infrahub.destination import InfrahubOpener
 
 _UNREGISTERED = 0

@@ -12,7 +12,6 @@ from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from consumers.writer.errors import StalePlanError
 from ledger.app.context import Context
 from ledger.app.destinations import Target, read_destination, resolve_run_destination
 from ledger.app.inputs import ResolvedSource
@@ -20,6 +19,7 @@ from ledger.app.lookup import find_run_directory
 from ledger.app.planning import read_ledger_state, run_planner
 from ledger.core.errors import ErrorGroup, Finding, UsageError
 from ledger.core.exit_codes import ExitCode
+from ledger.events.refusals import StalePlanError
 from ledger.plan.canonical import object_key, same_bytes
 from ledger.plan.describe import SecretFields, format_field, format_object
 from ledger.plan.model import PlannedOperation, group_steps, merge_steps

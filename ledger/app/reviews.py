@@ -13,11 +13,12 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.app.lookup import get_run_name, read_plan_origin
 from ledger.app.plans import find_staleness
-from ledger.app.queries.models import View, get_outcome
+from ledger.app.queries.models import get_outcome
 from ledger.app.queries.runs import RunDetail
 from ledger.app.settings import Settings
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConflictError, NotFoundError
+from ledger.core.models import View
 from ledger.plan import read_saved_plan
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.files import MANIFEST_FILE

@@ -132,7 +132,7 @@ async def list_runs(context: Context, *, limit: int | None = None) -> Sequence[R
     ledger = await context.get_existing_ledger()
     if lag := await _update_projections(context):
         context.reporter.warning(f"The last {lag:,} events are not counted here yet, because this login is read-only.")
-    runs = await load_run_views(ledger, await ledger.list_runs(before=None, limit=limit or _NO_LIMIT))
+    runs = await load_run_views(ledger, await ledger.list_old_runs(before=None, limit=limit or _NO_LIMIT))
     return [run.model_copy(update={"review_url": _get_review_url(context, run)}) for run in runs]
 
 

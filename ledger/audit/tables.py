@@ -82,10 +82,7 @@ def write_runs(path: Path, events: Iterable[StoredEvent]) -> None:
             commits.append((event, commit))
         elif event.kind in APPROVAL_KINDS:
             approval_events[event.run_id].append(event)
-    rows = (
-        _build_run_row(event, commit, fold_approval(commit.run_id, approval_events[commit.run_id]))
-        for event, commit in commits
-    )
+    rows = (_build_run_row(event, commit, fold_approval(approval_events[commit.run_id])) for event, commit in commits)
     _write_table(path, _RUN_COLUMNS, rows)
 
 

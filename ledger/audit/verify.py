@@ -437,7 +437,7 @@ def _check_approvals(run: _Run, commit: PlanCommit, plan: PlanContent, report: V
     approval_events = [event for event in run.events if event.kind in APPROVAL_KINDS]
     committer = commit.actor.partition(" (token ")[0]
     for position, policy in run.policies.items():
-        approval = fold_approval(run.id, [event for event in approval_events if event.position < position])
+        approval = fold_approval([event for event in approval_events if event.position < position])
         if approval is None:
             # The destination's schema is not in the log, so a rule on a generic kind cannot be evaluated here.
             reasons = list_approval_reasons(plan, None, policy.get_approval_policy(commit.source), commit.policy)

@@ -106,6 +106,20 @@ class Cause(Enum):
         return f"{self.advice}, then {step}"
 
 
+REJECTIONS = frozenset(
+    {
+        Cause.CLIENT_ID_IN_USE,
+        Cause.TOKEN_REJECTED,
+        Cause.PERMISSION_DENIED,
+        Cause.BRANCH_UNAVAILABLE,
+        Cause.INVALID_REQUEST,
+        Cause.KEY_ELSEWHERE,
+        Cause.NOT_UNIQUE,
+        Cause.REJECTED,
+    }
+)
+"""The causes with which Infrahub turns a write down, as opposed to an outage. The outcome is still unknown (G5)."""
+
 _BY_ENDING = {
     **dict.fromkeys(NEVER_SENT, Cause.UNREACHABLE),
     Ending.TIMED_OUT: Cause.RESPONSE_LOST,

@@ -37,6 +37,7 @@ class OutcomeUnknownError(ApplyLedgerError):
 
     Attributes:
         sent: False if the request provably never left. The outcome is still unknown, but needs no settle period (G5).
+        rejected: True if Infrahub answered that it does not accept the write, which is no proof either (G5).
         http_status: The status of the response, if there was one.
         server_code: The error code in the response, if there was one.
     """
@@ -49,12 +50,14 @@ class OutcomeUnknownError(ApplyLedgerError):
         *,
         next_action: str,
         sent: bool,
+        rejected: bool = False,
         remedy: Remedy = Remedy.RETRY,
         http_status: int | None = None,
         server_code: str | None = None,
     ) -> None:
         super().__init__(message, next_action=next_action, remedy=remedy)
         self.sent = sent
+        self.rejected = rejected
         self.http_status = http_status
         self.server_code = server_code
 

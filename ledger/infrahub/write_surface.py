@@ -21,7 +21,7 @@ import structlog
 from ledger.core.errors import ApplyLedgerError, Remedy, format_sentence
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.infrahub import mutations
-from ledger.infrahub.classification import Cause, classify
+from ledger.infrahub.classification import REJECTIONS, Cause, classify
 from ledger.infrahub.errors import (
     DestinationReadError,
     OutcomeUnknownError,
@@ -218,6 +218,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
             next_action=cause.next_action,
             remedy=cause.remedy,
             sent=exchange.sent,
+            rejected=cause in REJECTIONS,
             http_status=exchange.status,
             server_code=code and self._gateway.redact(code),
         )

@@ -40,7 +40,7 @@ class Entry:
 
     Attributes:
         event: The stored event.
-        body: Its parsed body, or None if a newer version of apply-ledger wrote it.
+        body: Its parsed body, or None if it is an invalid commit or from a newer version of apply-ledger.
         outcome: For ``operation.*``, the operation. It is None if the plan was removed, which ``verify`` reports.
         manifest: For ``run.started``, the decoded manifest of the plan.
     """
@@ -78,12 +78,14 @@ async def read_page(session: Session, binding_id: int, after: int, limit: int) -
 
 
 def parse_body(event: StoredEvent) -> Body | None:
-    """Return the body of an event, or None if it is from a newer version. Raise ``TamperingError`` if it is invalid."""
+    """Return the body of an event, or None if this version cannot read it. Raise ``TamperingError`` if edited."""
     if event.kind not in BODIES or event.schema_version > SCHEMA_VERSION:
         return None
     try:
         return BODIES[event.kind].model_validate_json(event.body)
     except ValueError as exc:
+        if event.kind == "plan.committed":  # The writer refuses an invalid commit, which must block nobody (G10).
+            return None
         raise _malformed_error(event, "body") from exc
 
 

@@ -7,7 +7,7 @@ from itertools import groupby
 
 from ledger.approvals import Approval, fingerprint_parts, fold_approval, iter_changes
 from ledger.plan.model import PlannedOperation
-from ledger.store.pages import LifecycleEvent
+from ledger.store.log import parse_event
 from ledger.store.plans import PlanQueries
 
 
@@ -48,7 +48,7 @@ class ApprovalQueries(PlanQueries):
     async def _read_approvals(self, binding_id: int, run_ids: list[str]) -> list[Approval]:
         rows = await self._session.fetch_all("approval_events", binding_id, run_ids) if run_ids else []
         runs = groupby(rows, key=lambda row: row["run_id"])
-        approvals = (fold_approval(run_id, (LifecycleEvent(*row[1:]) for row in events)) for run_id, events in runs)
+        approvals = (fold_approval(map(parse_event, events)) for _, events in runs)
         return [approval for approval in approvals if approval]
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import NamedTuple, Self
 
-from ledger.projections.projector import Projector
 from ledger.store.approvals import ApprovalQueries
 from ledger.store.checkpoints import CheckpointQueries
 from ledger.store.connection import Timeouts
@@ -15,12 +14,10 @@ from ledger.store.metrics import MetricQueries
 from ledger.store.objects import ObjectHistoryQueries
 from ledger.store.ownership import OwnershipQueries
 from ledger.store.pages import PageQueries
-from ledger.store.plans import PlanQueries
 from ledger.store.relay import RelayQueries
 from ledger.store.runs import RunQueries
 from ledger.store.syncs import SyncQueries
 from ledger.store.tokens import TokenQueries
-from ledger.store.workers import WorkerQueries
 
 
 class Login(NamedTuple):
@@ -33,17 +30,14 @@ class Login(NamedTuple):
 
 class Ledger(
     InboxQueries,
+    RunQueries,
     SyncQueries,
     ApprovalQueries,
-    PlanQueries,
     ObjectHistoryQueries,
     CheckpointQueries,
     OwnershipQueries,
-    RunQueries,
-    Projector,
     RelayQueries,
     MetricQueries,
-    WorkerQueries,
     IntakeQueries,
     PageQueries,
     TokenQueries,

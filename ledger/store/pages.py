@@ -102,16 +102,6 @@ class RefusedMessage:
 
 
 @dataclass(frozen=True, slots=True)
-class LiveWorker:
-    """A worker whose heartbeat is valid for another ``expires_in`` seconds."""
-
-    worker_id: str
-    host: str
-    serves: tuple[str, ...]
-    expires_in: float
-
-
-@dataclass(frozen=True, slots=True)
 class LifecycleEvent:
     """The commit, start, resumption or end of a run. ``writer_epoch`` is None unless a writer recorded it."""
 
@@ -154,7 +144,7 @@ class PageQueries:
 
     _session: Session
 
-    async def list_runs(self, *, before: PageKey | None, limit: int) -> list[RunRow]:
+    async def list_old_runs(self, *, before: PageKey | None, limit: int) -> list[RunRow]:
         """Return committed runs of all bindings, newest first."""
         key = before or (MAX_TIMESTAMP, MAX_BIGINT, MAX_BIGINT)
         rows = await self._session.fetch_all("runs_page", *key, limit, RUN_LINES.name, RUN_LINES.version)
@@ -196,7 +186,7 @@ class PageQueries:
         applied = [row["operation_id"] for row in rows if row["kind"] == "operation.applied"]
         return applied, [row["operation_id"] for row in rows if row["kind"] == "operation.skipped"]
 
-    async def list_operations(
+    async def list_old_operations(
         self, binding_id: int, run_id: str, checksum: str, *, after: int, limit: int
     ) -> list[OperationRow]:
         """Return the operations after an ordinal, in plan order. Pass -1 for the first page."""
@@ -255,11 +245,6 @@ class PageQueries:
         key = before or (MAX_TIMESTAMP, "", 0, 0)
         rows = await self._session.fetch_all("refused_messages_page", *key, limit)
         return [RefusedMessage(**dict(row)) for row in rows]
-
-    async def list_live_workers(self) -> list[LiveWorker]:
-        """Return the workers with a current heartbeat."""
-        rows = await self._session.fetch_all("live_workers")
-        return [LiveWorker(**(dict(row) | {"serves": tuple(row["serves"])})) for row in rows]
 
     async def projections_are_behind(self) -> bool:
         """Return whether any projection has unprocessed events."""

@@ -1,5 +1,258 @@
-"""Runs."""
+"""Queries for runs and their operations.
+
+A run is always current: if the tables are behind the log, its latest events are folded in memory. Operations and
+counts are as of the cursor, which a login that may update the tables moves first.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import astuple, dataclass
+from datetime import datetime, timedelta
+from typing import Any, Literal, NamedTuple
+
+from pydantic import Field
+
+from ledger.plan.describe import format_name
+from ledger.plan.model import RemovedObject
+from ledger.plan.records import observed_values, parse_cascade
+from ledger.projections.page import read_page
+from ledger.projections.projector import PAGE_SIZE, Projector
+from ledger.projections.run import (
+    ActiveWriter,
+    InFlightView,
+    OpenCommand,
+    OperationAttempts,
+    OutcomeName,
+    Run,
+    RunState,
+)
+from ledger.projections.run_tables import advance_runs, decode_run, encode_runs
+from ledger.store.log import BindingRow
+from ledger.store.plans import PlanQueries
+from ledger.store.workers import WorkerQueries
+
+RunKey = tuple[datetime, int, str]
+"""The place of a run in a list: its ``committed_at``, ``binding_id`` and ``run_id``."""
 
 
-class RunQueries:
-    """The run methods of ``Ledger``."""
+@dataclass(frozen=True, slots=True)
+class RunFilter:
+    """Selects runs. The fields are in the order of the parameters of the query ``find_runs``.
+
+    Attributes:
+        binding_id: Runs of this binding.
+        source: Runs of this source.
+        states: Runs in one of these states.
+        since: Runs that were committed at or after this time.
+        until: Runs that were committed before this time.
+        text: Runs whose ID, source, actor, approver or reason contains this text, in any case.
+        run_ids: Runs with one of these IDs.
+        active_since: Runs whose latest outcome was recorded at or after this time.
+        active_until: Runs whose latest outcome was recorded before this time.
+        has_writes: Only runs that have applied an operation.
+        was_accepted: Only runs that were applied in full, or that passed admission and asked for approval.
+    """
+
+    binding_id: int | None = None
+    source: str | None = None
+    states: tuple[RunState, ...] | None = None
+    since: datetime | None = None
+    until: datetime | None = None
+    text: str | None = None
+    run_ids: Sequence[str] | None = None
+    active_since: datetime | None = None
+    active_until: datetime | None = None
+    has_writes: bool = False
+    was_accepted: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class OperationFilter:
+    """Selects operations of a run.
+
+    ``outcome`` is the outcome over all attempts. ``attempt_outcome`` matches any single attempt, even if a later one
+    succeeded.
+    """
+
+    outcome: OutcomeName | None = None
+    kind: str | None = None
+    attempt_outcome: Literal["failed", "unknown"] | None = None
+    ordinals: Sequence[int] | None = None
+
+
+class Operation(OperationAttempts):
+    """An operation of a stored plan, and its attempts in one run."""
+
+    action: str
+    kind: str
+    name: str = Field(description="The name of the object, such as `Juniper / MX80`.")
+    identity: dict[str, Any]
+    tier: int | None = None
+    step: int | None = Field(default=None, description="The number of an additional update of the same object.")
+    destination_id: str | None = None
+    node_id: str | None = Field(description="The node that an attempt wrote or addressed.")
+    payload: dict[str, Any] | None = None
+    cascade: list[RemovedObject] = Field(description="What an executed delete removes, the object itself first.")
+    observed: dict[str, Any] = Field(default={}, description="The previous values, if known. Empty in a list.")
+    line: str = Field(description="The plan line exactly as stored, including its newline.")
+
+
+class OperationCount(NamedTuple):
+    """The operations of one source in the period that begins at ``start``. ``unknown`` excludes ``rejected``."""
+
+    start: datetime
+    source: str
+    applied: int
+    failed: int
+    rejected: int
+    unknown: int
+
+
+class KindCount(NamedTuple):
+    """The number of applied operations with one kind and action. Steps do not count."""
+
+    kind: str
+    action: str
+    operations: int
+
+
+class RunQueries(Projector, PlanQueries, WorkerQueries):
+    """The run methods of ``Ledger``. Any of them raises ``TamperingError`` if stored data was edited."""
+
+    async def get_run(self, binding_id: int, run_id: str, *, with_operation_ids: bool = False) -> Run | None:
+        """Return a run, or None. ``with_operation_ids`` also lists its applied and skipped operations."""
+        runs = await self.list_runs(RunFilter(binding_id, run_ids=[run_id]), limit=1)
+        if not runs:
+            return None
+        return await self._add_operation_ids(runs[0]) if with_operation_ids else runs[0]
+
+    async def list_runs(
+        self, filters: RunFilter = RunFilter(), *, before: RunKey | None = None, limit: int | None = 50
+    ) -> list[Run]:
+        """Return runs by the time of their commit, newest first."""
+        runs = await self._find_runs(filters, before, limit)
+        if not runs:
+            return []
+        keys = [run.binding_id for run in runs], [run.run_id for run in runs]
+        rows = await self._session.fetch_all("run_activity", *keys)
+        activity = {(row["binding_id"], row["run_id"]): row for row in rows}
+        bindings = {binding.id: binding for binding in await self.list_bindings()}
+        served = {name for worker in await self.list_live_workers() for name in worker.serves}
+        return [
+            _add_activity(run, activity.get((run.binding_id, run.run_id)), bindings[run.binding_id], served)
+            for run in runs
+        ]
+
+    async def search_runs(self, text: str, *, limit: int = 20) -> list[Run]:
+        """Return the latest runs that match a part of an ID, a person's name, or a change number in the reason."""
+        return await self.list_runs(RunFilter(text=text), limit=limit)
+
+    async def count_runs(self) -> int:
+        """Return the number of runs of all bindings."""
+        return int(await self._session.fetch_value("count_runs"))
+
+    async def count_operations(
+        self, since: datetime, bucket: timedelta, until: datetime | None = None, binding_id: int | None = None
+    ) -> list[OperationCount]:
+        """Count operations by source, in periods of length ``bucket``. Periods without any are left out.
+
+        Each operation counts once, by its overall outcome, in the period of its run's latest outcome.
+        """
+        await self.catch_up(binding_id)
+        rows = await self._session.fetch_all("count_operations", since, bucket, until, binding_id)
+        return [OperationCount(*row) for row in rows]
+
+    async def count_run_operations(self, run: Run) -> list[KindCount]:
+        """Count what a run has applied, by kind and action."""
+        rows = await self._session.fetch_all("count_run_operations", run.binding_id, run.run_id)
+        return [KindCount(*row) for row in rows]
+
+    async def list_operations(
+        self, run: Run, filters: OperationFilter = OperationFilter(), *, after: int = -1, limit: int | None = 100
+    ) -> list[Operation]:
+        """Return the operations after an ordinal, in plan order. There are none until a writer has stored the plan."""
+        rows = await self._session.fetch_all(
+            "run_operations",
+            run.binding_id,
+            run.run_id,
+            bytes.fromhex(run.plan_checksum),
+            after,
+            limit,
+            _select_ordinals(run, filters),
+            filters.kind,
+            filters.outcome if filters.outcome in ("applied", "skipped") else None,
+            filters.outcome == "not_attempted",
+        )
+        return [_parse_operation(row) for row in rows]
+
+    async def get_operation(self, run: Run, ordinal: int) -> Operation | None:
+        """Return an operation with the previous values that its plan observed, or None."""
+        operations = await self.list_operations(run, OperationFilter(ordinals=[ordinal]))
+        if not operations:
+            return None
+        coverage = await self.find_coverage(run.plan_checksum, json.loads(operations[0].line))
+        return operations[0].model_copy(update={"observed": observed_values(coverage)})
+
+    async def _find_runs(self, filters: RunFilter, before: RunKey | None, limit: int | None) -> list[Run]:
+        """Return runs with only the fields that come from the log."""
+        recent = await self._fold_recent_events(filters.binding_id)
+        key = before or (None, None, None)
+        rows = await self._session.fetch_all("find_runs", encode_runs(recent), limit, *key, *astuple(filters))
+        return [decode_run(row["run"]) for row in rows]
+
+    async def _fold_recent_events(self, binding_id: int | None) -> list[Run]:
+        """Return the runs that have events after the cursor. There are none if this login could move it."""
+        await self.catch_up(binding_id)
+        recent: list[Run] = []
+        for row in await self._session.fetch_all("projection_progress", binding_id):
+            runs: dict[str, Run] = {}
+            for after in range(row["position"] or 0, row["head_position"], PAGE_SIZE):
+                page = await read_page(self._session, row["binding_id"], after, PAGE_SIZE)
+                await advance_runs(self._session, row["binding_id"], runs, page)
+            recent += runs.values()
+        return recent
+
+    async def _add_operation_ids(self, run: Run) -> Run:
+        rows = await self._session.fetch_all("succeeded_operation_ids", run.binding_id, run.run_id, run.position)
+        applied = [row["operation_id"] for row in rows if row["kind"] == "operation.applied"]
+        skipped = [row["operation_id"] for row in rows if row["kind"] == "operation.skipped"]
+        return run.model_copy(update={"applied_operations": applied, "skipped_delete_operations": skipped})
+
+
+def _add_activity(run: Run, activity: Any, binding: BindingRow, served: set[str]) -> Run:
+    fields: dict[str, Any] = {"served": binding.has_live_lease or run.destination in served}
+    if activity is not None:
+        fields["command_state"] = activity["command_state"]
+        fields["plan_stored"] = activity["plan_stored"]
+        fields["open_commands"] = [OpenCommand.model_validate_json(command) for command in activity["open_commands"]]
+    if binding.has_live_lease:
+        fields["writer"] = ActiveWriter(
+            host=binding.lease_host, since=binding.lease_taken_at, epoch=binding.writer_epoch
+        )
+    if binding.in_flight is not None and binding.in_flight.run_id == run.run_id:
+        fields["in_flight"] = InFlightView.model_validate(binding.in_flight)
+    return run.model_copy(update=fields)
+
+
+def _select_ordinals(run: Run, filters: OperationFilter) -> list[int] | None:
+    """Return the ordinals that can match, or None for all. The run lists its failures, which saves a scan."""
+    if filters.outcome not in ("failed", "unknown") and filters.attempt_outcome is None:
+        return None if filters.ordinals is None else list(filters.ordinals)
+    ordinals = []
+    for operation in run.attempts:
+        attempt_outcomes = [attempt.outcome for attempt in operation.attempts]
+        if filters.outcome in (None, operation.outcome) and filters.attempt_outcome in (None, *attempt_outcomes):
+            ordinals.append(operation.ordinal)
+    return [ordinal for ordinal in ordinals if filters.ordinals is None or ordinal in filters.ordinals]
+
+
+def _parse_operation(row: Any) -> Operation:
+    record = json.loads(row["line"])
+    derived = {
+        "name": format_name(record["identity"]),
+        "cascade": parse_cascade(record),
+        "attempts": json.loads(row["attempts"]),
+    }
+    return Operation.model_validate(record | dict(row) | derived)

@@ -3,9 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from dataclasses import dataclass
 
 from ledger.core.binding import DestinationBinding
-from ledger.store.log import BindingQueries
+from ledger.store.log import BindingQueries, BindingRow
+
+
+@dataclass(frozen=True, slots=True)
+class LiveWorker:
+    """A worker whose heartbeat is valid for another ``expires_in`` seconds."""
+
+    worker_id: str
+    host: str
+    serves: tuple[str, ...]
+    expires_in: float
 
 
 class WorkerQueries(BindingQueries):
@@ -17,6 +28,16 @@ class WorkerQueries(BindingQueries):
         """Register a worker as alive for ``ttl`` seconds."""
         names = sorted(str(binding) for binding in serves)
         await self._session.fetch_value("send_heartbeat", worker_id, host, names, ttl)
+
+    async def list_live_workers(self) -> list[LiveWorker]:
+        """Return the workers with a current heartbeat."""
+        rows = await self._session.fetch_all("live_workers")
+        return [LiveWorker(**(dict(row) | {"serves": tuple(row["serves"])})) for row in rows]
+
+    async def is_served(self, binding: BindingRow) -> bool:
+        """Return whether a process holds the binding's lease or has named the binding in a recent heartbeat."""
+        name = str(binding.binding)
+        return binding.has_live_lease or any(name in worker.serves for worker in await self.list_live_workers())
 
     async def count_other_sessions(self, own_name: str) -> dict[str, int]:
         """Count the database's connections by application name, excluding ``own_name``."""

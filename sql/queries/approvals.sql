@@ -21,7 +21,9 @@ select array(
 
 -- name: approval_events
 -- The events that determine the approvals of the runs $2, run by run.
-select run_id, position, kind, recorded_at, textsend(body), writer_epoch from ledger.event
+select b.url, b.branch, e.position, e.event_id, e.kind, e.schema_version, e.run_id, e.operation_id, e.ordinal,
+       e.attempt, e.writer_epoch, e.recorded_at, e.body, e.prev_hash, e.hash
+from ledger.event e join ledger.binding b on b.id = e.binding_id
 where binding_id = $1 and run_id = any($2::text[])
   and kind in ('approval.requested', 'plan.approved', 'plan.rejected', 'plan.reopened', 'plan.superseded',
                'plan.refused', 'run.started', 'run.resumed')

@@ -11,12 +11,13 @@ from unittest.mock import AsyncMock
 import pytest
 
 from consumers.freshness import FreshnessMonitor
-from consumers.writer.errors import LeaseLostError, StalePlanError
+from consumers.writer.errors import LeaseLostError
 from consumers.writer.hooks import Failpoint, WriterHooks
 from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.events.policy import ApprovalRules, Precedence
+from ledger.events.refusals import StalePlanError
 from ledger.projections.runs import replay_run
 from ledger.store.errors import ApprovalMissingError, CommandRefusedError
 from ledger.store.ledger import Ledger

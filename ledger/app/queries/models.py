@@ -9,13 +9,14 @@ import json
 from collections.abc import Mapping
 from dataclasses import asdict
 from datetime import UTC, datetime
-from typing import Annotated, Any, Generic, Literal, TypeVar
+from typing import Any, Generic, Literal, TypeVar
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import Field
 from pydantic.json_schema import SkipJsonSchema
 
 from ledger.audit.records import try_parse_object
 from ledger.core.binding import DestinationBinding
+from ledger.core.models import Position, Sha256, View
 from ledger.events.catalog import StoredEvent
 from ledger.events.commit import format_utc
 from ledger.plan.model import RemovedObject
@@ -25,17 +26,9 @@ from ledger.projections.runs import Attempt
 from ledger.store.log import BindingRow
 from ledger.store.pages import CommandBacklog, CommandRow, OperationRow, RefusedMessage, WriterOpenedEvent
 
-Sha256 = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$", examples=["c0ffee" * 10 + "c0ff"])]
-Position = Annotated[int, Field(ge=0, description="A position in the log of one binding.", examples=[42])]
 OutcomeName = Literal["applied", "skipped", "failed", "unknown", "not_attempted"]
 
 T = TypeVar("T")
-
-
-class View(BaseModel):
-    """Base class of all read models."""
-
-    model_config = ConfigDict(frozen=True, from_attributes=True, defer_build=True)
 
 
 class Page(View, Generic[T]):

@@ -10,13 +10,13 @@ from typing import Any
 from pydantic import Field
 
 from ledger.app.queries.cursors import decode_cursor, encode_cursor
-from ledger.app.queries.models import Position, Sha256, View
 from ledger.app.queries.reader import LedgerReader
 from ledger.audit.history.lookup import find_objects
 from ledger.audit.history.nodes import Node, NodeFinder
 from ledger.audit.history.objects import Result, get_outcome_name, load_blame_summary, load_history_page
 from ledger.audit.records import get_text, try_parse_object
 from ledger.core.errors import NotFoundError
+from ledger.core.models import Position, Sha256, View
 from ledger.events.commit import format_utc
 from ledger.plan.canonical import object_key
 from ledger.plan.records import parse_cascade

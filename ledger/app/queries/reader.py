@@ -169,7 +169,7 @@ class LedgerReader:
             key: PageKey | None = None if filters.until is None else (filters.until, 0, 0)
             if cursor is not None:
                 key = decode_cursor(cursor, scope, (datetime, int, int))
-            rows = await self.ledger.list_runs(before=key, limit=scan)
+            rows = await self.ledger.list_old_runs(before=key, limit=scan)
         else:
             before = None if cursor is None else decode_cursor(cursor, scope, (int,))[0]
             rows = await self.ledger.list_binding_runs(filters.binding_id, before=before, limit=scan)
@@ -218,7 +218,7 @@ class LedgerReader:
             ordinals = [item.ordinal for item in unsettled if item.outcome == filters.outcome and item.ordinal > after]
             rows = await self.ledger.get_operations_at(binding_id, run_id, checksum, ordinals)
         else:
-            rows = await self.ledger.list_operations(binding_id, run_id, checksum, after=after, limit=scan)
+            rows = await self.ledger.list_old_operations(binding_id, run_id, checksum, after=after, limit=scan)
         matches = [row for row in rows if filters.matches(row)][:limit]
         last = _find_cursor_row(rows, matches, limit, scan)
         return models.Page(

@@ -14,16 +14,17 @@ from typing import Annotated, Any, Literal
 
 from pydantic import Field, PlainSerializer
 
-from consumers.writer.errors import get_refusal_exit_code
-from ledger.app.queries.models import InFlightView, Position, Sha256, View
-from ledger.approvals import Approval, fold_approval
+from ledger.app.queries.models import InFlightView
+from ledger.approvals import Approval
 from ledger.audit.history.timeline import build_timeline
 from ledger.audit.records import try_parse_object
 from ledger.core.errors import Finding, Remedy
 from ledger.core.exit_codes import ExitCode
+from ledger.core.models import Position, Sha256, View
 from ledger.core.text import shorten_text
 from ledger.events.catalog import Freshness
 from ledger.events.commit import Policy, format_utc
+from ledger.events.refusals import get_refusal_exit_code
 from ledger.projections.run_lines import RUN_LINE_FOLD, RunLine
 from ledger.projections.runs import SUCCESSES, Attempt, OperationState, RunState, replay_run
 from ledger.store.inbox import RunCommand
@@ -392,7 +393,7 @@ async def load_run_detail(
         ending=ending,
         findings=parse_findings(ending.body) if ending else [],
         freshness=_find_freshness(lifecycle),
-        approval=fold_approval(row.run_id, reversed(lifecycle)),
+        approval=await ledger.get_approval(binding.id, row.run_id),
         duplicate_of=ending.body.get("superseded_by") if ending and ending.body.get("duplicate") else None,
         failure=await _load_failure(ledger, binding.id, unsettled[-1], messages=messages) if unsettled else None,
         timeline=_build_steps(lifecycle[::-1]),

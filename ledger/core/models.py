@@ -1,0 +1,18 @@
+"""The base class and the common field types of the models that commands print and the HTTP API returns."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from pydantic import BaseModel, ConfigDict, Field
+
+Sha256 = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$", examples=["c0ffee" * 10 + "c0ff"])]
+Position = Annotated[int, Field(ge=0, description="A position in the log of one binding.", examples=[42])]
+
+
+class View(BaseModel):
+    """Base class of all read models."""
+
+    model_config = ConfigDict(
+        frozen=True, from_attributes=True, defer_build=True, json_schema_serialization_defaults_required=True
+    )

@@ -1,0 +1,196 @@
+"""The rules by which events change a run. Apart from the check in ``verify``, nothing else derives a run's state."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from ledger.approvals import advance_approval
+from ledger.events.catalog import (
+    ApprovalRequested,
+    Body,
+    OperationApplied,
+    OperationFailed,
+    OperationSkipped,
+    OperationUnknown,
+    PlanCommitted,
+    PlanRefused,
+    PlanSuperseded,
+    RunEnded,
+    RunResumed,
+    RunStarted,
+    RunStopped,
+    StoredEvent,
+)
+from ledger.projections.page import Entry
+from ledger.projections.run import Attempt, Ending, Failure, OperationAttempts, Run, RunState, RunStep, format_policy
+
+OutcomeBody = OperationApplied | OperationSkipped | OperationFailed | OperationUnknown
+Changes = dict[str, Any]
+"""New values for some fields of a run."""
+
+_STATE_AFTER: dict[str, RunState] = {
+    "run.applied": "applied",
+    "run.stopped": "stopped",
+    "run.failed": "failed",
+    "run.interrupted": "interrupted",
+    "plan.refused": "refused",
+    "approval.requested": "waiting",
+    "plan.rejected": "rejected",
+    "plan.superseded": "superseded",
+}
+_MAX_PLANNED = 2**31 - 1
+
+
+def apply_event(run: Run, entry: Entry) -> Run:
+    """Return a run after its next event. An event that the run already includes has no effect (G9).
+
+    Only ``created``, ``updated``, ``deleted`` and ``reverts`` need the entry's plan.
+    """
+    event, body = entry.event, entry.body
+    if event.position <= run.position:
+        return run
+
+    changes: Changes = {"position": event.position, "events": run.events + 1}
+    if run.events == 0:
+        changes.update(url=event.url, branch=event.branch)
+        changes.update(committed_at=event.recorded_at, committed_position=event.position)
+    if body is None:
+        changes["unrecognised_events"] = run.unrecognised_events + 1
+    elif isinstance(body, OutcomeBody):
+        changes["last_outcome_at"] = event.recorded_at
+        changes |= _count_success(run, entry)
+        changes |= _add_attempt(run, event, body)
+    else:
+        changes["timeline"] = [*run.timeline, _build_step(event, body)]
+        changes["approval"] = advance_approval(run.approval, event)
+        changes |= _read_facts(run, entry)
+        changes |= _change_state(run, event, body)
+    return run.model_copy(update=changes)
+
+
+# Outcomes
+
+
+def _count_success(run: Run, entry: Entry) -> Changes:
+    if isinstance(entry.body, OperationSkipped):
+        return {"skipped": run.skipped + 1}
+    if not isinstance(entry.body, OperationApplied):
+        return {}
+
+    changes = {"applied": run.applied + 1}
+    # A step is a further write to an object that another operation of the run counts.
+    if entry.outcome is not None and "step" not in entry.outcome.operation:
+        match entry.outcome.operation.get("action"):
+            case "create":
+                changes["created"] = run.created + 1
+            case "update":
+                changes["updated"] = run.updated + 1
+            case "delete":
+                changes["deleted"] = run.deleted + entry.body.removed
+    return changes
+
+
+def _add_attempt(run: Run, event: StoredEvent, body: OutcomeBody) -> Changes:
+    """Record an attempt, unless it succeeded at once. The size of a run then does not depend on that of its plan."""
+    failure = Failure.model_validate(body) if isinstance(body, OperationFailed | OperationUnknown) else None
+    if failure is None and event.attempt == 1:
+        return {}
+
+    attempt = Attempt.model_validate(
+        {
+            "attempt": event.attempt,
+            "outcome": event.kind.removeprefix("operation."),
+            "position": event.position,
+            "error": failure and failure.error,
+            "rejected": isinstance(body, OperationUnknown) and body.rejected,
+        }
+    )
+    operations = {operation.operation_id: operation for operation in run.attempts}
+    earlier = operations.pop(str(event.operation_id), None)
+    operation = OperationAttempts(
+        operation_id=str(event.operation_id),
+        ordinal=event.ordinal or 0,
+        attempts=[*earlier.attempts, attempt] if earlier else [attempt],
+    )
+    return {"attempts": [*operations.values(), operation], "failure": failure}
+
+
+# The lifecycle
+
+
+def _read_facts(run: Run, entry: Entry) -> Changes:
+    event = entry.event
+    match entry.body:
+        case PlanCommitted(commit=commit):
+            return {
+                "commit": commit,
+                "source": commit.source,
+                "actor": commit.actor,
+                "reason": commit.reason,
+                "plan_checksum": commit.plan_checksum,
+                "planned": min(commit.operations_count, _MAX_PLANNED),  # Nobody has checked the number yet.
+            }
+        case RunStarted() as started:
+            return {
+                "started_at": event.recorded_at,
+                "started_position": event.position,
+                "planned": started.operations_count,
+                "reverts": (entry.manifest or {}).get("reverts"),
+                "freshness": started.freshness or run.freshness,
+            }
+        case RunResumed() as resumed:
+            return {"resumed_from": resumed.from_ordinal, "freshness": resumed.freshness or run.freshness}
+        case PlanRefused() as refusal:
+            return {"freshness": refusal.freshness or run.freshness}
+        case ApprovalRequested() as request:
+            return {"reverts": request.reverts}
+    return {}
+
+
+def _change_state(run: Run, event: StoredEvent, body: Body) -> Changes:
+    if run.state in ("rejected", "superseded"):  # These are final, so of two events that race, the first one decides.
+        return {}
+    if event.kind in ("run.started", "run.resumed"):
+        return {"running": True}
+    if event.kind == "plan.approved" and run.state == "waiting":
+        return {"state": "open", "ending": None}
+    if event.kind in _STATE_AFTER:
+        ending = Ending(
+            position=event.position, kind=event.kind, recorded_at=event.recorded_at, body=body.model_dump(mode="json")
+        )
+        return {"state": _STATE_AFTER[event.kind], "running": False, "ending": ending}
+    return {}
+
+
+def _build_step(event: StoredEvent, body: Body) -> RunStep:
+    request = body.commit if isinstance(body, PlanCommitted) else body
+    policy = getattr(request, "policy", None)
+    return RunStep(
+        position=event.position,
+        kind=event.kind,
+        name=_STATE_AFTER.get(event.kind) or event.kind.partition(".")[2],
+        at=event.recorded_at,
+        actor=getattr(request, "actor", None) or None,
+        reason=getattr(request, "reason", None) or None,
+        policy=format_policy(policy) if policy else None,
+        detail=_describe_step(body),
+        writer_epoch=event.writer_epoch,
+    )
+
+
+def _describe_step(body: Body) -> str | None:
+    """Describe the operation that the run had reached, or why it did not start."""
+    match body:
+        case ApprovalRequested():
+            return f"for approval, because {' and '.join(body.reasons)}"
+        case PlanSuperseded():
+            return f"by run {body.superseded_by}" + (", which has the same changes" if body.duplicate else "")
+        case PlanRefused():
+            return ", ".join(dict.fromkeys(finding.code for finding in body.findings))
+        case RunResumed():
+            return f"from operation {body.from_ordinal:,} on"
+        case RunEnded(failed_operation=str(), last_ordinal=int()):
+            return f"at operation {body.last_ordinal:,} ({body.failed_operation})"
+        case RunStopped(last_ordinal=int()):
+            return f"after operation {body.last_ordinal:,}"
+    return None

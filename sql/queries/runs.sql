@@ -1,0 +1,98 @@
+-- name: stored_runs
+-- The runs $2 of binding $1, in the JSON form of the Run model.
+select run_id, to_jsonb(r) - 'details' || details as run
+from ledger.run r where binding_id = $1 and run_id = any($2::text[]);
+
+-- name: save_runs
+-- Replace the runs $2 of binding $1 with the rows in the JSON array $3. The subquery makes the delete run first.
+with deleted as (delete from ledger.run where binding_id = $1 and run_id = any($2::text[]) returning run_id)
+insert into ledger.run
+select * from jsonb_populate_recordset(null::ledger.run, $3) where (select count(*) from deleted) >= 0;
+
+-- name: find_runs
+-- Up to $2 runs before the key ($3, $4, $5), newest first. $1 has the rows of the runs that have changed since the
+-- cursor, which replace the stored ones. The other parameters are the fields of RunFilter.
+with recent as (select * from jsonb_populate_recordset(null::ledger.run, $1))
+select to_jsonb(r) - 'details' || details as run
+from (
+    select * from (
+        (select * from recent order by committed_at desc, binding_id desc, run_id desc)
+        union all
+        (select * from ledger.run where (binding_id, run_id) not in (select binding_id, run_id from recent)
+         order by committed_at desc, binding_id desc, run_id desc)
+    ) r
+    where ($3::timestamptz is null or (committed_at, binding_id, run_id) < ($3, $4, $5))
+      and ($6::bigint is null or binding_id = $6)
+      and ($7::text is null or source = $7)
+      and ($8::text[] is null or state = any($8))
+      and ($9::timestamptz is null or committed_at >= $9)
+      and ($10::timestamptz is null or committed_at < $10)
+      and ($11::text is null
+           or strpos(lower(concat_ws(' ', run_id collate "default", source, actor, approved_by, reason)), lower($11)) > 0)
+      and ($12::text[] is null or run_id = any($12))
+      and ($13::timestamptz is null or last_outcome_at >= $13)
+      and ($14::timestamptz is null or last_outcome_at < $14)
+      and (not $15 or applied > 0)
+      and (not $16 or state = 'applied' or details -> 'approval' <> 'null')
+    order by committed_at desc, binding_id desc, run_id desc
+    limit $2
+) r
+order by committed_at desc, binding_id desc, run_id desc;
+
+-- name: count_runs
+select count(*) from ledger.inbox where kind = 'commit';
+
+-- name: run_activity
+-- What the log does not say about each pair of binding ($1) and run ($2): its commands, and whether its plan is stored.
+select n.binding_id, n.run_id, c.state as command_state,
+       exists (select from ledger.plan where checksum = c.plan_checksum) as plan_stored,
+       array(
+           select jsonb_build_object(
+               'kind', kind, 'actor', body::jsonb ->> 'actor', 'reason', body::jsonb ->> 'reason',
+               'received_at', received_at)
+           from ledger.inbox where binding_id = n.binding_id and run_id = n.run_id and state = 'open' order by inbox_id
+       ) as open_commands
+from unnest($1::bigint[], $2::text[]) as n (binding_id, run_id)
+join ledger.inbox c on c.binding_id = n.binding_id and c.run_id = n.run_id and c.kind = 'commit';
+
+-- name: succeeded_operation_ids
+-- The applied and skipped operations of run $2 up to position $3, in log order.
+select operation_id, kind from ledger.event
+where binding_id = $1 and run_id = $2 and position <= $3 and kind in ('operation.applied', 'operation.skipped')
+order by position;
+
+-- name: count_operations
+-- Operations by source, in periods of length $2 from $1 until $3. It adds up runs, which are far fewer than operations.
+select date_bin($2, last_outcome_at, $1) as start, source,
+       sum(applied) as applied, sum(failed) as failed, sum(rejected) as rejected, sum(unknown - rejected) as unknown
+from ledger.run
+where last_outcome_at >= $1 and ($3::timestamptz is null or last_outcome_at < $3)
+  and ($4::bigint is null or binding_id = $4)
+group by 1, 2
+having sum(applied + failed + unknown) > 0
+order by 1, 2;
+
+-- name: count_run_operations
+-- The objects that run $2 has written, by kind and action.
+select kind, action, count(*) as operations from ledger.operation
+where binding_id = $1 and run_id = $2 and outcome = 'applied' and not is_step
+group by 1, 2 order by 1, 2;
+
+-- name: run_operations
+-- Up to $5 operations of plan $3 after ordinal $4, with their attempts in run $2. Optionally only those with the
+-- ordinals $6, of kind $7, with an attempt whose outcome is $8, or without any attempt ($9).
+select p.ordinal, p.operation_id, p.line, o.node_id, coalesce(o.attempts, '[]') as attempts
+from ledger.plan_operation p
+cross join lateral (
+    select max(node_id) as node_id, array_agg(outcome) as outcomes,
+           jsonb_agg(jsonb_build_object(
+               'attempt', attempt, 'outcome', outcome, 'position', position, 'error', error, 'rejected', rejected)
+               order by position) as attempts
+    from ledger.operation where binding_id = $1 and run_id = $2 and ordinal = p.ordinal
+) o
+where p.plan_checksum = $3 and p.ordinal > $4
+  and ($6::bigint[] is null or p.ordinal = any($6))
+  and ($7::text is null or p.line::json ->> 'kind' = $7)
+  and ($8::text is null or $8 = any(o.outcomes))
+  and (not $9 or o.outcomes is null)
+order by p.ordinal limit $5;
