@@ -153,7 +153,7 @@ class RunSummary(View):
 class Run(View):
     """A committed plan and the result of applying it.
 
-    `applied`, `skipped`, `failed`, `unknown` and `not_attempted` add up to `planned`. Times are by the database's clock.
+    `applied`, `skipped`, `failed`, `unknown` and `not_attempted` add up to `planned`. Times are the database's.
     """
 
     # What was committed
@@ -198,7 +198,7 @@ class Run(View):
     # What is not in the log, or too large to store. These fields are filled in when the run is read.
 
     command_state: Literal["open", "done", "refused"] = Field(default="open", description="Of the commit command.")
-    open_commands: list[OpenCommand] = []
+    open_commands: list[OpenCommand] = Field(default=[], description="Queued or being executed.")
     writer: ActiveWriter | None = None
     in_flight: InFlightView | None = None
     served: bool = Field(default=False, description="Whether a worker serves the destination.")

@@ -18,18 +18,20 @@ from ledger.projections.run import Run
 from ledger.projections.run_fold import apply_event
 from ledger.store.database import Session
 
+# fmt: off
 _COLUMNS = {
-    *("binding_id", "run_id", "url", "branch", "source", "actor", "reason", "plan_checksum", "reverts"),
-    *("state", "running", "approved_by", "approved_at", "error", "message"),
-    *("planned", "applied", "skipped", "failed", "unknown", "rejected", "created", "updated", "deleted"),
-    *("committed_at", "started_at", "last_outcome_at", "ended_at"),
-    *("committed_position", "started_position", "ended_position", "position"),
+    "binding_id", "run_id", "url", "branch", "source", "actor", "reason", "plan_checksum", "reverts",
+    "state", "running", "approved_by", "approved_at", "error", "message",
+    "planned", "applied", "skipped", "failed", "unknown", "rejected", "created", "updated", "deleted",
+    "committed_at", "started_at", "last_outcome_at", "ended_at",
+    "committed_position", "started_position", "ended_position", "position",
 }
 _DETAILS = {
-    *("commit", "approval", "freshness", "ending", "failure", "attempts", "timeline"),
-    *("resumed_from", "events", "unrecognised_events"),
+    "commit", "approval", "freshness", "ending", "failure", "attempts", "timeline",
+    "resumed_from", "events", "unrecognised_events",
 }
 """The fields of a run that are stored together, in the column ``details``."""
+# fmt: on
 
 
 class _OperationRow(NamedTuple):
@@ -101,6 +103,7 @@ def _build_operation_rows(binding_id: int, page: Page) -> list[_OperationRow]:
 def _build_operation_row(binding_id: int, entry: Entry, outcome: Outcome) -> _OperationRow:
     event, body, operation = entry.event, entry.body, outcome.operation
     failure = body if isinstance(body, OperationFailed | OperationUnknown) else None
+    planned_node_id = operation.get("destination_id") or (outcome.coverage or {}).get("destination_id")
     return _OperationRow(
         binding_id=binding_id,
         position=event.position,
@@ -115,7 +118,7 @@ def _build_operation_row(binding_id: int, entry: Entry, outcome: Outcome) -> _Op
         kind=operation.get("kind", ""),
         name=format_name(operation.get("identity", {})),
         object_key=outcome.object_key,
-        node_id=body.node_id if isinstance(body, OperationApplied) else operation.get("destination_id"),
+        node_id=body.node_id if isinstance(body, OperationApplied) else planned_node_id,
         outcome=event.kind.removeprefix("operation."),
         rejected=isinstance(body, OperationUnknown) and body.rejected,
         error=failure.error if failure else None,

@@ -91,7 +91,7 @@ async def test_run_list_counts_match_summaries(
     await store.catch_up()
 
     async with await Ledger.open(private_dsns["reader"], allow_unsafe_fsync=True) as ledger:
-        lines = [row.line for row in await ledger.list_runs(before=None, limit=10) if row.line]
+        lines = [row.line for row in await ledger.list_old_runs(before=None, limit=10) if row.line]
 
     assert [line.run_id for line in lines] == ["run-4", "run-3", "run-2", "run-1"]
     for line in lines:
