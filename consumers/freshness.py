@@ -25,7 +25,7 @@ from ledger.infrahub.cascades import DeleteGraph, Link, read_graph
 from ledger.infrahub.nodes import NodeLookup, get_pointers, is_readable, is_unset, iter_batches
 from ledger.infrahub.objects import NodeReader, ObservedObject, PeerPointer
 from ledger.plan.canonical import Identity, canonical_operation_id, same_bytes
-from ledger.plan.describe import SecretFields, format_field, format_object, format_value, is_reference
+from ledger.plan.describe import SecretFields, format_object, format_value, format_values, is_reference
 from ledger.plan.model import PlannedOperation, RemovedObject, collect_removed, group_steps, merge_steps
 from ledger.plan.read import PlanArtifact
 from ledger.plan.validation.keying import get_candidate_keys
@@ -502,22 +502,18 @@ class ObjectCheck:
                 yield _report_stale(message, checked=label, expected="no object", found=f"node {target.node_id}")
 
     def _report_field(self, target: _Target, name: str, current: Any) -> Finding:
-        def show(value: Any) -> str:
-            return format_field(target.operation.kind, name, value, secrets=self._secrets)
-
         label = self._get_label(target)
+        values = [self._get_observed(target, name), target.desired[name], current]
+        observed, desired, found = format_values(target.operation.kind, name, values, secrets=self._secrets)
+        message = f"The {name} of {label} has changed since planning."
         if target.operation.action == "create":
-            message, observed = f"{label} has been created since planning, with another {name}.", "no object"
-        else:
-            message, observed = (
-                f"The {name} of {label} has changed since planning.",
-                show(self._get_observed(target, name)),
-            )
+            message = f"{label} has been created since planning, with another {name}."
+            observed = "no object"
         return _report_stale(
             message,
             checked=f"{name} of {label}",
-            expected=f"{observed} (observed) or {show(target.desired[name])} (desired)",
-            found=f"{show(current)} (current)",
+            expected=f"{observed} (observed) or {desired} (desired)",
+            found=f"{found} (current)",
         )
 
     def _get_label(self, target: _Target) -> str:

@@ -21,7 +21,7 @@ from ledger.core.errors import ErrorGroup, Finding, UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.refusals import StalePlanError
 from ledger.plan.canonical import object_key, same_bytes
-from ledger.plan.describe import SecretFields, format_field, format_object
+from ledger.plan.describe import SecretFields, format_object, format_values
 from ledger.plan.model import PlannedOperation, group_steps, merge_steps
 from ledger.plan.read import PlanArtifact, load_plan_artifact
 from producers.config.loader import load_configuration
@@ -115,9 +115,7 @@ def _compare_plans(
         for name in sorted(old_values.keys() | new_values.keys()):
             in_both = name in old_values and name in new_values
             if not (in_both and same_bytes(old_values[name], new_values[name])):
-                yield _report(
-                    f"{name} of {label}", _describe_value(old, name, secrets), _describe_value(new, name, secrets)
-                )
+                yield _report(f"{name} of {label}", *_describe_values(old, new, name, secrets))
 
 
 def _merge_by_object(operations: Sequence[PlannedOperation]) -> dict[tuple[bool, bytes], PlannedOperation]:
@@ -136,10 +134,14 @@ def _describe_action(operation: PlannedOperation | None) -> str:
     return f"{operation.action} of node {operation.destination_id}" if operation.destination_id else operation.action
 
 
-def _describe_value(operation: PlannedOperation, name: str, secrets: SecretFields) -> str:
-    if name not in operation.field_values:
-        return _NO_CHANGE
-    return format_field(operation.kind, name, operation.field_values[name], secrets=secrets)
+def _describe_values(old: PlannedOperation, new: PlannedOperation, name: str, secrets: SecretFields) -> tuple[str, str]:
+    """Describe what the reviewed and the fresh operation write to a field."""
+    values = [old.field_values.get(name), new.field_values.get(name)]
+    reviewed, fresh = format_values(old.kind, name, values, secrets=secrets)
+    return (
+        reviewed if name in old.field_values else _NO_CHANGE,
+        fresh if name in new.field_values else _NO_CHANGE,
+    )
 
 
 def _report(subject: str, reviewed: str, fresh: str) -> Finding:

@@ -17,7 +17,7 @@ from pydantic import Field, ValidationInfo, model_validator
 
 from ledger.core.errors import Finding
 from ledger.plan.canonical import Identity, canonical_identity, canonical_json_bytes, canonical_operation_id, same_bytes
-from ledger.plan.describe import SecretFields, escape_name, format_field, format_object
+from ledger.plan.describe import SecretFields, escape_name, format_object, format_values
 from ledger.plan.errors import build_finding
 from ledger.plan.files import COVERAGE_FILE
 from ledger.plan.manifest import CoverageRecord
@@ -88,7 +88,7 @@ class FieldConflict(StrictModel):
 
     def format_values(self, kind: str, secrets: SecretFields | None = None) -> list[str]:
         """Format the source's value and the owner's, masking secrets."""
-        return [format_field(kind, self.field, value, secrets=secrets) for value in (self.value, self.owner_value)]
+        return format_values(kind, self.field, [self.value, self.owner_value], secrets=secrets)
 
 
 class MappingEntry(StrictModel):

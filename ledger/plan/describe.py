@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, TypeGuard
@@ -23,8 +24,9 @@ MAX_NAME_LENGTH = 300
 """The number of characters after which a name or id is truncated."""
 
 MAX_PARTS = 1_000
-"""The maximum number of identity fields or peers on one line."""
+"""The maximum number of fields or peers on one line."""
 
+_MAX_EXACT_LENGTH = 1_000
 _MAX_REPR_LENGTH = 80
 _SHORT_ID_LENGTH = 8
 _DEFAULT_NAMESPACE = {"identity": {"name": "default"}, "peer_kind": "IpamNamespace"}
@@ -98,7 +100,7 @@ def format_name(identity: Mapping[str, Any], *, kind: str = "", secrets: SecretF
 
 
 def _list_name_parts(kind: str, identity: Mapping[str, Any], secrets: SecretFields) -> list[str]:
-    if list(identity) == ["id"]:
+    if _is_keyless(identity):
         # Infrahub's ids start with a timestamp, so objects that were created together differ only at the end.
         return ["#" + str(identity["id"]).removeprefix("#")[-_SHORT_ID_LENGTH:]]
     peer_names: list[str] = []
@@ -131,30 +133,28 @@ def quote_name(text: str) -> str:
     return repr(text) if _NAME.fullmatch(text) else f"<invalid name of {len(text):,} characters>"
 
 
-def format_value(value: Any, *, limit: int | None = MAX_VALUE_LENGTH) -> str:
-    """Format a value as one line of JSON, so that ``1``, ``"1"``, ``""`` and ``null`` look different."""
-    if is_reference(value):
-        return format_object(value["peer_kind"], value["identity"])
-    if isinstance(value, list) and value and all(is_reference(item) for item in value):
-        return _format_list([format_value(item, limit=limit) for item in value[:MAX_PARTS]], len(value))
-    text = json.dumps(value, ensure_ascii=False, sort_keys=True)
-    if limit is not None and len(text) > limit:
-        return f"{escape_text(text[:limit])}… ({len(text):,} characters)"
-    return escape_text(text)
-
-
 def format_object(kind: str, identity: Mapping[str, Any], *, secrets: SecretFields | None = None) -> str:
-    """Format an object as ``LocationRack(name="r1", site=LocationSite(name="dc1"))``."""
-    return f"{escape_name(kind)}({format_identity(kind, identity, secrets=secrets)})"
+    """Format an object as ``DcimDeviceType 'Juniper / MX80'``.
+
+    An object without a key is shown with its whole id, so that the reader can look it up.
+    """
+    if _is_keyless(identity):
+        return f"{escape_name(kind)} with id {escape_name(str(identity['id']))}"
+    name = format_name(identity, kind=kind, secrets=secrets).replace("'", "\\'")
+    return f"{escape_name(kind)} '{name}'"
 
 
-def format_identity(kind: str, identity: Mapping[str, Any], *, secrets: SecretFields | None = None) -> str:
-    """Format an identity as ``name="r1", site=LocationSite(name="dc1")``."""
-    names = sorted(identity)
-    parts = [
-        f"{escape_name(name)}={format_field(kind, name, identity[name], secrets=secrets)}" for name in names[:MAX_PARTS]
-    ]
-    return ", ".join(parts) + _format_omitted(len(names))
+def format_objects(
+    objects: Iterable[tuple[str, Mapping[str, Any]]], *, secrets: SecretFields | None = None
+) -> list[str]:
+    """Format objects, given as kind and identity, that the reader must tell apart. See :func:`format_values`."""
+    references = [{"identity": identity, "peer_kind": kind} for kind, identity in objects]
+    return format_values("", "", references, secrets=secrets)
+
+
+def format_value(value: Any, *, limit: int | None = MAX_VALUE_LENGTH) -> str:
+    """Format peers by name, and any other value as JSON, so that ``1``, ``"1"``, ``""`` and ``null`` look different."""
+    return _format_peers(value, SecretFields()) if _has_peers(value) else _format_json(value, limit)
 
 
 def format_field(kind: str, field: str, value: Any, *, secrets: SecretFields | None = None) -> str:
@@ -162,16 +162,73 @@ def format_field(kind: str, field: str, value: Any, *, secrets: SecretFields | N
     secrets = secrets or SecretFields()
     if secrets.is_secret(kind, field):
         return SENSITIVE
+    return _format_peers(value, secrets) if _has_peers(value) else format_value(value)
+
+
+def format_values(kind: str, field: str, values: Sequence[Any], *, secrets: SecretFields | None = None) -> list[str]:
+    """Format values of a field that the reader must tell apart, such as the old and the new one.
+
+    A name leaves out field names and the kinds of peers, so different values can read the same. Those are shown as
+    JSON instead.
+    """
+    texts = [format_field(kind, field, value, secrets=secrets) for value in values]
+    if len(set(texts)) == len(texts):
+        return texts
+    masked = [mask_value(field, value, kind=kind, secrets=secrets) for value in values]
+    exact_texts = [_format_json(value, _MAX_EXACT_LENGTH) for value in masked]
+    meanings: dict[str, set[str]] = defaultdict(set)
+    for text, exact in zip(texts, exact_texts, strict=True):
+        meanings[text].add(exact)
+    return [text if len(meanings[text]) == 1 else exact for text, exact in zip(texts, exact_texts, strict=True)]
+
+
+def format_fields(kind: str, values: Mapping[str, Any]) -> str:
+    """Format values by field name as ``mtu=9000, site=LocationSite 'dc1'``, masking secrets."""
+    names = sorted(values)
+    parts = [f"{escape_name(name)}={format_field(kind, name, values[name])}" for name in names[:MAX_PARTS]]
+    return ", ".join(parts) + _format_omitted(len(names))
+
+
+def mask_value(field: str, value: Any, *, kind: str = "", secrets: SecretFields | None = None) -> Any:
+    """Return the value of a field, with secrets masked in the identities of peers too."""
+    secrets = secrets or SecretFields()
+    if secrets.is_secret(kind, field):
+        return SENSITIVE
+    if is_reference(value):
+        identity = mask_fields(value["identity"], kind=value["peer_kind"], secrets=secrets)
+        return {"identity": identity, "peer_kind": value["peer_kind"]}
+    if isinstance(value, list):
+        return [mask_value(field, item, kind=kind, secrets=secrets) for item in value]
+    return value
+
+
+def mask_fields(values: Mapping[str, Any], *, kind: str = "", secrets: SecretFields | None = None) -> dict[str, Any]:
+    """Return an identity or other values by field name, with secrets masked."""
+    return {name: mask_value(name, value, kind=kind, secrets=secrets) for name, value in values.items()}
+
+
+def _is_keyless(identity: Mapping[str, Any]) -> bool:
+    return list(identity) == ["id"]
+
+
+def _has_peers(value: Any) -> bool:
+    if isinstance(value, list):
+        return bool(value) and all(is_reference(item) for item in value)
+    return is_reference(value)
+
+
+def _format_peers(value: Any, secrets: SecretFields) -> str:
     if is_reference(value):
         return format_object(value["peer_kind"], value["identity"], secrets=secrets)
-    if isinstance(value, list) and value and all(is_reference(item) for item in value):
-        parts = [format_field(kind, field, item, secrets=secrets) for item in value[:MAX_PARTS]]
-        return _format_list(parts, len(value))
-    return format_value(value)
+    peers = [_format_peers(item, secrets) for item in value[:MAX_PARTS]]
+    return f"[{', '.join(peers)}{_format_omitted(len(value))}]"
 
 
-def _format_list(parts: list[str], total: int) -> str:
-    return f"[{', '.join(parts)}{_format_omitted(total)}]"
+def _format_json(value: Any, limit: int | None) -> str:
+    text = json.dumps(value, ensure_ascii=False, sort_keys=True)
+    if limit is not None and len(text) > limit:
+        return f"{escape_text(text[:limit])}… ({len(text):,} characters)"
+    return escape_text(text)
 
 
 def _format_omitted(total: int) -> str:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import difflib
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -20,6 +20,7 @@ from ledger.plan.describe import (
     format_field,
     format_object,
     format_value,
+    format_values,
     is_reference,
     is_secret_name,
 )
@@ -133,12 +134,13 @@ def format_change(resource: Resource, change: FieldChange) -> ChangeText:
         return _format_peer_diff(resource.kind, name, observed, desired)
     if _is_long_text(observed) or _is_long_text(desired):
         return _format_text_diff(observed, desired)
-    before = "(observed value not recorded)"
-    if observed is not NOT_RECORDED:
-        before = format_field(resource.kind, name, observed)
+    if observed is NOT_RECORDED:
+        before, after = "(observed value not recorded)", format_field(resource.kind, name, desired)
+    else:
+        before, after = format_values(resource.kind, name, [observed, desired])
     if desired is None and _is_cleared(resource, name):
         return ChangeText(f"{before} → null (cleared)")
-    return ChangeText(f"{before} → {format_field(resource.kind, name, desired)}")
+    return ChangeText(f"{before} → {after}")
 
 
 def describe_protection(owners: Sequence[str]) -> str:
@@ -155,22 +157,6 @@ def describe_conflict(resource: Resource, conflict: FieldConflict) -> str:
         holder = f", which {escape_name(conflict.owner)} claims" if conflict.owner else ""
         return f"{label}: was {value} before the run, and is now {owner_value}{holder}"
     return f"{label}: this source has {value}, the owner {escape_name(conflict.owner)} has {owner_value}"
-
-
-def mask_value(field: str, value: Any) -> Any:
-    """Return the value of a field, with secrets masked in the identities of peers too."""
-    if is_secret_name(field):
-        return SENSITIVE
-    if is_reference(value):
-        return {"identity": mask_fields(value["identity"]), "peer_kind": value["peer_kind"]}
-    if isinstance(value, list):
-        return [mask_value(field, item) for item in value]
-    return value
-
-
-def mask_fields(values: Mapping[str, Any]) -> dict[str, Any]:
-    """Return an identity or other values by field name, with secrets masked."""
-    return {name: mask_value(name, value) for name, value in values.items()}
 
 
 def split_numbers(name: str) -> list[str | int]:
@@ -217,12 +203,11 @@ def _format_text_diff(observed: Any, desired: Any) -> ChangeText:
 def _format_peer_diff(kind: str, field: str, observed: list[Any], desired: list[Any]) -> ChangeText:
     before = {canonical_json_bytes(peer): peer for peer in observed}
     after = {canonical_json_bytes(peer): peer for peer in desired}
-
-    def list_missing(sign: str, peers: Mapping[bytes, Any], others: Mapping[bytes, Any]) -> list[str]:
-        missing = [peer for key, peer in peers.items() if key not in others]
-        return sorted(f"{sign} {format_field(kind, field, peer)}" for peer in missing)
-
-    excerpt = list_missing("-", before, after) + list_missing("+", after, before)
+    peers = before | after
+    names = dict(zip(peers, format_values(kind, field, list(peers.values())), strict=True))
+    removed = sorted(f"- {names[key]}" for key in before.keys() - after.keys())
+    added = sorted(f"+ {names[key]}" for key in after.keys() - before.keys())
+    excerpt = removed + added
     visible = excerpt[:MAX_EXCERPT_LINES]
     line = f"{format_count(len(before), 'peer')} → {format_count(len(after), 'peer')}"
     return ChangeText(line, (*visible, *_format_omitted(len(excerpt) - len(visible))))

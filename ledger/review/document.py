@@ -7,17 +7,11 @@ from collections.abc import Sequence
 from typing import Any
 
 from ledger.plan.coverage import COVERAGE_ACTIONS, CoverageLine
+from ledger.plan.describe import mask_fields, mask_value
 from ledger.plan.manifest import APPLICABLE_FORMATS
 from ledger.plan.model import RemovedObject
 from ledger.plan.saved import Resource, SavedPlan
-from ledger.review.changes import (
-    NOT_RECORDED,
-    get_field_changes,
-    get_other_sent_fields,
-    get_steps,
-    mask_fields,
-    mask_value,
-)
+from ledger.review.changes import NOT_RECORDED, get_field_changes, get_other_sent_fields, get_steps
 from ledger.review.context import NO_LEDGER, PlanOrigin, ReviewContext
 from ledger.review.summary import SIGNS
 

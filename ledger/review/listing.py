@@ -10,7 +10,7 @@ from pydantic import BaseModel, Field
 
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.coverage import CoverageLine
-from ledger.plan.describe import format_identity, format_object, format_value
+from ledger.plan.describe import format_name, format_object, format_value, mask_fields, mask_value
 from ledger.plan.model import PlannedOperation
 from ledger.plan.records import get_removed_fields
 from ledger.plan.saved import Resource, list_resources
@@ -21,10 +21,9 @@ from ledger.review.changes import (
     format_change,
     get_field_changes,
     get_other_sent_fields,
-    mask_fields,
-    mask_value,
     split_numbers,
 )
+from ledger.review.groups import ChangeGroup, group_changes
 
 Category = Literal["delete", "conflict", "protected", "update", "create", "skip", "kept"]
 CATEGORIES: tuple[Category, ...] = get_args(Category)
@@ -46,6 +45,7 @@ class Change(BaseModel):
 
     action: Category
     kind: str
+    name: str = Field(description="The name that a person would say, such as `Juniper / MX80`.")
     identity: dict[str, Any]
     node_id: str | None
     ordinals: Sequence[int] = Field(description="The operations on this object, the main one first.")
@@ -75,6 +75,10 @@ class ChangeList:
                 counts[dependant.kind]["delete"] += 1
         return counts
 
+    def group_changes(self) -> list[ChangeGroup]:
+        """Return the changes of the updates, with equal ones grouped."""
+        return group_changes(self._resources)
+
     def filter(self, text: str, kind: str | None, category: Category | Literal["write"] | None) -> list[Resource]:
         """Return the resources that have the kind and the category, and contain every word of ``text``."""
         resources = self._resources
@@ -94,6 +98,7 @@ class ChangeList:
         return Change(
             action=_get_action(resource),
             kind=resource.kind,
+            name=format_name(resource.identity),
             identity=mask_fields(resource.identity),
             node_id=resource.destination_id,
             ordinals=[self._ordinals[operation.operation_id] for operation in operations],
@@ -123,7 +128,7 @@ def _get_categories(resource: Resource) -> set[Category]:
 
 def _get_review_order(resource: Resource) -> tuple[int, str, list[str | int]]:
     first_category = min(CATEGORIES.index(category) for category in _get_categories(resource))
-    return first_category, resource.kind, split_numbers(format_identity(resource.kind, resource.identity).casefold())
+    return first_category, resource.kind, split_numbers(format_name(resource.identity).casefold())
 
 
 def _contains_words(resource: Resource, words: Sequence[str]) -> bool:

@@ -17,6 +17,7 @@ from ledger.review.context import NO_LEDGER, PlanOrigin, ReviewContext
 from ledger.review.printer import Printer
 from ledger.review.resources import (
     print_blocked_deletes,
+    print_change_groups,
     print_changes,
     print_conflicts,
     print_executed_deletes,
@@ -66,8 +67,9 @@ def render_markdown(
     with _capture(sections, "Approval") as printer:
         print_approval(printer, ledger.approval)
     with _capture(sections, "Summary") as printer:
-        print_header(printer, saved, origin)
         print_table(printer, resources)
+        print_change_groups(printer, resources)
+        print_header(printer, saved, origin)
         print_filtered_rows(printer, origin, resources, kind)
         print_shared(printer, resources)
         print_notes(printer, saved, resources, kind)

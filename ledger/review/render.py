@@ -13,6 +13,7 @@ from ledger.review.context import NO_LEDGER, PlanOrigin, ReviewContext
 from ledger.review.printer import Printer
 from ledger.review.resources import (
     print_blocked_deletes,
+    print_change_groups,
     print_changes,
     print_conflicts,
     print_executed_deletes,
@@ -62,6 +63,7 @@ def render_review(
     print_approval(printer, ledger.approval)
     print_warnings(printer, origin)
     print_table(printer, resources)
+    print_change_groups(printer, resources)
     print_filtered_rows(printer, origin, resources, kind)
     print_shared(printer, resources)
     print_conflicts(printer, resources, detail=detail)

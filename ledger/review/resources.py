@@ -14,7 +14,15 @@ from rich.text import Text
 
 from ledger.core.text import escape_text, shorten_text
 from ledger.plan.coverage import COVERAGE_ACTIONS, ConflictStatus
-from ledger.plan.describe import MAX_PARTS, escape_name, format_field, format_identity, format_object, format_value
+from ledger.plan.describe import (
+    MAX_PARTS,
+    escape_name,
+    format_field,
+    format_fields,
+    format_name,
+    format_object,
+    format_value,
+)
 from ledger.plan.model import NODE_ID, RemovedObject
 from ledger.plan.records import get_removed_fields
 from ledger.plan.saved import Resource, SavedPlan
@@ -28,12 +36,14 @@ from ledger.review.changes import (
     get_steps,
     split_numbers,
 )
+from ledger.review.groups import group_changes
 from ledger.review.printer import Printer
 from ledger.review.summary import SIGNS, STYLES
 
 SUMMARY_LIMIT = 20
 
 _EXCERPT_STYLES = {"+": "green", "-": "red", "@": "cyan"}
+_MAX_GROUP_EXCERPT_LINES = 6
 _MAX_REASON_LENGTH = 400
 _CONFLICT_HEADINGS: Mapping[ConflictStatus, tuple[str, str]] = {
     "open": ("Conflicts ({:,}): left out of the plan, because another source owns the field", "bold yellow"),
@@ -42,6 +52,28 @@ _CONFLICT_HEADINGS: Mapping[ConflictStatus, tuple[str, str]] = {
     "prevails": ("Conflicts taken over by precedence ({:,})", "bold"),
     "overruled": ("Conflicts overruled by precedence ({:,}): left out of the plan", "bold"),
 }
+
+
+def print_change_groups(printer: Printer, resources: Sequence[Resource]) -> None:
+    """Print the largest groups of equal changes, if the plan has too many updates to read one by one."""
+    updates = [resource for resource in resources if resource.action == "update"]
+    if len(updates) <= SUMMARY_LIMIT:
+        return
+    groups = group_changes(updates)
+    printer.add_line(Text(f"What the {len(updates):,} updates change", style="bold"))
+    for group in groups[:SUMMARY_LIMIT]:
+        printer.add_line(Text(f"~ {group}", style=STYLES["update"]), 2)
+        _print_excerpt(printer, group.excerpt[:_MAX_GROUP_EXCERPT_LINES], indent=6)
+        if len(group.excerpt) > _MAX_GROUP_EXCERPT_LINES:
+            printer.add_line(Text("…"), 6)
+    if len(groups) > SUMMARY_LIMIT:
+        printer.add_line(Text(f"~ … {len(groups) - SUMMARY_LIMIT:,} more groups", style=STYLES["update"]), 2)
+    printer.add_blank()
+
+
+def _print_excerpt(printer: Printer, lines: Sequence[str], *, indent: int) -> None:
+    for line in lines:
+        printer.add_line(Text(line, style=_EXCERPT_STYLES.get(line[:1], "")), indent)
 
 
 def print_changes(printer: Printer, resources: Iterable[Resource], *, detail: bool) -> None:
@@ -85,7 +117,7 @@ def _print_short_group(printer: Printer, heading: Text, group: Sequence[Resource
 
 def _format_resource(resource: Resource, *, detail: bool) -> Text:
     text = Text()
-    name = format_identity(resource.kind, resource.identity)
+    name = format_name(resource.identity)
     text.append(f"{SIGNS[resource.action]} {name}", style=STYLES[resource.action])
     if resource.destination_id is not None:
         text.append(f"  id {escape_name(resource.destination_id)}", style="dim")
@@ -94,7 +126,7 @@ def _format_resource(resource: Resource, *, detail: bool) -> Text:
     if resource.differences and not detail:
         text.append(f"  {shorten_text(', '.join(sorted(resource.differences)))}")
     if previous_key := get_previous_key(resource):
-        text.append(f"  was {format_identity(resource.kind, previous_key)}", style="italic")
+        text.append(f"  was {format_name(resource.identity | previous_key)}", style="italic")
     if resource.steps:
         text.append(f"  in {len(resource.writes)} writes", style="italic")
     if resource.reason:
@@ -111,20 +143,19 @@ def _print_fields(printer: Printer, resource: Resource, *, origin: str) -> None:
         if change.field in resource.protected:
             text.append(f"  {describe_protection(resource.protected[change.field])}", style="yellow")
         printer.add_line(text, 6)
-        for excerpt in formatted.excerpt:
-            printer.add_line(Text(excerpt, style=_EXCERPT_STYLES.get(excerpt[:1], "")), 8)
+        _print_excerpt(printer, formatted.excerpt, indent=8)
     for index, (operation, values) in enumerate(get_steps(resource)):
         word = "then" if index else "first"
-        step = f"{word}, in tier {operation.tier}: {operation.action} {format_identity(resource.kind, values)}"
+        step = f"{word}, in tier {operation.tier}: {operation.action} {format_fields(resource.kind, values)}"
         printer.add_line(Text(step.rstrip(), style="dim"), 6)
     if also_sent := get_other_sent_fields(resource):
-        printer.add_line(Text(f"also sent: {shorten_text(format_identity(resource.kind, also_sent))}", style="dim"), 6)
+        printer.add_line(Text(f"also sent: {shorten_text(format_fields(resource.kind, also_sent))}", style="dim"), 6)
     if origin:
         printer.add_line(Text(origin, style="dim"), 6)
 
 
 def _get_name_order(resource: Resource) -> list[str | int]:
-    return split_numbers(format_identity(resource.kind, resource.identity))
+    return split_numbers(format_name(resource.identity))
 
 
 def _describe_origin(resource: Resource) -> str:

@@ -111,7 +111,7 @@ async def test_review_lists_everything_that_disappears(scene: Scene) -> None:
         return output.getvalue()
 
     for text in (render(listed=False), render(detail=True), render(kind="LabPort")):
-        assert f'- LabPort(name="manual")  id {scene.ids["manual"]}  by cascade' in text
+        assert f"- LabPort 'manual'  id {scene.ids['manual']}  by cascade" in text
         assert all(
             part in text for part in ("removing 3 objects", "- cascade", "key: not restorable", "--allow-deletes")
         )
@@ -168,7 +168,7 @@ async def test_lost_delete_is_in_doubt_until_it_is_confirmed(
     command = CommandOnLedger(private_dsns, scene.real.root, monkeypatch, capsys)
     scene.real.sandbox.faults.add(FaultRule(answer=FaultAnswer.DROP))
     assert await scene.apply("second", scene.delete) == "run.interrupted"
-    assert 'may have been deleted with LabHost(name="sw1")' in await command.run("blame", "LabPort", "name=manual")
+    assert "may have been deleted with LabHost 'sw1'" in await command.run("blame", "LabPort", "name=manual")
     assert (await scene.read_state())["eth0"]["in_doubt"][0]["delete"] is True
     assert (await scene.find("LabPort", name="eth0"))[0].owners
     await scene.real.resume("second", ALLOW)

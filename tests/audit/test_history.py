@@ -150,7 +150,7 @@ async def test_object_is_found_by_partial_identity(private_dsns: dict[str, str])
         assert await look_up(name="r1", site="attic") == ("r1", "attic")
         assert await look_up(**{"name": "r1", "site.name": "lab"}) == ("r1", "lab")
         assert await look_up(name="r2") == ("r2", "lab")
-        with pytest.raises(NotFoundError, match=r"matches 2 objects: LocationRack\(name=\"r1\"") as raised:
+        with pytest.raises(NotFoundError, match=r"matches 2 objects: LocationRack '") as raised:
             await look_up(name="r1")
         assert "attic" in raised.value.message
         with pytest.raises(NotFoundError, match=r"no LocationRack with name=\"r1\", site=\"cellar\""):
@@ -165,7 +165,7 @@ async def test_object_is_found_by_partial_identity(private_dsns: dict[str, str])
         ("Pear", {"name": "red"}, "no object of the kind Pear"),
         (TAG, {"name": "gren"}, r'no BuiltinTag with name="gren" \(did you mean name="green"\?\)'),
         (TAG, {"name": "pink"}, 'no BuiltinTag with name="pink"'),
-        (TAG, {"label": "red"}, r'named like BuiltinTag\(name="'),
+        (TAG, {"label": "red"}, r"named like BuiltinTag "),
     ],
 )
 async def test_typo_gets_suggestion(

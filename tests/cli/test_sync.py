@@ -44,7 +44,7 @@ def test_sync_applies_only_after_confirmation(cli: CommandLine) -> None:
     for answer, terminal, code, mutations in (("y\n", False, 64, 0), ("\n", True, 3, 0), ("y\n", True, 0, 2)):
         result = run_main(SYNC[:-1], cwd=cli.folder, env=cli.environment, stdin=answer, terminal=terminal)
         assert (result.returncode, cli.mutations()) == (code, mutations)
-    assert result.stdout.count("+ name=") == 2
+    assert "  + a\n  + b\n" in result.stdout
 
 
 def test_allowed_row_count_drop_becomes_the_baseline(cli: CommandLine) -> None:

@@ -46,9 +46,9 @@ async def test_references_and_other_sources_block_deletes(lab: DocumentLab) -> N
     site, tag, role = sorted(
         await lab.refuse(destroy("Site"), create("Site", "s"), racks, reconcile("Tag"), reconcile("Role"))
     )
-    assert site.startswith('lab.ndjson:1, operation 1: LabSite(name="s") cannot be deleted')
+    assert site.startswith("lab.ndjson:1, operation 1: LabSite 's' cannot be deleted")
     assert "(plan reference #r) refers to" in site
-    assert 'LabHost(name="a") refers to' in tag
+    assert "LabHost 'a' refers to" in tag
     assert "claimed by other" in role
 
 
@@ -140,7 +140,7 @@ async def test_destroy_without_a_match_gives_a_warning(lab: DocumentLab) -> None
 
 async def test_review_names_the_ends_of_a_deleted_cable(lab: DocumentLab) -> None:
     await lab.run(upsert("Host", "a"), create("Cable", c={"ends": ["#a"]}))
-    assert 'ends: was [LabHost(name="a")]' in render(await lab.compile(destroy("Cable")))
+    assert "ends: was [LabHost 'a']" in render(await lab.compile(destroy("Cable")))
 
 
 async def test_cascade_is_in_order_of_name(lab: DocumentLab) -> None:
@@ -154,4 +154,4 @@ async def test_cascade_is_in_order_of_name(lab: DocumentLab) -> None:
 async def test_entry_cannot_take_the_key_of_an_object_outside_its_scope(lab: DocumentLab) -> None:
     lab.pipeline.add("LabHost", name="a", note="theirs")
     (message,) = await lab.refuse(reconcile("Host", "a", scope={"note": "ours"}))
-    assert 'LabHost(name="a")' in message
+    assert "LabHost 'a'" in message

@@ -36,7 +36,7 @@ async def test_owner_keeps_its_field_and_tags_are_merged(lab: Lab) -> None:
     assert (lab.find("h").read("note"), lab.find("h").read("mtu")) == ("a", 9000)
     assert lab.get_peers("h", "tags") == {"red", "both", "blue"}
     text = render_text(run.run_dir)
-    assert '* LabHost(name="h") note: this source has "b", the owner a has "a"' in text
+    assert '* LabHost \'h\' note: this source has "b", the owner a has "a"' in text
     assert "1 update affects an object shared with another source: a (1)" in text
     assert is_settled(await lab.plan("a", host(note="a", tags=["red", "both"])))
     await lab.sync("a", host(note="a", tags=[]))
@@ -129,9 +129,7 @@ async def test_both_ends_of_link_share_one_owner(lab: Lab) -> None:
         "Tag": {"red": {"hosts": []}, "blue": {"hosts": ["h"]}},
     }
     run = await lab.sync("b", other)
-    expected = (
-        'LabHost(name="h") place: this source has LabCampus(name="south"), the owner a has LabCampus(name="north")'
-    )
+    expected = "LabHost 'h' place: this source has LabCampus 'south', the owner a has LabCampus 'north'"
     assert expected in render_text(run.run_dir)
     assert lab.get_peers("h", "place") == {"north"}
     await lab.sync("b", other, force_conflicts=True)
@@ -177,7 +175,7 @@ async def test_deletes_are_orphans_and_unclaimed_objects(lab: Lab) -> None:
     await lab.sync("b", {"Tag": {"theirs": {}, "shared": {}}, "Host": {"h": {"tags": ["listed"]}}})
     run = await lab.sync("a", {"Tag": {}})
     assert get_deletes(run) == {"by hand": None, "dropped": "a"}
-    assert 'orphans of a, which no longer maps them\n    - LabTag(name="dropped")' in render_text(run.run_dir)
+    assert "orphans of a, which no longer maps them\n    - LabTag 'dropped'" in render_text(run.run_dir)
     for source, expected in (("a", {"dropped": "a"}), ("c", {})):
         assert get_deletes(await lab.plan(source, {"Tag": {}}, config={"ignore_unclaimed": True})) == expected
 

@@ -155,23 +155,21 @@ async def test_foreign_child_blocks_its_parent_and_what_that_needs(lab: Lab) -> 
     run = await prune(lab, empty(inventory))
     assert list_writes(run) == ["delete free"]
     assert get_blocked(run) == {
-        "h": 'it cascades to LabCard(name="manual"), which does not belong to a',
-        "c": 'it is part of LabHost(name="h"), whose delete is blocked',
-        "t": 'LabHost(name="h") refers to LabTag(name="t") in tags',
+        "h": "it cascades to LabCard 'manual', which does not belong to a",
+        "c": "it is part of LabHost 'h', whose delete is blocked",
+        "t": "LabHost 'h' refers to LabTag 't' in tags",
     }
 
 
 async def test_claim_of_another_source_blocks_the_cascade(lab: Lab) -> None:
     await load(lab, HOST)
     await load(lab, {"Card": {"c": {}}}, "b")
-    assert get_blocked(await prune(lab, empty(HOST))) == {
-        "h": 'it cascades to LabCard(name="c"), which is claimed by b'
-    }
+    assert get_blocked(await prune(lab, empty(HOST))) == {"h": "it cascades to LabCard 'c', which is claimed by b"}
 
 
 async def test_cascade_within_a_kind_would_reach_the_parent(lab: Lab) -> None:
     await load(lab, {"Folder": {"top": {}, "sub": {"above": "top"}}})
-    assert 'cascades to LabFolder(name="top")' in get_blocked(await prune(lab, {"Folder": {"top": {}}}))["sub"]
+    assert "cascades to LabFolder 'top'" in get_blocked(await prune(lab, {"Folder": {"top": {}}}))["sub"]
 
 
 async def test_agnostic_kind_is_pruned_only_on_the_default_branch(lab: Lab, tmp_path: Path) -> None:
@@ -185,7 +183,7 @@ async def test_agnostic_kind_is_pruned_only_on_the_default_branch(lab: Lab, tmp_
 async def test_child_that_moves_away_survives_unless_its_row_is_skipped(lab: Lab) -> None:
     await load(lab, HOST)
     run = await prune(lab, {"Host": {"g": {}}, "Card": {"c": {"host": "g", "mtu": "x"}}}, continue_on_error=True)
-    assert get_blocked(run) == {"h": 'it cascades to LabCard(name="c"), which may still be in the source'}
+    assert get_blocked(run) == {"h": "it cascades to LabCard 'c', which may still be in the source"}
     assert list_writes(await prune(lab, {"Host": {"g": {}}, "Card": {"c": {"host": "g"}}})) == ["update c", "delete h"]
 
 

@@ -38,7 +38,7 @@ async def test_untracked_rename_warns_if_a_value_identifies_the_old_object(lab: 
     await lab.sync("a", {"Host": others | {"old": {"note": "SN-1"}, "gone": {"note": "in stock"}}})
     run = await lab.plan("a", {"Host": others | {"unrelated": {"note": "in stock"}, "new": {"note": "SN-1"}}})
     (warning,) = run.warnings
-    assert warning.startswith('LabHost(name="new") (Host row 3) looks like a rename of LabHost(name="old")')
+    assert warning.startswith("LabHost 'new' (Host row 3) looks like a rename of LabHost 'old'")
     assert not (await lab.plan("a", {"Host": others | {"old": {"note": "SN-1"}, "x": {"note": "SN-1"}}})).warnings
 
 
@@ -61,7 +61,7 @@ async def test_old_name_finds_renamed_peer_for_source_that_links_to_it(lab: Lab)
     await lab.sync("a", peers("2"), config=TRACKED)
     run = await lab.sync("b", naming)
     assert count_changes(run) == {}
-    assert "'Campus1', which has been renamed to LabCampus(name=\"Campus2\")" in run.warnings[0]
+    assert "'Campus1', which has been renamed to LabCampus 'Campus2'" in run.warnings[0]
     with pytest.raises(PlanRefusedError):
         await lab.plan("stranger", naming)
     await lab.sync("c", {"Campus": {"Campus1": {}}})

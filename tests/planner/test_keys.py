@@ -140,15 +140,15 @@ async def test_create_that_would_overwrite_another_object_names_both(pipeline: P
     assert names(error) == ["DestinationIdentityCollisionError"]
     assert has_finding_with(
         error,
-        f'LabDevice(name="r1", site=LabSite(name="dc1")) [{other}]',
-        'LabDevice(name="r1", site=LabSite(name="dc2")) [created by this plan]',
+        f"LabDevice 'dc1 / r1' [{other}]",
+        "LabDevice 'dc2 / r1' [created by this plan]",
     )
 
 
 @pytest.mark.rules("P61")
 @pytest.mark.parametrize(
     ("serial", "is_mapped", "detail"),
-    [("S", True, 'LabRouter(name="b")'), ("S", False, 'LabRouter(name="b")'), (None, False, "null counts as a value")],
+    [("S", True, "LabRouter 'b'"), ("S", False, "LabRouter 'b'"), (None, False, "null counts as a value")],
 )
 async def test_constraint_of_a_generic_spans_its_kinds(
     pipeline: Pipeline, serial: str | None, is_mapped: bool, detail: str
@@ -157,7 +157,7 @@ async def test_constraint_of_a_generic_spans_its_kinds(
     if not is_mapped:
         pipeline.add("LabRouter", name="b", serial=serial)
     error = await refuse(pipeline, rows, *([SERVERS, ROUTERS] if is_mapped else [SERVERS]))
-    assert has_finding_with(error, 'LabServer(name="a")', detail, "serial__value")
+    assert has_finding_with(error, "LabServer 'a'", detail, "serial__value")
 
 
 @pytest.mark.rules("A17", "A18", "A55", "C15", "G11")

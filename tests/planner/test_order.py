@@ -70,7 +70,7 @@ async def test_cycle_of_mandatory_references_is_an_error_of_its_rows(pipeline: P
     with pytest.raises(PlanRefusedError, match="cycle of mandatory references") as caught:
         await pipeline.plan(rows, [CELLS, TAGS])
     assert len(caught.value.findings) == len(links)
-    assert all(f'LabCell(name="{link[0]}")' in caught.value.findings[0].message for link in links)
+    assert all(f"LabCell '{link[0]}'" in caught.value.findings[0].message for link in links)
 
     run = await pipeline.plan(rows, [CELLS, TAGS], continue_on_error=True)
     assert [operation.kind for operation in operations(run)] == ["LabTag"]

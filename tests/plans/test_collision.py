@@ -43,8 +43,8 @@ def rack(action: Any, name: str, site: str) -> Any:
 @pytest.mark.rules("P61", "P56", "G5")
 def test_creates_with_same_hfid_collide() -> None:
     (error,) = index(rack("create", "R1", "A"), rack("create", "R1", "B"), rack("create", "R2", "A")).find_collisions()
-    assert 'LocationRack(name="R1", site=LocationSite(name="A"))' in error.found
-    assert 'LocationRack(name="R1", site=LocationSite(name="B"))' in error.found
+    assert "LocationRack 'A / R1'" in error.found
+    assert "LocationRack 'B / R1'" in error.found
     assert "not part of the key: site" in error.found
     assert "human-friendly id (name__value) of LocationRack" in error.expected
     assert "R2" not in error.found
@@ -80,7 +80,7 @@ def test_update_is_compared_by_new_values() -> None:
 @pytest.mark.rules("P61", "C35")
 def test_create_collides_with_recorded_delete() -> None:
     (error,) = index(rack("create", "R1", "B"), operation("delete", "LocationRack", {"name": "R1"})).find_collisions()
-    assert 'LocationRack(name="R1") [only at the destination]' in error.found
+    assert "LocationRack 'R1' [only at the destination]" in error.found
     assert len(
         index(port({"name": "sw1"}), operation("delete", "DcimPort", port({"name": "sw1"}).identity)).find_collisions()
     )

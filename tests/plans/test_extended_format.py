@@ -109,14 +109,14 @@ def test_review_lists_each_object_once(tmp_path: Path) -> None:
     run_dir = save(tmp_path, "run", operations, coverage=coverage)
     assert "more than one operation" in render_text(run_dir)
     assert {line.strip() for line in render_text(run_dir, detail=True).splitlines()} >= {
-        '+ name="new"  in 2 writes',
-        'parent: LabSite(name="a")',
+        "+ new  in 2 writes",
+        "parent: LabSite 'a'",
         'asset: "A" → "B"',
         "first, in tier 1: update asset=null",
         'then, in tier 4: update asset="B"',
-        '~ name="c"  id id-c  was name="old"',
-        'parent: LabSite(name="a") → null (cleared)',
-        'racks: [LabCabinet(name="x"), LabRack(name="x")]',
+        "~ c  id id-c  was old",
+        "parent: LabSite 'a' → null (cleared)",
+        "racks: [LabCabinet 'x', LabRack 'x']",
         "2 create · 2 update · 0 remove · 0 skip · 0 none",
     }
     document = build_review_document(read_saved_plan(run_dir))

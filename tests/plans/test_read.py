@@ -183,7 +183,7 @@ def test_file_must_have_one_canonical_record_per_line_in_order(tmp_path: Path, d
 @pytest.mark.rules("A55", "C15")
 def test_duplicate_across_tiers_is_reported(tmp_path: Path) -> None:
     (finding,) = load_findings(tmp_path, line(record()) + line(record(tier=1)))
-    assert finding.message == 'The operation to create BuiltinTag(name="prod") occurs more than once.'
+    assert finding.message == "The operation to create BuiltinTag 'prod' occurs more than once."
 
 
 @pytest.mark.rules("G11")

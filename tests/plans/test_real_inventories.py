@@ -111,8 +111,8 @@ def test_similar_device_types_across_sources_warn() -> None:
             index.add_operation(create_device_type(device_type(row)))
     assert index.find_collisions() == []
     (warning,) = [text for text in index.find_near_misses() if "Flex" in text]
-    assert 'name="Flex System"' in warning
-    assert 'name="Flex system"' in warning
+    assert "Flex System'" in warning
+    assert "Flex system'" in warning
 
 
 @pytest.mark.rules("H31", "H32")

@@ -66,7 +66,7 @@ def test_every_error_names_object_and_field() -> None:
     planned = create("DcimDevice", {"name": 5}, {"descripton": "x", "label": "x"})
     errors = problems(planned)
     for field in ("name", "descripton", "label", "serial", "site", "ends"):
-        assert len([problem for problem in errors if f'field "{field}" of create DcimDevice(name=5)' in problem]) == 1
+        assert len([problem for problem in errors if f"field \"{field}\" of create DcimDevice '5'" in problem]) == 1
     assert len(errors) == 6
     assert all(planned.operation_id in problem for problem in errors)
 

@@ -181,7 +181,7 @@ FORGERIES: dict[str, tuple[str, Callable[[Lines], Lines]]] = {
     "has no line for operation": (COVERAGE_FILE, lambda lines: lines[1:]),
     "has an unexpected line": (OPERATIONS_FILE, lambda lines: lines[1:]),
     "are out of order": (COVERAGE_FILE, lambda lines: lines[::-1]),
-    'lists LabSite(name="same") twice': (COVERAGE_FILE, lambda lines: lines + lines[-1:]),
+    "lists LabSite 'same' twice": (COVERAGE_FILE, lambda lines: lines + lines[-1:]),
     "skip requires a reason": (COVERAGE_FILE, replace_text(b'"invalid"', b'" "')),
     "update requires an operation_id": (COVERAGE_FILE, replace_text(b'"none"', b'"update"')),
     "action: Input should be": (COVERAGE_FILE, replace_text(b'"none"', b'"move"')),

@@ -94,7 +94,7 @@ def test_changes_show_everything_that_is_written() -> None:
     assert (note.old, note.new, note.warning) == ('"Bern"', '"Zürich"', "protected by eve")
     assert [item.field for item in changes["red"].also_sent] == ["unreported"]
     assert (changes["port2"].ordinals, changes["port2"].fields[0].new) == ([1, 5], '"later"')
-    assert changes["sw1"].cascade == ['Port(name="eth0")', 'Port(name="eth1")']
+    assert changes["sw1"].cascade == ["Port 'eth0'", "Port 'eth1'"]
     assert [(item.old, item.warning) for item in changes["sw1"].fields] == [("4", None), (None, "not restorable")]
     assert 'the owner cmdb has "theirs"' in changes["disputed"].conflicts[0]
 

@@ -33,7 +33,7 @@ def test_values_cannot_leave_their_code_block(tmp_path: Path) -> None:
 
 def test_dash_in_a_text_is_not_shown_as_a_removal(tmp_path: Path) -> None:
     text = render_markdown(read_saved_plan(save(tmp_path, "run", [tag("red", description="ntp:\n- 10.0.0.1")])))
-    assert [line[0] for line in text.splitlines() if "10.0.0.1" in line or 'name="red"' in line] == ["+", " "]
+    assert [line[0] for line in text.splitlines() if "10.0.0.1" in line or line.endswith(" red")] == ["+", " "]
 
 
 def test_long_lists_are_cut_and_leave_room_for_later_ones(tmp_path: Path) -> None:

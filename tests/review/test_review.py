@@ -67,24 +67,24 @@ def test_review_writes_nothing(run_dir: Path) -> None:
 @pytest.mark.rules("H11", "H15", "H19")
 def test_summary_lists_operations_and_skips_and_counts_the_unchanged(run_dir: Path) -> None:
     text = render_text(run_dir)
-    assert '+ name="prod"' in text
-    assert f'~ name="sw1"  id {DESTINATION_ID}  comments, description, mtu, site\n' in text
-    assert '! name="sw9"  its location was skipped' in text
-    assert 'name="p7"' not in text
+    assert "+ prod" in text
+    assert f"~ sw1  id {DESTINATION_ID}  comments, description, mtu, site\n" in text
+    assert "! sw9  its location was skipped" in text
+    assert "= p7" not in text
     assert [row.split()[-1] for row in text.splitlines() if "DcimPlatform" in row] == ["40"]
 
 
 @pytest.mark.rules("H11", "H15", "H16", "H17", "H18", "H21")
 def test_detail_shows_every_resource_and_change(run_dir: Path) -> None:
     text = render_text(run_dir, detail=True)
-    assert text.count("= name=") == 40
+    assert text.count("  = p") == 40
     for expected in (
         "mtu: 9000 → 0",
         'description: "" → null',
-        'site: LocationSite(name="dc0") → LocationSite(name="dc1")',
+        "site: LocationSite 'dc0' → LocationSite 'dc1'",
         "comments: differs (3 lines)",
         "asns: 2 peers → 0 peers",
-        "- IpamASN(asn=1)",
+        "- IpamASN '1'",
         'description: "Production"',
         "from mapping entry 12 (dcim.devices) where name is_not_empty, through jsonl → infrahub",
     ):
@@ -95,7 +95,7 @@ def test_detail_shows_every_resource_and_change(run_dir: Path) -> None:
 
 @pytest.mark.rules("A47", "C17", "C19")
 def test_references_are_shown_by_kind_and_identity(run_dir: Path) -> None:
-    assert '+ name="r1", site=LocationSite(name="dc1")' in render_text(run_dir)
+    assert "+ dc1 / r1" in render_text(run_dir)
 
 
 @pytest.mark.rules("C35", "C36", "P145")
@@ -104,9 +104,9 @@ def test_deletes_are_listed_as_not_executed(run_dir: Path, detail: bool) -> None
     text = render_text(run_dir, detail=detail)
     assert "Deletes (2): recorded, not executed" in text
     block = text[text.index("Deletes (2)") :]
-    assert '- BuiltinTag(name="old")' in block
+    assert "- BuiltinTag 'old'" in block
     assert "ownership unknown" in block
-    assert '- name="old"' not in text
+    assert "- old" not in text
 
 
 def test_table_has_one_line_for_each_kind_with_its_tiers(tmp_path: Path) -> None:
@@ -175,8 +175,8 @@ def test_summary_truncates_long_lists(tmp_path: Path) -> None:
     text = render_text(plan)
     assert "+ … 5 more to create; --detail lists all" in text
     assert "- … 5 more; --detail lists all" in text
-    names = [row.strip() for row in render_text(plan, detail=True).splitlines() if "+ name=" in row]
-    assert names == [f'+ name="tag-{number}"' for number in range(25)]
+    names = [row.strip() for row in render_text(plan, detail=True).splitlines() if "+ tag-" in row]
+    assert names == [f"+ tag-{number}" for number in range(25)]
 
 
 @pytest.mark.rules("A2", "H16", "G12")
@@ -188,7 +188,7 @@ def test_update_shows_other_sent_fields(tmp_path: Path) -> None:
     text = render_text(plan, detail=True)
     also_sent = " ".join(text[text.index("also sent") :].split())
     assert also_sent.startswith('also sent: api_token=(sensitive), comments="xxx')
-    assert 'mtu=9216, tags=[BuiltinTag(name="t")]' in also_sent
+    assert "mtu=9216, tags=[BuiltinTag 't']" in also_sent
     (resource,) = build_review_document(read_saved_plan(plan))["resources"]
     assert resource["also_sent"].keys() == {"api_token", "comments", "mtu", "tags"}
     assert resource["also_sent"]["mtu"] == 9216
@@ -197,8 +197,8 @@ def test_update_shows_other_sent_fields(tmp_path: Path) -> None:
 
 def test_kind_filter(run_dir: Path) -> None:
     text = render_text(run_dir, kind="DcimDevice")
-    assert 'name="sw1"' in text
-    assert 'name="prod"' not in text
+    assert "~ sw1" in text
+    assert "+ prod" not in text
     assert "Showing only DcimDevice (0 create · 1 update · 0 remove · 1 skip · 0 none)" in text
     assert "No resource of kind Nope" in render_text(run_dir, kind="Nope")
     assert {
@@ -224,7 +224,7 @@ class TestProblems:
         path.write_bytes(b"{}\n")
         text = render_text(run_dir)
         assert "This plan will be refused" in text
-        assert 'name="prod"' in text
+        assert "+ prod" in text
         assert "Coverage not recorded" in text
         path.unlink()
         assert "no such file" in " ".join(render_text(run_dir).split())

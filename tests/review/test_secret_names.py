@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.plan.describe import SENSITIVE, SecretFields, format_field, format_identity
-from ledger.review.changes import mask_value
+from ledger.plan.describe import SENSITIVE, SecretFields, format_field, format_fields, mask_value
 from tests.support.plans.lab_schema import lab_schema
 
 HIDDEN = [
@@ -74,7 +73,7 @@ SHOWN = [
 @pytest.mark.parametrize("name", HIDDEN)
 def test_secret_field_name_is_masked(name: str) -> None:
     assert mask_value(name, "hunter2") == SENSITIVE
-    assert "hunter2" not in format_identity("AnyKind", {name: "hunter2"})
+    assert "hunter2" not in format_fields("AnyKind", {name: "hunter2"})
 
 
 @pytest.mark.parametrize("name", SHOWN)

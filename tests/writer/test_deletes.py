@@ -120,9 +120,9 @@ async def test_member_that_another_source_claims_is_refused(lab: Pipeline) -> No
 
 
 CHANGES: dict[str, Callable[[Pipeline], Any]] = {
-    'also removes LabPort(name="eth1")': lambda lab: lab.add("LabPort", name="eth1", host=get_id(lab, "old")),
+    "also removes LabPort 'eth1'": lambda lab: lab.add("LabPort", name="eth1", host=get_id(lab, "old")),
     "no longer removes LabPort": lambda lab: edit(lab, "eth0", host=get_id(lab, "spare")),
-    'LabProbe(name="ping") refers to': lambda lab: lab.add("LabProbe", name="ping", port=get_id(lab, "eth0")),
+    "LabProbe 'ping' refers to": lambda lab: lab.add("LabProbe", name="ping", port=get_id(lab, "eth0")),
     '"in use" (current)': lambda lab: edit(lab, "eth0", note="in use"),
     "a password": lambda lab: edit(lab, "old", secret="hunter2"),
     "no such peer": lambda lab: edit(lab, "old", tags=[]),

@@ -82,7 +82,7 @@ async def test_edited_peer_list_is_reported_by_name(lab: Pipeline) -> None:
     await sync(lab, ports(p=[]))
     run = await plan(lab, ports(p=["a", "b"]))
     edit(lab, "a", port=get_id(lab, "p"))
-    assert [found for _, found in get_stale(await lab.apply(run))] == ['[LabAddress(name="a")] (current)']
+    assert [found for _, found in get_stale(await lab.apply(run))] == ["[LabAddress 'a'] (current)"]
 
 
 async def test_deleted_node_is_stale(lab: Pipeline) -> None:

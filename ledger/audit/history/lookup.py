@@ -12,7 +12,7 @@ from ledger.audit.records import try_parse_object
 from ledger.core.errors import NotFoundError, UsageError
 from ledger.core.text import with_close_match
 from ledger.plan.canonical import object_key
-from ledger.plan.describe import format_identity, format_object, is_reference
+from ledger.plan.describe import format_fields, format_object, is_reference
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
 
@@ -216,7 +216,7 @@ async def _find_partial_matches(
         known = await ledger.search_identities(row.id, kind, texts)
         for candidate in (*known, *(_extract_identity(line, kind) for line in lines)):
             if candidate is not None and all(_matches(candidate, path, value) for path, value in identity.items()):
-                matches.setdefault(format_identity(kind, candidate), candidate)
+                matches.setdefault(format_fields(kind, candidate), candidate)
     return list(matches.values())
 
 
@@ -262,5 +262,5 @@ async def describe_missing_object(
         return (
             f"The ledger has no such object. Objects of this kind are named like {format_object(kind, identities[0])}."
         )
-    known = sorted({format_identity(kind, candidate) for candidate in similar})
-    return f"The ledger has no {kind} with {with_close_match(format_identity(kind, identity), known)}."
+    known = sorted({format_fields(kind, candidate) for candidate in similar})
+    return f"The ledger has no {kind} with {with_close_match(format_fields(kind, identity), known)}."

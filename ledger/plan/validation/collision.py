@@ -21,7 +21,7 @@ from typing import Any, Literal
 
 from ledger.core.schema import TEMPLATE_FIELD, Attribute, DestinationSchema, KeyPath, Kind
 from ledger.plan.canonical import canonical_json_bytes, canonical_json_text, identity_bytes
-from ledger.plan.describe import SecretFields, format_object, is_reference
+from ledger.plan.describe import SecretFields, format_objects, is_reference
 from ledger.plan.errors import DestinationIdentityCollisionError
 from ledger.plan.model import PlannedOperation
 from ledger.plan.validation.normal_form import normal_form, normalise_peer_identity
@@ -269,11 +269,9 @@ class CollisionIndex:
         return error
 
     def _format_entries(self, entries: Sequence[_Entry]) -> str:
-        secrets = SecretFields(self._schema)
-        labels = [
-            f"{format_object(entry.kind, entry.identity, secrets=secrets)} [{_ORIGIN_TEXT[entry.origin]}]"
-            for entry in entries[:MAX_LISTED_OBJECTS]
-        ]
+        listed = entries[:MAX_LISTED_OBJECTS]
+        names = format_objects([(entry.kind, entry.identity) for entry in listed], secrets=SecretFields(self._schema))
+        labels = [f"{name} [{_ORIGIN_TEXT[entry.origin]}]" for name, entry in zip(names, listed, strict=True)]
         more = f" and {len(entries) - MAX_LISTED_OBJECTS:,} more" if len(entries) > MAX_LISTED_OBJECTS else ""
         return " and ".join(labels) + more
 

@@ -90,7 +90,7 @@ class SourceRecord:
         return self.describe(None)
 
     def describe(self, ref: ObjectRef | None) -> str:
-        """Return the record's name in messages, such as ``DcimDevice(name="sw1") (devices row 3, id 17)``."""
+        """Return the record's name in messages, such as ``DcimDevice 'sw1' (devices row 3, id 17)``."""
         name = self.kind if ref is None else format_object(ref.kind, ref.identity)
         if self.client_id:
             name += f" #{self.client_id}"
