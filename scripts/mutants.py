@@ -523,11 +523,18 @@ MUTANTS = (
         "tests/audit/test_checkpoints.py::test_tampered_log_is_not_signed",
     ),
     Mutant(
-        "G9 an attempt counts once",
-        "ledger/projections/runs.py",
-        "if all(attempt.attempt != number for attempt in attempts):",
-        "if True:",
-        "tests/projections/test_run_summary.py::test_duplicate_attempt_counts_once",
+        "G9 an event counts once",
+        "ledger/projections/run_fold.py",
+        "if event.position <= run.position:",
+        "if False:",
+        "tests/projections/test_run.py::test_unrecognised_events_are_counted_once",
+    ),
+    Mutant(
+        "G9 a run continues from its stored row",
+        "ledger/projections/run_tables.py",
+        'runs[row["run_id"]] = decode_run(row["run"])',
+        "pass",
+        "tests/projections/test_projector.py::test_rows_do_not_depend_on_the_page_size",
     ),
 )
 

@@ -118,12 +118,12 @@ class ApplyLoop:
         """Attempt an operation as often as the policy allows, and return the last outcome, which is still queued."""
         operation_id = operation.operation_id
         while True:
-            attempt = Attempt(operation_id, ordinal, self._history.attempts[operation_id] + 1)
+            attempt = Attempt(operation_id, ordinal, self._history.count_attempts(operation_id) + 1)
             await self._begin(attempt, operation)  # One transaction: the last outcome and the new marker.
             outcome = await self._send(operation)
             self._log.add_outcome(attempt, outcome)
 
-            unknown_outcomes = self._history.unknown_since_start[operation_id]
+            unknown_outcomes = self._history.count_unknown_since_start(operation_id)
             may_retry = (
                 self._policy.on_unknown == "converge" and unknown_outcomes < self._settings.max_converge_attempts
             )

@@ -1,118 +1,132 @@
-"""The state of a run, folded from its events.
+"""What a writer knows about a run: the :class:`Run`, and the result of each operation.
 
-Resumption, takeover and attempt numbers depend only on this state, so they survive the death of a process.
+It is read from the log and not from the projections, which other roles can change. Resumption, takeover and attempt
+numbers depend only on it, so they survive the death of a process.
 """
 
 from __future__ import annotations
 
-import json
-from collections import Counter
 from collections.abc import AsyncIterator
-from dataclasses import dataclass, field
+from datetime import UTC, datetime
 
-from ledger.core.errors import Finding
-from ledger.events.catalog import CRASH_ERRORS, OUTCOME_KINDS, TERMINAL_KINDS, UNAPPROVED_KINDS, NewEvent, StoredEvent
+from ledger.events.catalog import CRASH_ERRORS, TERMINAL_KINDS, NewEvent, OperationApplied, StoredEvent
+from ledger.projections.page import Entry, parse_body
+from ledger.projections.run import Attempt, Run, RunStep
+from ledger.projections.run_fold import apply_event
 
 
-@dataclass(slots=True)
 class RunHistory:
     """The recorded progress of one run. Operations are given by their ids.
 
     Attributes:
-        started: Whether the run has ever started.
-        operations_count: The number of operations in its plan, once it has started.
-        open: Whether it has started or resumed since its last terminal event.
-        endings: The number of terminal events.
-        last_terminal: The kind of the last one.
-        ended_at: The position of the last one that was read from the ledger, or 0.
-        refusal: The findings of the last one, if it is ``plan.refused``.
-        unapproved: Whether the plan is waiting for approval, rejected or superseded.
+        run: The state of the run.
         node_ids: The applied operations, each with the node id that it returned.
         skipped: The skipped operations.
         in_doubt: The operations with an unknown outcome and no later success.
-        attempts: The number of attempts at each operation.
-        unknown_since_start: The number of unknown outcomes of each operation since the last start or resumption.
-        interrupted_by_crash: Whether the last outcome is unknown because its writer died or was cancelled.
         last_ordinal: The ordinal of the last outcome.
     """
 
-    run_id: str
-    started: bool = False
-    operations_count: int = 0
-    open: bool = False
-    endings: int = 0
-    last_terminal: str | None = None
-    ended_at: int = 0
-    refusal: tuple[Finding, ...] = ()
-    unapproved: bool = False
-    node_ids: dict[str, str] = field(default_factory=dict)
-    skipped: set[str] = field(default_factory=set)
-    in_doubt: set[str] = field(default_factory=set)
-    attempts: Counter[str] = field(default_factory=Counter)
-    unknown_since_start: Counter[str] = field(default_factory=Counter)
-    interrupted_by_crash: bool = False
-    last_ordinal: int | None = None
+    def __init__(self, run_id: str) -> None:
+        self.run_id = run_id
+        self.run = Run(run_id=run_id)
+        self.node_ids: dict[str, str] = {}
+        self.skipped: set[str] = set()
+        self.in_doubt: set[str] = set()
+        self.last_ordinal: int | None = None
+
+    @property
+    def started(self) -> bool:
+        """Whether the run has ever started."""
+        return self.run.started_position is not None
+
+    @property
+    def endings(self) -> list[RunStep]:
+        """The terminal events, oldest first."""
+        return [step for step in self.run.timeline if step.kind in TERMINAL_KINDS]
 
     @property
     def done(self) -> int:
         """The number of applied and skipped operations. A run keeps their order, so this is also the next ordinal."""
         return len(self.node_ids) + len(self.skipped)
 
+    @property
+    def interrupted_by_crash(self) -> bool:
+        """Whether the last outcome since the last start is unknown because its writer died or was cancelled."""
+        if self.run.failed_operation is None:
+            return False
+        attempts = self._list_attempts_since_start(self.run.failed_operation)
+        return bool(attempts) and attempts[-1].error in CRASH_ERRORS
+
+    def has_ended_since(self, position: int) -> bool:
+        """Return whether the run has a terminal event after a position."""
+        return any(ending.position > position for ending in self.endings)
+
     def has_success(self, operation_id: str) -> bool:
         """Return whether the operation was applied or skipped in this run."""
         return operation_id in self.node_ids or operation_id in self.skipped
 
-    def fold(self, event: StoredEvent | NewEvent) -> None:
+    def count_attempts(self, operation_id: str) -> int:
+        """Return the number of attempts at an operation that has not succeeded."""
+        return max((attempt.attempt for attempt in self._list_attempts(operation_id)), default=0)
+
+    def count_unknown_since_start(self, operation_id: str) -> int:
+        """Return the number of unknown outcomes of an operation since the last start or resumption."""
+        return sum(attempt.outcome == "unknown" for attempt in self._list_attempts_since_start(operation_id))
+
+    def add(self, event: StoredEvent) -> None:
         """Update the state with the run's next event."""
-        if event.kind in OUTCOME_KINDS and event.operation_id is not None:
-            self._fold_outcome(event, event.operation_id)
-        elif event.kind in ("run.started", "run.resumed"):
-            self._fold_start(event)
-        elif event.kind == "plan.approved":
-            # An approval that comes after the plan was superseded has no effect.
-            self.unapproved = self.last_terminal != "approval.requested"
-        elif event.kind in TERMINAL_KINDS:
-            self._fold_ending(event)
-
-    def _fold_start(self, event: StoredEvent | NewEvent) -> None:
-        self.started = True
-        self.open = True
-        self.interrupted_by_crash = False
-        self.unknown_since_start.clear()
-        if event.kind == "run.started":
-            self.operations_count = json.loads(event.body)["operations_count"]
-
-    def _fold_outcome(self, event: StoredEvent | NewEvent, operation_id: str) -> None:
-        self.last_ordinal = event.ordinal
-        self.interrupted_by_crash = False
-        if event.kind == "operation.skipped":
-            self.skipped.add(operation_id)
+        body = parse_body(event)
+        self.run = apply_event(self.run, Entry(event, body))
+        if event.operation_id is None:
             return
-        self.attempts[operation_id] = max(self.attempts[operation_id], event.attempt or 0)
-        if event.kind == "operation.applied":
-            self.node_ids[operation_id] = json.loads(event.body).get("node_id")
-            self.in_doubt.discard(operation_id)
+        self.last_ordinal = event.ordinal
+        if isinstance(body, OperationApplied):
+            self.node_ids[event.operation_id] = body.node_id
+            self.in_doubt.discard(event.operation_id)
+        elif event.kind == "operation.skipped":
+            self.skipped.add(event.operation_id)
         elif event.kind == "operation.unknown":
-            self.in_doubt.add(operation_id)
-            self.unknown_since_start[operation_id] += 1
-            self.interrupted_by_crash = json.loads(event.body).get("error") in CRASH_ERRORS
+            self.in_doubt.add(event.operation_id)
 
-    def _fold_ending(self, event: StoredEvent | NewEvent) -> None:
-        self.open = False
-        self.endings += 1
-        self.last_terminal = event.kind
-        self.refusal = ()
-        if event.kind == "plan.refused":
-            self.refusal = tuple(Finding.model_validate(finding) for finding in json.loads(event.body)["findings"])
-        if event.kind in UNAPPROVED_KINDS:
-            self.unapproved = True
-        if isinstance(event, StoredEvent):
-            self.ended_at = event.position
+    def add_queued(self, event: NewEvent) -> None:
+        """Update the state with an event that is not stored yet. Its position only orders it within the run."""
+        self.add(
+            StoredEvent(
+                url=self.run.url,
+                branch=self.run.branch,
+                position=self.run.position + 1,
+                event_id=event.event_id,
+                kind=event.kind,
+                schema_version=event.schema_version,
+                run_id=event.run_id,
+                operation_id=event.operation_id,
+                ordinal=event.ordinal,
+                attempt=event.attempt,
+                writer_epoch=None,
+                recorded_at=datetime.now(UTC),
+                body=event.body,
+                prev_hash=b"",
+                hash=b"",
+            )
+        )
+
+    def _list_attempts(self, operation_id: str) -> list[Attempt]:
+        # A run never gets past an operation that has not succeeded, so only the latest one can be meant.
+        latest = self.run.attempts[-1] if self.run.attempts else None
+        return latest.attempts if latest and latest.operation_id == operation_id else []
+
+    def _list_attempts_since_start(self, operation_id: str) -> list[Attempt]:
+        start = self.run.last_start.position if self.run.last_start else 0
+        return [attempt for attempt in self._list_attempts(operation_id) if attempt.position > start]
 
 
 async def read_history(run_id: str, events: AsyncIterator[StoredEvent]) -> RunHistory:
-    """Fold all events of a run, in stored order."""
-    history = RunHistory(run_id=run_id)
+    """Return the history that all events of a run give, in stored order.
+
+    Raises:
+        TamperingError: An event was edited.
+    """
+    history = RunHistory(run_id)
     async for event in events:
-        history.fold(event)
+        history.add(event)
     return history

@@ -93,7 +93,7 @@ class RunLog:
         """Queue an event of the run itself."""
         lease, history = self.keeper.lease, self.history
         self._queue(
-            new_event(kind, body, url=lease.url, branch=lease.branch, run_id=history.run_id, key=history.endings)
+            new_event(kind, body, url=lease.url, branch=lease.branch, run_id=history.run_id, key=len(history.endings))
         )
 
     def add_ending(
@@ -104,7 +104,7 @@ class RunLog:
         body = RunEnded(
             applied=len(self.history.node_ids),
             skipped=len(self.history.skipped),
-            not_attempted=self.history.operations_count - self.history.done - failed,
+            not_attempted=self.history.run.planned - self.history.done - failed,
             failed_operation=failed_operation,
             failed_operation_wrote=False if kind == "run.failed" else None,
             last_ordinal=self.history.last_ordinal,
@@ -128,7 +128,7 @@ class RunLog:
 
     def _queue(self, event: NewEvent) -> None:
         self._queued.append(event)
-        self.history.fold(event)
+        self.history.add_queued(event)
 
     async def _append(self, attempt: Attempt | None, close_commands: Sequence[tuple[int, CommandState]]) -> None:
         marker = None if attempt is None else InFlight(self.history.run_id, attempt.ordinal, attempt.number)

@@ -9,6 +9,8 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Literal, cast
 
+import structlog
+
 from consumers.freshness import FreshnessMonitor
 from consumers.writer.admission import Admission, AdmittedPlan, read_committed_plan
 from consumers.writer.apply import ApplyLoop, Ending, RemainderRefused
@@ -46,6 +48,8 @@ from ledger.store.errors import StoreError
 from ledger.store.inbox import RunCommand
 from ledger.store.ledger import Ledger
 
+_log = structlog.get_logger(__name__)
+
 POSTPONING_ERRORS = (ConfigurationError, UnavailableError)
 """Problems of the writer or its surroundings, not of the plan. The command stays open and is tried again."""
 
@@ -74,7 +78,7 @@ class RunOutcome:
     @classmethod
     def from_history(cls, history: RunHistory) -> RunOutcome:
         """Return the recorded outcome of a run that has ended."""
-        return cls(history.run_id, cast("CommandEnding", history.last_terminal), history.refusal)
+        return cls(history.run_id, cast("CommandEnding", history.endings[-1].kind), tuple(history.run.findings))
 
     @property
     def exit_code(self) -> ExitCode:
@@ -109,6 +113,21 @@ async def execute_command(session: WriterSession, command: RunCommand, signals: 
         ApplyLedgerError: One of the :data:`POSTPONING_ERRORS`. The command stays open.
         Exception: An unexpected error, after it was recorded.
     """
+    outcome = await _execute(session, command, signals)
+    if outcome.ending != "left_open":
+        await _update_projections(session)
+    return outcome
+
+
+async def _update_projections(session: WriterSession) -> None:
+    """Fold the run into the projections, for readers who cannot. Doing so during the run would slow its writes."""
+    try:
+        await session.ledger.catch_up(session.binding_id)
+    except ApplyLedgerError as error:  # The result is in the log, and the next admission tries again.
+        _log.warning("projections not updated", error=str(error))
+
+
+async def _execute(session: WriterSession, command: RunCommand, signals: Signals) -> RunOutcome:
     history = await session.read_history(command.run_id)
     if is_executed(command, history):
         await session.keeper.close_command(command.inbox_id)
@@ -233,7 +252,7 @@ class _Run:
     async def refuse(self, findings: Sequence[Finding]) -> RunOutcome:
         """Record ``plan.refused`` and close the command in the same transaction."""
         # A command that has already started the run is attributed in that event.
-        has_started = self._history.open or self._command.position < self._history.ended_at
+        has_started = self._history.run.running or self._history.has_ended_since(self._command.position)
         actor, reason = (None, None) if has_started else self._get_requester()
         kept, truncation = await _truncate_findings(self._ledger, findings)
         body = PlanRefused(
@@ -260,7 +279,7 @@ class _Run:
 
     async def _hold(self, kind: CommandEnding, body: ApprovalRequested | PlanSuperseded) -> RunOutcome:
         """Close the command without starting the run, so that it blocks nobody."""
-        if self._history.open:  # Ownership takes in a run's writes only when it ends.
+        if self._history.run.running:  # Ownership takes in a run's writes only when it ends.
             self._log.add_stop(WRITER_ACTOR, "the policy has changed")
         self._log.add_event(kind, body)
         await self._log.finish([self._command.inbox_id])
@@ -288,7 +307,7 @@ class _Run:
         self._keeper.hooks.on_failpoint(Failpoint.BEFORE_RUN_STARTED)
         if not self._history.started:
             self._log.add_event("run.started", self._build_started(commit, policy))
-        elif not self._history.open:
+        elif not self._history.run.running:
             self._log.add_event("run.resumed", self._build_resumed(policy))
         await self._log.flush()
         self._keeper.hooks.on_failpoint(Failpoint.AFTER_RUN_STARTED)
@@ -308,7 +327,7 @@ class _Run:
     def _build_resumed(self, policy: Policy) -> RunResumed:
         actor, reason = self._get_requester()
         # A command that is older than the last terminal event did not ask for this resumption: a crash interrupted it.
-        if actor is None or reason is None or self._command.position < self._history.ended_at:
+        if actor is None or reason is None or self._history.has_ended_since(self._command.position):
             actor, reason = WRITER_ACTOR, "takeover from the previous writer"
         return RunResumed(
             actor=actor, reason=reason, from_ordinal=self._history.done, policy=policy, freshness=self._freshness.result

@@ -138,7 +138,7 @@ async def publish_policy(session: WriterSession) -> None:
 
 async def _read_outcome(session: WriterSession, run_id: str) -> RunOutcome:
     history = await session.read_history(run_id)
-    if history.last_terminal is None:
+    if not history.endings:
         raise LookupError(f"Run {run_id} has no open command and no recorded outcome.")
     return RunOutcome.from_history(history)
 

@@ -14,12 +14,12 @@ from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.app.context import Context, ProgressCallback, Reporter
 from ledger.app.destinations import build_infrahub_settings, get_schema_cache
-from ledger.app.queries.runs import Run, SummaryView, build_open_command
 from ledger.app.settings import DestinationSettings
 from ledger.core.text import shorten_text
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.plan.files import MANIFEST_FILE
 from ledger.plan.manifest import decode_manifest, parse_manifest
+from ledger.projections.run import Run, RunSummary
 from ledger.store.errors import FencedError, LeaseHeldError
 from ledger.store.ledger import Ledger
 from producers.planner.row_counts import count_snapshot_rows
@@ -58,7 +58,7 @@ class RunWaiter:
             source = "" if commit is None else f" of {shorten_text(commit.source)}"
             self.reporter.info(
                 f"Waiting for run {command.run_id}{source}, which is ahead in the queue"
-                f" ({command.kind} at {build_open_command(command).describe()})."
+                f" ({command.kind} at {command.describe()})."
             )
 
     def observe(self, progress: WriterProgress) -> None:
@@ -135,7 +135,7 @@ def create_writer(context: Context, dsn: str, destination: DestinationSettings, 
 
 def update_run_directory(run_dir: Path, run: Run) -> None:
     """Write the result to ``run.json``, and the row-count baseline if the run was applied."""
-    summary = {key: getattr(run, key) for key in SummaryView.model_fields}
+    summary = RunSummary.model_validate(run).model_dump()
     finish_run(run_dir, status="open" if run.is_pending else run.state, summary=summary, finished_at=datetime.now(UTC))
     if run.state == "applied":
         manifest = parse_manifest(decode_manifest((run_dir / MANIFEST_FILE).read_bytes()))

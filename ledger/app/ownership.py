@@ -12,7 +12,6 @@ from pydantic import BaseModel, ConfigDict, ValidationError
 
 from ledger.app.context import Context
 from ledger.app.lookup import select_binding
-from ledger.app.queries.runs import is_served
 from ledger.app.submit import validate_reason
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, UnavailableError, UsageError
@@ -49,7 +48,7 @@ async def read_ownership(context: Context, binding: DestinationBinding, *, apply
     if declared.source_names:
         return replace(ownership, precedence=declared)
     may_write = apply_here and context.settings.restricts_destinations and not ledger.is_committer
-    if ownership.precedence.source_names and may_write and not await is_served(ledger, row):
+    if ownership.precedence.source_names and may_write and not await ledger.is_served(row):
         context.reporter.warning(
             "These settings have no precedence, so applying this plan removes the recorded one. "
             "To keep it, use the apply-ledger.toml that has [destination.precedence]."

@@ -9,7 +9,6 @@ from typing import Literal
 
 from pydantic import BaseModel, ConfigDict
 
-from consumers.writer.history import read_history
 from consumers.writer.staleness import check_staleness
 from ledger.app.context import Context, Reporter, get_embedded_server, is_occupied, ledger_exists
 from ledger.app.lookup import (
@@ -214,5 +213,5 @@ async def find_staleness(ledger: Ledger, binding_id: int, manifest: PlanManifest
     error = await check_staleness(ledger, binding_id, manifest, source=manifest.source, bindings=bindings)
     if error is None:
         return []
-    history = await read_history(manifest.run_id, ledger.iter_events(binding_id, run_id=manifest.run_id))
-    return [] if history.last_terminal == "run.applied" else list(error.findings)
+    run = await ledger.get_run(binding_id, manifest.run_id)
+    return [] if run is not None and run.state == "applied" else list(error.findings)

@@ -6,7 +6,6 @@ from contextlib import suppress
 
 from ledger.app.context import Context, ledger_exists
 from ledger.app.destinations import read_destination
-from ledger.app.queries.runs import is_served
 from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import PolicyChanged
@@ -30,7 +29,7 @@ async def predict_policy(context: Context, binding: DestinationBinding) -> Polic
     if ledger.is_committer:
         return recorded
     declared = recorded.model_copy(update=overrides)
-    if not await is_served(ledger, row):
+    if not await ledger.is_served(row):
         return declared
     if declared.require_approval != recorded.require_approval:
         context.reporter.warning("The running writer has another require_approval. Restart it to use these settings.")
@@ -41,7 +40,7 @@ async def has_unrecorded_policy(context: Context, destination: DestinationSettin
     """Return whether this process would be the writer, and its policy differs from the recorded one."""
     ledger = await context.get_ledger()
     row = await ledger.get_binding(destination.binding)
-    if row is None or ledger.is_committer or await is_served(ledger, row):
+    if row is None or ledger.is_committer or await ledger.is_served(row):
         return False
     _, recorded = await ledger.get_last_policy(row.id)
     declared = recorded.model_copy(update=context.settings.get_declared_policy(destination.binding))

@@ -84,7 +84,7 @@ async def save_revert_plan(
 async def _read_ended_run(ledger: Ledger, binding_id: int, run_id: str) -> RunHistory:
     history = await read_history(run_id, ledger.iter_events(binding_id, run_id=run_id))
     commands = await ledger.list_open_commands(binding_id)
-    if history.open or any(command.run_id == run_id and command.kind != "stop" for command in commands):
+    if history.run.running or any(command.run_id == run_id and command.kind != "stop" for command in commands):
         raise UnavailableError(
             f"Run {run_id} is queued or in progress.",
             next_action=f"wait for it, or stop it with `apply-ledger stop {run_id}`",

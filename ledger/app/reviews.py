@@ -13,8 +13,6 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.app.lookup import get_run_name, read_plan_origin
 from ledger.app.plans import find_staleness
-from ledger.app.queries.models import get_outcome
-from ledger.app.queries.runs import RunDetail
 from ledger.app.settings import Settings
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConflictError, NotFoundError
@@ -25,8 +23,10 @@ from ledger.plan.files import MANIFEST_FILE
 from ledger.plan.manifest import PlanManifest, decode_manifest, parse_manifest
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import raise_for_findings
+from ledger.projections.run import Run
 from ledger.review.listing import CATEGORIES, Category, Change, ChangeList
 from ledger.store.ledger import Ledger
+from ledger.store.runs import OperationFilter
 
 MAX_SAVED_PLANS = 200
 
@@ -54,7 +54,7 @@ class PlanReview(View):
     destination: DestinationBinding | None
     plan_checksum: str
     reverts: str | None
-    run: RunDetail | None = Field(default=None, description="The commit and approval. Null for a saved plan.")
+    run: Run | None = Field(default=None, description="The commit and approval. Null for a saved plan.")
     warnings: Sequence[str] = ()
     counts: dict[str, dict[Category, int]] = Field(description="Objects by kind and category, cascades included.")
     totals: dict[Category, int]
@@ -71,9 +71,9 @@ class Reviews:
         self._latest: tuple[str, ChangeList] | None = None
         self._loading = asyncio.Lock()
 
-    async def get_stored(self, run: RunDetail, filters: ReviewFilter) -> PlanReview:
+    async def get_stored(self, run: Run, filters: ReviewFilter) -> PlanReview:
         """Return the review of a committed run from the ledger alone. It is empty until a writer has verified it."""
-        checksum = run.plan_checksum or ""
+        checksum = run.plan_checksum
         changes = ChangeList([], [])
         if run.plan_stored:
             changes = await self._load(checksum, lambda: self._read_stored(checksum))
@@ -83,12 +83,12 @@ class Reviews:
             source=run.source,
             destination=row.binding if row else None,
             plan_checksum=checksum,
-            reverts=run.approval.request.reverts if run.approval else None,
+            reverts=run.reverts,
             run=run,
             **await asyncio.to_thread(_select_page, changes, filters),
         )
         if run.started_at:
-            await self._add_outcomes(run, checksum, [change for change in review.changes if change.ordinals])
+            await self._add_outcomes(run, [change for change in review.changes if change.ordinals])
         return review
 
     async def get_saved(self, source: str, run_id: str, filters: ReviewFilter) -> PlanReview:
@@ -133,15 +133,13 @@ class Reviews:
         coverage = [line async for line in self._ledger.iter_coverage_lines(checksum)]
         return await asyncio.to_thread(_parse_stored, operations, coverage)
 
-    async def _add_outcomes(self, run: RunDetail, checksum: str, changes: list[Change]) -> None:
+    async def _add_outcomes(self, run: Run, changes: list[Change]) -> None:
         ordinals = [ordinal for change in changes for ordinal in change.ordinals]
-        rows = await self._ledger.get_operations_at(run.binding_id, run.run_id, checksum, ordinals)
-        outcomes = {row.ordinal: get_outcome(row) for row in rows}
-        positions = [row.state.success.position for row in rows if row.state and row.state.success]
-        node_ids = await self._ledger.get_written_nodes(run.binding_id, positions)
+        found = await self._ledger.list_operations(run, OperationFilter(ordinals=ordinals), limit=None)
+        operations = {operation.ordinal: operation for operation in found}
         for change in changes:
-            change.outcome = min((outcomes[ordinal] for ordinal in change.ordinals), key=_OUTCOMES.index)
-            change.node_id = change.node_id or node_ids.get(change.ordinals[0])
+            change.outcome = min((operations[ordinal].outcome for ordinal in change.ordinals), key=_OUTCOMES.index)
+            change.node_id = change.node_id or operations[change.ordinals[0]].node_id
 
 
 def _select_page(changes: ChangeList, filters: ReviewFilter) -> dict[str, Any]:

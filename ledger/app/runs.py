@@ -13,18 +13,14 @@ from consumers.writer.hooks import WriterHooks
 from ledger.app.context import Context
 from ledger.app.destinations import Target, resolve_run_destination
 from ledger.app.lookup import find_run_binding, find_run_directory, parse_run_id
-from ledger.app.queries.models import BindingHead, Receipt, build_binding_head
-from ledger.app.queries.runs import Run, RunView, add_operation_ids, is_served, load_run_detail, load_run_views
-from ledger.app.submit import build_receipt, commit_plan, select_run_binding
+from ledger.app.submit import Receipt, build_receipt, commit_plan, select_run_binding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, RefusalError, UnavailableError
 from ledger.events.commit import Policy
-from ledger.store.errors import LedgerPermissionError
+from ledger.projections.run import Run
 from ledger.store.intake import MessageLocation
 from ledger.store.log import BindingRow
-from ledger.store.projections import ProjectionStore
 
 _INTAKE_NOTICE_DELAY = 3.0
-_NO_LIMIT = 2**31 - 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,19 +123,10 @@ async def get_run(context: Context, run: str) -> Run:
     return await _load_run(context, await find_run_binding(ledger, run_id), run_id)
 
 
-async def list_runs(context: Context, *, limit: int | None = None) -> Sequence[RunView]:
-    """Return the runs of all destinations, newest first."""
+async def list_runs(context: Context, *, limit: int | None = None) -> Sequence[Run]:
+    """Return the runs of all destinations, newest first, without the IDs of their operations."""
     ledger = await context.get_existing_ledger()
-    if lag := await _update_projections(context):
-        context.reporter.warning(f"The last {lag:,} events are not counted here yet, because this login is read-only.")
-    runs = await load_run_views(ledger, await ledger.list_old_runs(before=None, limit=limit or _NO_LIMIT))
-    return [run.model_copy(update={"review_url": _get_review_url(context, run)}) for run in runs]
-
-
-async def list_bindings(context: Context) -> Sequence[BindingHead]:
-    """Return the destinations in the ledger with their positions and writers."""
-    ledger = await context.get_existing_ledger()
-    return [build_binding_head(row) for row in await ledger.list_bindings()]
+    return [_add_review_url(context, run) for run in await ledger.list_runs(limit=limit)]
 
 
 async def _wait_for_intake(context: Context, receipt: Receipt, *cancel: asyncio.Event) -> BindingRow:
@@ -191,7 +178,7 @@ async def _write_or_follow(
             destination = resolve_run_destination(context, row.binding, run_id, target)
             dsns = await context.get_dsns()
             writer = create_writer(context, dsns.writer, destination, WriterHooks(on_progress=waiter.observe))
-        elif was_pending and not await is_served(ledger, row):
+        elif was_pending and not await ledger.is_served(row):
             context.reporter.warning(f"This login cannot write. Waiting for `apply-ledger work` on {row.binding}.")
         await waiter.wait(writer, actor=context.actor, stop=stop, detach=detach)
     return was_pending
@@ -201,6 +188,8 @@ async def _update_files(context: Context, run: Run) -> None:
     """Write the result into the run's directory, if this host has it. The result is in the ledger regardless."""
     from ledger.app.apply import update_run_directory
 
+    if run.commit is None:
+        return
     try:
         with suppress(NotFoundError):
             update_run_directory(find_run_directory(context.settings.cache_dir, run.commit.artifact), run)
@@ -209,32 +198,17 @@ async def _update_files(context: Context, run: Run) -> None:
 
 
 async def _load_run(context: Context, row: BindingRow, run_id: str) -> Run:
-    lag = await _update_projections(context)
     ledger = await context.get_ledger()
-    committed = await ledger.get_committed_run(row.id, run_id)
-    if committed is None:
+    run = await ledger.get_run(row.id, run_id, with_operation_ids=True)
+    if run is None:
         raise NotFoundError(
             f"There is no run {run_id} on {row.binding}.", next_action="list the runs with `apply-ledger runs`"
         )
-    current = await ledger.get_binding(row.binding) or row
-    run = await add_operation_ids(ledger, await load_run_detail(ledger, current, committed, from_log=lag > 0))
-    return run.model_copy(update={"review_url": _get_review_url(context, run)})
+    return _add_review_url(context, run)
 
 
-async def _update_projections(context: Context) -> int:
-    """Bring the projections up to date. If the login is read-only, return the number of events that they lack."""
-    dsns = await context.get_dsns()
-    async with await ProjectionStore.open(dsns.projector) as projections:
-        try:
-            await projections.catch_up()
-        except LedgerPermissionError:
-            return await projections.get_max_lag()
-    return 0
-
-
-def _get_review_url(context: Context, run: RunView) -> str | None:
-    if isinstance(run, Run) and run.duplicate_of:
-        return context.settings.build_review_url(run.binding_id, run.duplicate_of)
-    if run.state == "waiting":
-        return context.settings.build_review_url(run.binding_id, run.run_id)
-    return None
+def _add_review_url(context: Context, run: Run) -> Run:
+    if run.state != "waiting" and not run.duplicate_of:
+        return run
+    url = context.settings.build_review_url(run.binding_id, run.duplicate_of or run.run_id)
+    return run.model_copy(update={"review_url": url})

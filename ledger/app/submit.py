@@ -14,21 +14,20 @@ from pathlib import Path
 from typing import Literal
 from uuid import UUID
 
-from pydantic import SecretStr
+from pydantic import Field, SecretStr
+from pydantic.json_schema import SkipJsonSchema
 
 from consumers.writer.aliases import require_single_binding
-from consumers.writer.history import read_history
 from ledger.app.context import Context, ledger_exists
 from ledger.app.destinations import Target, get_default_address, resolve_run_destination
 from ledger.app.lookup import find_run_bindings, find_run_directory, parse_run_id, parse_url_option
-from ledger.app.queries.models import Receipt
-from ledger.app.queries.runs import build_open_command, is_served
 from ledger.app.settings import DestinationSettings
 from ledger.app.tokens import TOKEN_PATTERN, parse_token_id
 from ledger.approvals import Approval
 from ledger.core import tracing
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, ConflictError, NotFoundError, RefusalError, UsageError
+from ledger.core.models import View
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
 from ledger.plan.errors import DeletesNotAllowedError
 from ledger.store import inbox
@@ -43,6 +42,24 @@ Decision = Literal["approve", "reject", "reopen"]
 MAX_DECISION_REASON = 4096
 _DECISION_EVENTS = {"approve": "plan.approved", "reject": "plan.rejected", "reopen": "plan.reopened"}
 _UNSTORABLE = re.compile("[\0\ud800-\udfff]")
+
+
+class Receipt(View):
+    """The acknowledgement of a command."""
+
+    run_id: str
+    commit_id: str | None
+    plan_checksum: str | None
+    binding: DestinationBinding
+    binding_id: int | None
+    command_id: str | None = Field(description="null if the command was published to Kafka and is not stored yet.")
+    first: bool | None = Field(description="false if the command is a duplicate and had no effect.")
+    position: int | None
+    message: str | None = Field(description="topic/partition/offset, if the command was published to Kafka.")
+    message_body: SkipJsonSchema[bytes | None] = Field(default=None, exclude=True, repr=False)
+    served: bool | None = Field(description="Whether a worker serves the destination. null for a published commit.")
+
+
 """NUL, and the surrogates that stand for bytes that are not UTF-8. PostgreSQL stores neither."""
 
 
@@ -264,7 +281,7 @@ async def build_receipt(ledger: Ledger, row: BindingRow, run_id: str, stored: in
         first=stored.first if stored else None,
         position=stored.position if stored else None,
         message=None,
-        served=await is_served(ledger, row),
+        served=await ledger.is_served(row),
     )
 
 
@@ -352,8 +369,9 @@ async def _repeat_commit(context: Context, row: BindingRow, commit: PlanCommit, 
     # The first actor stays on record.
     stored = await ledger.submit_commit(row.id, commit.model_copy(update={"authenticated": earlier.authenticated}))
     if commit.policy.allow_deletes:
-        history = await read_history(commit.run_id, ledger.iter_events(row.id, run_id=commit.run_id))
-        if not history.open and any(finding.code == DeletesNotAllowedError.code for finding in history.refusal):
+        run = await ledger.get_run(row.id, commit.run_id)
+        findings = run.findings if run is not None and not run.running else []
+        if any(finding.code == DeletesNotAllowedError.code for finding in findings):
             return await ledger.submit_resume(
                 row.id, run_id=commit.run_id, actor=commit.actor, reason=commit.reason, policy=commit.policy
             )
@@ -422,7 +440,7 @@ async def _check_repeat(
         )
     context.reporter.info(
         f"A {earlier.kind} of run {earlier.run_id} was already requested"
-        f" ({build_open_command(earlier).describe()}). This request was not recorded."
+        f" ({earlier.describe()}). This request was not recorded."
     )
 
 

@@ -16,7 +16,6 @@ from ledger.app.passes import describe_error, get_sync_target, mark_disposable, 
 from ledger.app.planning import plan_source
 from ledger.app.plans import Plan, Review, review_plan
 from ledger.app.policy import has_unrecorded_policy
-from ledger.app.queries.runs import Run
 from ledger.app.runs import WaitOptions, get_run, wait_for_run
 from ledger.app.submit import commit_plan, validate_reason
 from ledger.approvals import Approval, fingerprint_plan
@@ -26,6 +25,7 @@ from ledger.plan import SavedPlan
 from ledger.plan.errors import DeletesNotAllowedError
 from ledger.plan.manifest import decode_manifest, parse_manifest
 from ledger.plan.read import load_plan_artifact
+from ledger.projections.run import Run
 from ledger.store.errors import StoreError
 from producers.errors import PlanRefusedError, SyncBusyError
 from producers.planner.fingerprints import find_changed_fingerprints

@@ -13,9 +13,8 @@ import typer
 from ledger.app.context import Context, describe_ledger
 from ledger.app.destinations import Target
 from ledger.app.lookup import find_run_directory, get_replan_command, read_plan_origin
-from ledger.app.queries.models import Receipt
 from ledger.app.runs import WaitOptions, find_waitable_run, wait_for_run
-from ledger.app.submit import Decision, commit_plan, decide_plan, resume_run, stop_run
+from ledger.app.submit import Decision, Receipt, commit_plan, decide_plan, resume_run, stop_run
 from ledger.cli.invocation import call_app, create_stop_event, get_settings
 from ledger.cli.options import (
     ActorOption,

@@ -4,21 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 from rich.text import Text
 
+from ledger.app.bindings import BindingView, list_bindings
 from ledger.app.context import Context, describe_ledger
 from ledger.app.lookup import get_replan_command
-from ledger.app.queries.models import BindingHead
-from ledger.app.queries.runs import RunView
-from ledger.app.runs import get_run, list_bindings, list_runs
+from ledger.app.runs import get_run, list_runs
+from ledger.approvals import Approval
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import OutputOption, RunArgument
 from ledger.cli.output import (
     OutputFormat,
-    format_timestamp,
     get_stdout_console,
     print_findings,
     print_next,
@@ -29,89 +28,11 @@ from ledger.cli.output import (
 )
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count, format_rate, shorten_text
+from ledger.projections.run import Run
 
-COLUMNS = (
-    "run",
-    "state",
-    "source",
-    "destination",
-    "planned",
-    "applied",
-    "skipped",
-    "failed",
-    "unknown",
-    "queued",
-    "committed_at",
-)
-OPTIONAL_COLUMNS = ("committed_at", "skipped", "destination", "planned")
+COLUMNS = ("title", "state", "destination", "planned", "applied", "skipped", "queued", "committed_at", "run")
+OPTIONAL_COLUMNS = ("committed_at", "skipped", "destination", "planned", "applied")
 """Dropped in this order on a narrow terminal. The time goes first, because run IDs start with a timestamp."""
-
-runs = typer.Typer(help="List runs, newest first; `runs show RUN` shows one.", invoke_without_command=True)
-
-
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    app.add_typer(runs, name="runs")
-
-
-@runs.callback()
-def show_runs(
-    context: typer.Context,
-    limit: Annotated[int, typer.Option("--limit", min=1, help="Maximum number of runs.")] = 20,
-    output: OutputOption = OutputFormat.TABLE,
-) -> int | None:
-    """List runs, newest first."""
-    if context.invoked_subcommand is not None:
-        return None
-    all_runs, bindings = call_app(context, _load_runs_and_bindings)
-    hidden = set() if len(bindings) > 1 else {"destination"}
-    if output is OutputFormat.TABLE:
-        stderr.print(describe_ledger(get_settings(context)), style="dim")
-        for binding in bindings:
-            open_commands = sum(len(run.open_commands) for run in all_runs if run.binding_id == binding.id)
-            stderr.print(format_binding(binding, open_commands))
-        rows = [_build_table_row(run) for run in all_runs[:limit]]
-        if not any(row["queued"] for row in rows):
-            hidden.add("queued")
-    else:
-        rows = [run.model_dump(mode="json") for run in all_runs[:limit]]
-    columns = [column for column in COLUMNS if column not in hidden]
-    write_rows(rows, form=output, stream="runs", columns=columns, total=len(all_runs), spare=OPTIONAL_COLUMNS)
-    for run in all_runs if output is OutputFormat.TABLE else ():
-        if run.review_url:
-            stderr.print(f"Waiting for approval: {run.review_url}", markup=False, soft_wrap=True)
-    if not rows:
-        stderr.print("Nothing has been committed to this ledger yet.")
-        print_next("apply-ledger plan --config-file FILE")
-    return ExitCode.DONE
-
-
-@runs.command("show", short_help="Show the result of a run.")
-def show_run(context: typer.Context, run: RunArgument, output: OutputOption = OutputFormat.TABLE) -> int:
-    """Show a run with its outcome counts, timeline and errors."""
-    result = call_app(context, lambda app: get_run(app, run))
-    if output is OutputFormat.JSON:
-        write_document(result.model_dump(mode="json"))
-    elif output is OutputFormat.NDJSON:
-        write_records([result.model_dump(mode="json")], stream="run-summary")
-    else:
-        show_result(result, run, table=True, fresh=get_replan_command(get_settings(context).cache_dir, run))
-    return ExitCode.DONE
-
-
-async def _load_runs_and_bindings(app: Context) -> tuple[Sequence[RunView], Sequence[BindingHead]]:
-    return await list_runs(app), await list_bindings(app)
-
-
-def _build_table_row(run: RunView) -> dict[str, Any]:
-    queued = ", ".join(f"{item.kind} by {item.actor}" for item in run.queued_commands if item.kind != "commit")
-    return {**dict(run), "state": run.status, "queued": queued, "committed_at": format_timestamp(run.committed_at)}
-
-
-if TYPE_CHECKING:
-    from ledger.app.queries.models import BindingHead
-    from ledger.app.queries.runs import Run
-    from ledger.approvals import Approval
 
 STATUS_STYLES = {
     "applied": "green",
@@ -140,6 +61,72 @@ COUNTS = ("planned", "applied", "skipped", "failed", "unknown", "not_attempted")
 MAX_ITEMS = 20
 """Maximum number of steps or retried operations to print."""
 
+runs = typer.Typer(help="List runs, newest first; `runs show RUN` shows one.", invoke_without_command=True)
+
+
+def register(app: typer.Typer) -> None:
+    """Add the commands of this module."""
+    app.add_typer(runs, name="runs")
+
+
+@runs.callback()
+def show_runs(
+    context: typer.Context,
+    limit: Annotated[int, typer.Option("--limit", min=1, help="Maximum number of runs.")] = 20,
+    output: OutputOption = OutputFormat.TABLE,
+) -> int | None:
+    """List runs, newest first."""
+    if context.invoked_subcommand is not None:
+        return None
+    latest, total, bindings = call_app(context, lambda app: _load_overview(app, limit))
+    hidden = set() if len(bindings) > 1 else {"destination"}
+    if not any(_format_queued(run) for run in latest):
+        hidden.add("queued")
+    if output is OutputFormat.TABLE:
+        stderr.print(describe_ledger(get_settings(context)), style="dim")
+        for binding in bindings:
+            stderr.print(format_binding(binding))
+        rows = [_build_table_row(run) for run in latest]
+    else:
+        rows = [run.model_dump(mode="json") for run in latest]
+    columns = [column for column in COLUMNS if column not in hidden]
+    write_rows(rows, form=output, stream="runs", columns=columns, total=total, spare=OPTIONAL_COLUMNS)
+    for run in latest:
+        if run.state == "waiting" and output is OutputFormat.TABLE:
+            stderr.print(f"Waiting for approval: {run.review_url}", markup=False, soft_wrap=True)
+    if not rows:
+        stderr.print("Nothing has been committed to this ledger yet.")
+        print_next("apply-ledger plan --config-file FILE")
+    return ExitCode.DONE
+
+
+@runs.command("show", short_help="Show the result of a run.")
+def show_run(context: typer.Context, run: RunArgument, output: OutputOption = OutputFormat.TABLE) -> int:
+    """Show a run with its outcome counts, timeline and errors."""
+    result = call_app(context, lambda app: get_run(app, run))
+    if output is OutputFormat.JSON:
+        write_document(result.model_dump(mode="json"))
+    elif output is OutputFormat.NDJSON:
+        write_records([result.model_dump(mode="json")], stream="run-summary")
+    else:
+        show_result(result, run, table=True, fresh=get_replan_command(get_settings(context).cache_dir, run))
+    return ExitCode.DONE
+
+
+async def _load_overview(app: Context, limit: int) -> tuple[Sequence[Run], int, Sequence[BindingView]]:
+    ledger = await app.get_existing_ledger()
+    return await list_runs(app, limit=limit), await ledger.count_runs(), await list_bindings(ledger)
+
+
+def _build_table_row(run: Run) -> dict[str, Any]:
+    row = run.model_dump(mode="json", include=set(COLUMNS))
+    return row | {"state": run.status, "queued": _format_queued(run), "committed_at": _format_time(run.committed_at)}
+
+
+def _format_queued(run: Run) -> str:
+    commands = [command for command in run.queued_commands if command.kind != "commit"]
+    return ", ".join(f"{command.kind} by {command.actor}" for command in commands)
+
 
 def print_run(run: Run) -> None:
     """Print a run to stdout."""
@@ -151,12 +138,12 @@ def print_run(run: Run) -> None:
 
 def _format_header(run: Run) -> Iterator[Text]:
     yield Text.assemble(
-        (f"run {run.run_id} ", "bold"),
+        (f"{shorten_text(run.title)}  ", "bold"),
         (run.status, f"bold {STATUS_STYLES[run.status]}"),
         f" (previously {run.state})" if run.running and run.state != "open" else "",
-        f"  source {shorten_text(run.source)}",
+        (f"  run {run.run_id}", "dim"),
     )
-    counts = [f"{getattr(run, name) or 0:,} {name.replace('_', ' ')}" for name in COUNTS]
+    counts = [f"{getattr(run, name):,} {name.replace('_', ' ')}" for name in COUNTS]
     if run.operations_per_second is not None:
         counts.append(f"{format_rate(run.operations_per_second)} operations/s")
     yield Text("  " + " · ".join(counts))
@@ -166,8 +153,6 @@ def _format_header(run: Run) -> Iterator[Text]:
 
 
 def _format_positions(run: Run) -> str:
-    if run.committed_position is None:
-        return f"ledger positions up to {run.position:,}"
     others = run.position - run.committed_position + 1 - run.events
     breakdown = f" ({run.events:,} events of this run, {others:,} of the writer or other runs)" if others > 0 else ""
     return f"ledger positions {run.committed_position:,} to {run.position:,}{breakdown}"
@@ -249,10 +234,10 @@ def show_result(run: Run, name: str, *, table: bool, fresh: str = "apply-ledger 
     if table:
         print_run(run)
     print_findings(run.findings)
-    if run.ending and isinstance(cut := run.ending.body.get("truncation"), dict):
-        stderr.print(Text(shorten_text(f"These are the first {len(run.findings)} of {cut.get('total')} problems.")))
+    if run.truncation is not None:
+        stderr.print(f"These are the first {len(run.findings)} of {run.truncation.total} problems.")
     if run.already_finished and run.state == "applied":
-        stderr.print(f"This run was already applied at {run.ended_at}; nothing was sent again.")
+        stderr.print(f"This run was already applied at {_format_time(run.ended_at)}; nothing was sent again.")
     if run.already_finished and run.state == "refused":
         stderr.print("This is the result of the earlier commit. Use `resume` to check the plan again.")
     for command in suggest_commands(run, name, fresh):
@@ -280,7 +265,7 @@ def suggest_commands(run: Run, name: str, plan_command: str) -> list[str]:
     if run.is_pending or run.state == "open":
         if run.served:
             return [f"apply-ledger runs show {name}"]
-        apply = format_apply_command(name, run.plan_checksum, deletes=run.commit.policy.allow_deletes)
+        apply = format_apply_command(name, run.plan_checksum, deletes=run.policy.allow_deletes)
         return ["apply-ledger work   (executes all queued commands)", f"{apply}   (applies the queue up to this run)"]
     if run.state == "applied":
         return [f"apply-ledger replay --run {run.run_id}"]
@@ -303,7 +288,7 @@ def suggest_commands(run: Run, name: str, plan_command: str) -> list[str]:
     return commands[::-1] if run.needs_new_plan else commands
 
 
-def format_binding(binding: BindingHead, open_commands: int = 0) -> Text:
+def format_binding(binding: BindingView) -> Text:
     """Return one line with a binding's event count, writer, in-flight operation and open commands."""
     writer, marker = binding.writer, binding.in_flight
     parts = [f"{binding.head_position:,} events"]
@@ -313,8 +298,8 @@ def format_binding(binding: BindingHead, open_commands: int = 0) -> Text:
         parts.append("no active writer")
     if marker is not None:
         parts.append(f"in flight: operation {marker.ordinal:,} of run {marker.run_id}, attempt {marker.attempt}")
-    if open_commands:
-        parts.append(format_count(open_commands, "open command"))
+    if binding.open_commands:
+        parts.append(format_count(binding.open_commands, "open command"))
     if binding.settle_for > 0:
         parts.append(f"settle period ends in {binding.settle_for:.0f} s")
     return Text.assemble((binding.destination, "bold"), "  " + " · ".join(parts))

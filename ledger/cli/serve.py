@@ -81,7 +81,7 @@ async def run_server(
     settings = app.settings
     reporter = app.reporter
     dsns = await app.get_dsns()
-    connections = Connections(reader=dsns.reader, writer=dsns.writer, projector=dsns.projector)
+    connections = Connections(reader=dsns.reader, writer=dsns.writer)
     async with open_app(connections, settings, commands=None if read_only else app, local=local) as web_app:
         url = get_listener_url(listener, tls=tls is not None)
         stderr.print(f"API: {url}/api/v1")

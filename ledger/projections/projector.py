@@ -75,16 +75,27 @@ class Projector:
         return position
 
     async def catch_up(self, binding_id: int | None = None) -> None:
-        """Prepare a read of one binding or of all: update the tables if this login may, unless another process is."""
+        """Prepare a read of one binding or of all: update the tables if this login may, unless another process is.
+
+        Raises:
+            TamperingError: A binding does not match its log. The others have been updated nevertheless.
+        """
         if not self.is_projector:
             return
+        errors = []
         for row in await self._session.fetch_all("projection_progress", binding_id):
-            if (row["position"] or 0) < row["head_position"]:
+            if row["position"] == row["head_position"] and row["hash"] == row["logged_hash"]:
+                continue
+            try:
                 await self.update_projections(row["binding_id"], wait=False)
+            except TamperingError as error:
+                errors.append(error)
+        if errors:
+            raise errors[0]
 
-    async def get_projection_lags(self) -> dict[int, int]:
+    async def get_projection_lags(self, binding_id: int | None = None) -> dict[int, int]:
         """Return the number of events that the tables do not include yet, by binding ID."""
-        rows = await self._session.fetch_all("projection_progress", None)
+        rows = await self._session.fetch_all("projection_progress", binding_id)
         return {row["binding_id"]: row["head_position"] - (row["position"] or 0) for row in rows}
 
     async def rebuild(self, binding_id: int, *, page_size: int = PAGE_SIZE) -> Rebuild:

@@ -15,10 +15,11 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding, Remedy
 from ledger.core.exit_codes import ExitCode
 from ledger.core.models import Position, View
-from ledger.core.text import format_count, shorten_text
+from ledger.core.text import format_count
 from ledger.events.catalog import Freshness, Truncation
 from ledger.events.commit import PlanCommit, Policy, format_utc
 from ledger.events.refusals import get_refusal_exit_code
+from ledger.store.inbox import describe_request
 
 RunState = Literal[
     "open", "applied", "stopped", "failed", "interrupted", "refused", "waiting", "rejected", "superseded"
@@ -112,8 +113,7 @@ class OpenCommand(View):
 
     def describe(self) -> str:
         """Return the time, actor and reason of the command on one line."""
-        reason = f": {self.reason}" if self.reason else ""
-        return shorten_text(f"{self.received_at.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ} by {self.actor}{reason}")
+        return describe_request(self.received_at, self.actor, self.reason)
 
 
 class ActiveWriter(View):

@@ -6,11 +6,12 @@ import json
 import uuid
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import Any, Literal
 
 from pydantic import ValidationError
 
+from ledger.core.text import shorten_text
 from ledger.events.catalog import derive_event_id
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, Policy
 from ledger.plan.canonical import canonical_json_text
@@ -45,6 +46,11 @@ class RunCommand:
     body: Mapping[str, Any]
     position: int
     received_at: datetime
+    closed_at: datetime | None
+
+    def describe(self) -> str:
+        """Return the time, actor and reason of the command on one line."""
+        return describe_request(self.received_at, self.body.get("actor"), self.body.get("reason"))
 
 
 class InboxQueries(BindingQueries):
@@ -123,6 +129,10 @@ class InboxQueries(BindingQueries):
         """Return the open commands of a binding, oldest first."""
         return [parse_command(row) for row in await self._session.fetch_all("open_commands", binding_id)]
 
+    async def list_commands(self, binding_id: int, *, before: int | None, limit: int) -> list[RunCommand]:
+        """Return open and closed commands, newest first. ``before`` is an inbox ID."""
+        return [parse_command(row) for row in await self._session.fetch_all("commands", binding_id, before, limit)]
+
     async def get_pending_stop(self, binding_id: int, run_id: str) -> RunCommand | None:
         """Return the open stop command of a run, or None."""
         row = await self._session.fetch_one("pending_stop", binding_id, run_id)
@@ -171,6 +181,12 @@ def _check_position(commit: PlanCommit, head: int) -> None:
             found=str(commit.ledger_position),
             next_action="create a new plan with this ledger",
         )
+
+
+def describe_request(time: datetime, actor: str | None, reason: str | None) -> str:
+    """Return when, by whom and why a command was submitted, on one line."""
+    explanation = f": {reason}" if reason else ""
+    return shorten_text(f"{time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ} by {actor}{explanation}")
 
 
 def parse_commit(body: str, run_id: str) -> PlanCommit:

@@ -5,8 +5,10 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass
+from datetime import datetime
 
 from ledger.core.errors import Finding
+from ledger.core.models import Sha256, View
 from ledger.events.catalog import PlanRefused, new_event
 from ledger.store.database import Session
 from ledger.store.log import BindingRow
@@ -22,6 +24,17 @@ class MessageLocation:
 
     def __str__(self) -> str:
         return f"{self.topic}/{self.partition}/{self.offset}"
+
+
+class RefusedMessage(View):
+    """A Kafka message that was refused. Only a digest of its content is stored. `reason` has one finding per line."""
+
+    topic: str
+    partition: int
+    offset: int
+    digest: Sha256
+    reason: str
+    recorded_at: datetime
 
 
 class IntakeQueries:
@@ -56,6 +69,13 @@ class IntakeQueries:
         return bool(
             await self._session.fetch_value("refuse_message", *message, binding.id, event.event_id, event.body.decode())
         )
+
+    async def list_refused_messages(
+        self, *, before: tuple[datetime, str, int, int] | None = None, limit: int
+    ) -> list[RefusedMessage]:
+        """Return refused messages, newest first. ``before`` is the time, topic, partition and offset of one."""
+        rows = await self._session.fetch_all("refused_messages", *(before or (None, None, None, None)), limit)
+        return [RefusedMessage(**row) for row in rows]
 
     async def get_message_refusal(self, location: MessageLocation, body: bytes | None = None) -> str | None:
         """Return the reasons why a message was refused, one per line, or None.

@@ -13,9 +13,7 @@ from ledger.store.intake import IntakeQueries
 from ledger.store.metrics import MetricQueries
 from ledger.store.objects import ObjectHistoryQueries
 from ledger.store.ownership import OwnershipQueries
-from ledger.store.pages import PageQueries
 from ledger.store.relay import RelayQueries
-from ledger.store.runs import RunQueries
 from ledger.store.syncs import SyncQueries
 from ledger.store.tokens import TokenQueries
 
@@ -30,7 +28,6 @@ class Login(NamedTuple):
 
 class Ledger(
     InboxQueries,
-    RunQueries,
     SyncQueries,
     ApprovalQueries,
     ObjectHistoryQueries,
@@ -39,7 +36,6 @@ class Ledger(
     RelayQueries,
     MetricQueries,
     IntakeQueries,
-    PageQueries,
     TokenQueries,
 ):
     """A pooled connection to the ledger. Use it as an async context manager, or call :meth:`close`.

@@ -140,15 +140,32 @@ class BindingQueries:
             page_size: The number of events per round trip.
         """
         while True:
-            if run_id is None:
-                rows = await self._session.fetch_all("events", binding_id, after, until, page_size)
-            else:
-                rows = await self._session.fetch_all("events_of_run", binding_id, after, until, page_size, run_id)
-            for row in rows:
-                yield parse_event(row)
-            if len(rows) < page_size:
+            events = await self.list_events(binding_id, after=after, until=until, limit=page_size, run_id=run_id)
+            for event in events:
+                yield event
+            if len(events) < page_size:
                 return
-            after = rows[-1]["position"]
+            after = events[-1].position
+
+    async def list_events(
+        self,
+        binding_id: int,
+        *,
+        after: int,
+        until: int | None,
+        limit: int,
+        run_id: str | None = None,
+        operation_id: str | None = None,
+    ) -> list[StoredEvent]:
+        """Return events in order, optionally of one run or of one of its operations."""
+        window = (binding_id, after, until, limit)
+        if run_id is None:
+            rows = await self._session.fetch_all("events", *window)
+        elif operation_id is None:
+            rows = await self._session.fetch_all("events_of_run", *window, run_id)
+        else:
+            rows = await self._session.fetch_all("events_of_operation", *window, run_id, operation_id)
+        return [parse_event(row) for row in rows]
 
     async def list_events_of_kinds(
         self, binding_id: int, after: int, until: int, kinds: Collection[str], limit: int | None = PAGE_SIZE

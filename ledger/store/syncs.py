@@ -3,26 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
+from dataclasses import replace
 from datetime import datetime
-from typing import Literal, NamedTuple, Self
+from typing import Literal, NamedTuple, Self, get_args
 
-from pydantic import BaseModel, ConfigDict, Field, ValidationError
+from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.core.errors import SafeText, format_sentence
-from ledger.events.catalog import PlanRefused
-from ledger.store.approvals import ApprovalQueries
+from ledger.projections.run import Run, RunState
+from ledger.store.runs import RunFilter, RunQueries
 
 SyncState = Literal["paused", "failing", "syncing", "waiting", "conflicts", "pending", "in_sync"]
 SyncAction = Literal["trigger", "retry", "pause", "unpause", "forget"]
 
 _MAX_WARNINGS = 20
-_FAILURES = {
-    "plan.refused": "was refused",
-    "run.failed": "failed",
-    "run.interrupted": "was interrupted",
-    "run.stopped": "was stopped",
-}
+_FAILURES = {"refused": "was refused", "failed": "failed", "interrupted": "was interrupted", "stopped": "was stopped"}
+_NOT_SUPERSEDED = tuple(state for state in get_args(RunState) if state != "superseded")
 
 
 class SyncTarget(NamedTuple):
@@ -72,7 +68,7 @@ class SyncStatus(BaseModel):
         return self.model_copy(update={"error": self.error and "The last pass failed.", "warnings": warnings})
 
 
-class SyncQueries(ApprovalQueries):
+class SyncQueries(RunQueries):
     """The schedule methods of ``Ledger``. Durations are in seconds."""
 
     async def list_syncs(self, name: str | None = None) -> list[SyncStatus]:
@@ -81,31 +77,38 @@ class SyncQueries(ApprovalQueries):
 
     async def _add_runs(self, status: SyncStatus) -> SyncStatus:
         """Complete the status of a schedule and its last pass with what the log says about the source's runs."""
-        key = (status.binding_id, status.source)
-        latest = await self._session.fetch_one("latest_run", *key)
-        if status.binding_id is None or latest is None:
-            return _set_state(status, last_event=None)
+        if status.binding_id is None:
+            return _set_state(status, last_result=None)
+        runs = RunFilter(status.binding_id, status.source)
+        latest = await self._find_latest_run(replace(runs, states=_NOT_SUPERSEDED))
+        if latest is None:
+            return _set_state(status, last_result=None)
 
         # A later pass that succeeded without a run makes the result of the last run irrelevant.
-        is_outdated = status.last_success is not None and latest["recorded_at"] < status.last_success
-        last_event = None if is_outdated else latest["kind"]
-        facts = {"last_run": latest["run_id"], "applying": await self._session.fetch_value("has_open_run", *key)}
+        last_event_at = latest.timeline[-1].at if latest.timeline else latest.committed_at
+        is_outdated = status.last_success is not None and last_event_at < status.last_success
+        last_result = None if is_outdated or latest.running else latest.state
+        is_applying = await self._session.fetch_value("has_open_run", status.binding_id, status.source)
+        facts = {"last_run": latest.run_id, "applying": is_applying}
 
-        change = await self._session.fetch_one("latest_run_with", *key, ["operation.applied"])
+        change = await self._find_latest_run(replace(runs, has_writes=True))
         if change is not None:
-            facts.update(last_change=change["recorded_at"], last_change_run=change["run_id"])
-        success = await self._session.fetch_one("latest_run_with", *key, ["run.applied", "approval.requested"])
+            facts.update(last_change=change.last_outcome_at, last_change_run=change.run_id)
+        success = await self._find_latest_run(replace(runs, was_accepted=True))
         if success is not None:
-            facts["last_success"] = max(success["received_at"], status.last_success or success["received_at"])
-        for approval in await self.list_pending_approvals(status.binding_id, status.source):
-            if approval.state == "waiting":
-                facts["waiting_run"] = approval.run_id
-                break
+            facts["last_success"] = max(success.committed_at, status.last_success or success.committed_at)
+        waiting = await self._find_latest_run(replace(runs, states=("waiting",)))
+        if waiting is not None:
+            facts["waiting_run"] = waiting.run_id
 
-        is_stopped_on_purpose = status.paused and last_event == "run.stopped"
-        if last_event in _FAILURES and not (status.error or facts["applying"] or is_stopped_on_purpose):
-            facts["error"] = _describe_failure(latest["run_id"], latest["kind"], latest["body"])
-        return _set_state(SyncStatus(**(status.model_dump() | facts)), last_event=last_event)
+        is_stopped_on_purpose = status.paused and last_result == "stopped"
+        if last_result in _FAILURES and not (status.error or is_applying or is_stopped_on_purpose):
+            facts["error"] = _describe_failure(latest)
+        return _set_state(SyncStatus(**(status.model_dump() | facts)), last_result=last_result)
+
+    async def _find_latest_run(self, filters: RunFilter) -> Run | None:
+        runs = await self._find_runs(filters, before=None, limit=1)
+        return runs[0] if runs else None
 
     async def declare_schedule(
         self, name: str, target: SyncTarget, cron: str, next_pass: datetime, *, approve_deletes: bool = True
@@ -163,7 +166,7 @@ class SyncQueries(ApprovalQueries):
 
     async def count_plan_failures(self, name: str, checksum: str) -> tuple[int, float]:
         """Return how often a sync's recent runs of one plan have failed, and the time since the last of them."""
-        count, age = await self._session.fetch_one("plan_failures", name, bytes.fromhex(checksum))
+        count, age = await self._session.fetch_one("plan_failures", name, checksum)
         return count, age
 
     async def find_final_runs(self, run_ids: list[str]) -> dict[str, bool]:
@@ -171,16 +174,14 @@ class SyncQueries(ApprovalQueries):
         return dict(await self._session.fetch_all("final_runs", run_ids))
 
 
-def _describe_failure(run_id: str, kind: str, body: str) -> str:
-    description = f"Run {run_id} {_FAILURES[kind]}."
-    if kind == "plan.refused":
-        with suppress(ValidationError, IndexError):  # A damaged event must not hide the other syncs.
-            first = PlanRefused.model_validate_json(body).findings[0]
-            description += f" {first.message} {format_sentence(first.next_action)}"
+def _describe_failure(run: Run) -> str:
+    description = f"Run {run.run_id} {_FAILURES[run.state]}."
+    for finding in run.findings[:1]:
+        description += f" {finding.message} {format_sentence(finding.next_action)}"
     return description
 
 
-def _set_state(status: SyncStatus, *, last_event: str | None) -> SyncStatus:
+def _set_state(status: SyncStatus, *, last_result: RunState | None) -> SyncStatus:
     state: SyncState
     if status.paused:
         state = "paused"
@@ -192,7 +193,7 @@ def _set_state(status: SyncStatus, *, last_event: str | None) -> SyncStatus:
         state = "waiting"
     elif status.conflicts:
         state = "conflicts"
-    elif status.last_success is None or last_event in ("plan.rejected", "plan.reopened"):
+    elif status.last_success is None or last_result == "rejected":
         state = "pending"
     else:
         state = "in_sync"

@@ -22,14 +22,11 @@ from starlette.staticfiles import StaticFiles
 
 from ledger.app.context import Context
 from ledger.app.drift import DriftChecker
-from ledger.app.queries.follower import ProjectionFollower
-from ledger.app.queries.reader import LedgerReader
 from ledger.app.reviews import Reviews
 from ledger.app.settings import ApiSettings, Settings
 from ledger.app.tokens import TokenVerifier, redact_tokens
 from ledger.core.errors import ApplyLedgerError
 from ledger.store.ledger import Ledger
-from ledger.store.projections import ProjectionStore
 from ledger.web import api, dashboard
 from ledger.web.auth import Authenticator, get_authenticator, reject_cross_site_writes
 from ledger.web.dashboard.rendering import render_error_page
@@ -61,11 +58,10 @@ _log = structlog.get_logger(__name__)
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Connections:
-    """Connection strings for queries (``reader``), tokens (``writer``) and projection updates (``projector``)."""
+    """Connection strings for queries (``reader``), and for tokens and projection updates (``writer``)."""
 
     reader: str
     writer: str
-    projector: str
     allow_unsafe_fsync: bool = False
 
 
@@ -87,19 +83,16 @@ async def open_app(
         retry_for=RETRY_SECONDS,
         allow_unsafe_fsync=connections.allow_unsafe_fsync,
     )
-    open_projections = partial(ProjectionStore.open, allow_unsafe_fsync=connections.allow_unsafe_fsync)
     async with (
         await open_ledger(connections.reader, connections=8) as ledger,
-        await open_ledger(connections.writer, connections=2) as token_store,
-        await open_projections(connections.reader) as projections,
-        ProjectionFollower(partial(open_projections, connections.projector)) as follower,
+        await open_ledger(connections.writer, connections=4) as writer,
     ):
-        reader = LedgerReader(ledger, projections, follower)
-        app = create_app(settings.api, None if local else TokenVerifier(token_store))
+        app = create_app(settings.api, None if local else TokenVerifier(writer))
         app.state.service = WebService(
             settings=settings,
-            reader=reader,
-            reviews=Reviews(reader.ledger, settings),
+            ledger=ledger,
+            projector=writer,
+            reviews=Reviews(ledger, settings),
             drift=DriftChecker(settings),
             commands=commands,
         )

@@ -11,9 +11,9 @@ from typing import Annotated
 from fastapi import Path, Request
 from pydantic import BaseModel, ConfigDict, Field
 
-from ledger.app.queries.cursors import MAX_LENGTH
 from ledger.app.tokens import redact_tokens
 from ledger.core.errors import UsageError
+from ledger.web.pagination import MAX_LENGTH
 
 MAX_BIGINT = 2**63 - 1
 MAX_PAGE_SIZE = 500

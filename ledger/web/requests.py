@@ -9,8 +9,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.app.context import Context
 from ledger.app.destinations import Target
-from ledger.app.queries.models import Receipt
-from ledger.app.submit import MAX_DECISION_REASON, commit_plan
+from ledger.app.submit import MAX_DECISION_REASON, Receipt, commit_plan
 from ledger.events.commit import NAMESPACE, Policy, PolicyChanges
 from ledger.plan.canonical import canonical_json_bytes
 

@@ -6,26 +6,51 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Annotated
 
+import structlog
 from fastapi import Depends, Request
 
 from ledger.app.context import Context
 from ledger.app.drift import DriftChecker
 from ledger.app.queries.objects import ObjectReader
-from ledger.app.queries.reader import LedgerReader
 from ledger.app.reviews import Reviews
 from ledger.app.schedules import SyncStatus, list_syncs
 from ledger.app.settings import Settings
 from ledger.app.tokens import Caller
+from ledger.audit.records import is_canonical
 from ledger.audit.verify import VerifyReport, verify_binding
-from ledger.core.errors import ForbiddenError
+from ledger.core.errors import ForbiddenError, NotFoundError, TamperingError
+from ledger.core.models import View
+from ledger.events.catalog import StoredEvent
+from ledger.events.chain import GENESIS, event_hash
+from ledger.projections.run import Run
+from ledger.store.ledger import Ledger
+from ledger.store.log import BindingRow
+from ledger.store.runs import Operation
+
+_log = structlog.get_logger(__name__)
+
+
+class EventCheck(View):
+    """Whether an event matches its hash, links to its predecessor and has a canonical body."""
+
+    hash_matches: bool
+    link_matches: bool
+    canonical: bool
 
 
 @dataclass(frozen=True, slots=True)
 class WebService:
-    """The use cases of a running server. ``commands`` is None if the server is read-only."""
+    """The use cases of a running server.
+
+    Attributes:
+        ledger: The ledger, with a login that only needs to read.
+        projector: The ledger, with a login that updates the projections if it may.
+        commands: The context in which commands are submitted, or None if the server is read-only.
+    """
 
     settings: Settings
-    reader: LedgerReader
+    ledger: Ledger
+    projector: Ledger
     reviews: Reviews
     drift: DriftChecker
     commands: Context | None
@@ -33,11 +58,70 @@ class WebService:
     @property
     def objects(self) -> ObjectReader:
         """The reader for object search, history and blame."""
-        return ObjectReader(self.reader)
+        return ObjectReader(self.ledger, self.get_binding_row)
+
+    async def get_binding_row(self, binding_id: int) -> BindingRow:
+        """Return a binding, or raise ``NotFoundError``."""
+        row = await self.ledger.get_binding_by_id(binding_id)
+        if row is None:
+            raise NotFoundError(
+                f"Binding {binding_id} does not exist.", next_action="list the bindings with GET /api/v1/bindings"
+            )
+        return row
+
+    async def get_run(
+        self, binding_id: int, run_id: str, *, messages: bool = False, with_operation_ids: bool = False
+    ) -> Run:
+        """Return a run, or raise ``NotFoundError``. ``messages`` includes the destination's error message."""
+        run = await self.ledger.get_run(binding_id, run_id, with_operation_ids=with_operation_ids)
+        if run is None:
+            raise NotFoundError(
+                f"Run '{run_id}' on binding {binding_id} does not exist.",
+                next_action="list the runs with GET /api/v1/runs",
+            )
+        return run if messages else run.redact()
+
+    async def get_operation(self, run: Run, ordinal: int) -> Operation:
+        """Return an operation by its index in the plan, or raise ``NotFoundError``."""
+        operation = await self.ledger.get_operation(run, ordinal)
+        if operation is None:
+            raise NotFoundError(
+                f"Operation {ordinal} of run '{run.run_id}' does not exist.",
+                next_action="list the operations once a writer has verified the plan",
+            )
+        return operation
+
+    async def get_event(self, binding_id: int, position: int) -> StoredEvent:
+        """Return the event at a position, or raise ``NotFoundError``."""
+        row = await self.get_binding_row(binding_id)
+        event = await self._find_event(binding_id, position)
+        if event is None:
+            raise NotFoundError(
+                f"Event {position} of binding {binding_id} does not exist.",
+                next_action=f"check the position; the log ends at {row.head_position}",
+            )
+        return event
+
+    async def check_event(self, binding_id: int, event: StoredEvent) -> EventCheck:
+        """Recompute an event's hash, and compare its link with the previous event, which may have been deleted (G8)."""
+        try:
+            hash_matches = event_hash(event) == event.hash
+        except ValueError:  # A column was edited to a value that cannot be encoded.
+            hash_matches = False
+        if event.position == 1:
+            link_matches = event.prev_hash == GENESIS
+        else:
+            previous = await self._find_event(binding_id, event.position - 1)
+            link_matches = previous is not None and event.prev_hash == previous.hash
+        return EventCheck(hash_matches=hash_matches, link_matches=link_matches, canonical=is_canonical(event.body))
+
+    async def _find_event(self, binding_id: int, position: int) -> StoredEvent | None:
+        events = await self.ledger.list_events(binding_id, after=position - 1, until=position, limit=1)
+        return events[0] if events else None
 
     async def list_syncs(self) -> Sequence[SyncStatus]:
         """Return the status of every source."""
-        return await list_syncs(Context(self.settings, ledger=self.reader.ledger))
+        return await list_syncs(Context(self.settings, ledger=self.ledger))
 
     def require_writable(self) -> Context:
         """Return the context for commands, or raise ``ForbiddenError`` if the server is read-only."""
@@ -56,13 +140,24 @@ class WebService:
 
     async def verify(self, binding_id: int) -> VerifyReport:
         """Verify the whole log of a binding, as ``apply-ledger verify`` does."""
-        row = await self.reader.get_binding_row(binding_id)
-        return await verify_binding(self.reader.ledger, row.binding)
+        row = await self.get_binding_row(binding_id)
+        return await verify_binding(self.ledger, row.binding)
 
 
-async def _get_service(request: Request) -> WebService:
+def get_service(request: Request) -> WebService:
+    """Return the service without using the database."""
     service: WebService = request.app.state.service
     return service
 
 
-Service = Annotated[WebService, Depends(_get_service)]
+async def _get_current_service(request: Request) -> WebService:
+    service = get_service(request)
+    try:
+        await service.projector.catch_up()
+    except TamperingError as error:  # The pages with which an auditor investigates this must keep working.
+        _log.warning("projections not updated", error=str(error))
+    return service
+
+
+Service = Annotated[WebService, Depends(_get_current_service)]
+"""The service, after the projections have caught up with the log."""

@@ -8,17 +8,23 @@ select command_id, inbox_id, first, "position" from ledger.submit_command($1, $2
 
 -- name: open_commands
 -- A binding's open commands, oldest first.
-select inbox_id, command_id, kind, run_id, state, body, position, received_at
+select inbox_id, command_id, kind, run_id, state, body, position, received_at, closed_at
 from ledger.inbox where binding_id = $1 and state = 'open' order by inbox_id;
+
+-- name: commands
+-- Up to $3 commands of a binding before inbox ID $2, newest first.
+select inbox_id, command_id, kind, run_id, state, body, position, received_at, closed_at
+from ledger.inbox where binding_id = $1 and ($2::bigint is null or inbox_id < $2)
+order by inbox_id desc limit $3;
 
 -- name: pending_stop
 -- A run's open stop command.
-select inbox_id, command_id, kind, run_id, state, body, position, received_at
+select inbox_id, command_id, kind, run_id, state, body, position, received_at, closed_at
 from ledger.inbox where binding_id = $1 and run_id = $2 and kind = 'stop' and state = 'open';
 
 -- name: command_by_id
 -- One command in any state.
-select inbox_id, command_id, kind, run_id, state, body, position, received_at
+select inbox_id, command_id, kind, run_id, state, body, position, received_at, closed_at
 from ledger.inbox where binding_id = $1 and command_id = $2;
 
 -- name: run_commit

@@ -50,3 +50,13 @@ select recorded_at from ledger.event where binding_id = $1 and position = $2;
 -- Events at positions ($2, $3], with the columns needed to reconstruct object state.
 select position, kind, run_id, ordinal, recorded_at, body from ledger.event
 where binding_id = $1 and position > $2 and position <= $3 order by position limit $4;
+
+-- name: events_of_operation
+-- The outcomes of one operation at positions ($2, $3].
+select b.url, b.branch, e.position, e.event_id, e.kind, e.schema_version, e.run_id, e.operation_id, e.ordinal,
+       e.attempt, e.writer_epoch, e.recorded_at, e.body, e.prev_hash, e.hash
+from ledger.event e join ledger.binding b on b.id = e.binding_id
+where e.binding_id = $1 and e.run_id = $5 and e.operation_id = $6
+  and e.kind in ('operation.applied', 'operation.skipped', 'operation.failed', 'operation.unknown')
+  and e.position > $2 and ($3::bigint is null or e.position <= $3)
+order by e.position limit $4;

@@ -63,25 +63,6 @@ where (s.name is not null or url <> '' and (p.forgotten is not true or c.committ
   and ($1::text is null or $1 = coalesce(s.name, source))
 order by 1, s.name nulls last, url, branch;
 
--- name: latest_run
--- The newest run of source $2 that was not superseded, with its last event.
-select i.run_id, e.kind, e.recorded_at, e.body
-from ledger.inbox i
-cross join lateral (
-    select * from ledger.event where binding_id = $1 and run_id = i.run_id order by position desc limit 1) e
-where i.binding_id = $1 and i.kind = 'commit' and i.source = $2 and e.kind <> 'plan.superseded'
-order by i.inbox_id desc limit 1;
-
--- name: latest_run_with
--- The newest run of source $2 that has an event of one of the kinds $3, with the times of its commit and that event.
-select i.run_id, i.received_at, e.recorded_at
-from ledger.inbox i
-cross join lateral (
-    select * from ledger.event where binding_id = $1 and run_id = i.run_id and kind = any($3::text[])
-    order by position desc limit 1) e
-where i.binding_id = $1 and i.kind = 'commit' and i.source = $2
-order by i.inbox_id desc limit 1;
-
 -- name: has_open_run
 -- Whether a run of source $2 is queued or in progress.
 select exists (
@@ -89,20 +70,19 @@ select exists (
     where binding_id = $1 and queued.state = 'open' and queued.kind <> 'stop' and c.kind = 'commit' and c.source = $2);
 
 -- name: plan_failures
--- How often plan $2 has failed among the last commits of sync $1 since a retry was requested, and how many seconds ago.
-select count(*), coalesce(extract(epoch from clock_timestamp() - max(i.closed_at)), 0)::float8
-from ledger.schedule s join ledger.binding b using (url, branch), lateral (
-    select * from ledger.inbox i where i.binding_id = b.id and i.kind = 'commit' and i.source = s.source
-    order by i.inbox_id desc limit 10) i
-where s.name = $1 and i.plan_checksum = $2 and (i.received_at < s.retry_requested_at) is not true
-  and (select e.kind from ledger.event e where e.binding_id = b.id and e.run_id = i.run_id
-       order by e.position desc limit 1) in ('plan.refused', 'run.failed', 'run.interrupted');
+-- How often plan $2 has failed among the last runs of sync $1 since a retry was requested, and how many seconds ago.
+select count(*), coalesce(extract(epoch from clock_timestamp() - max(r.ended_at)), 0)::float8
+from ledger.schedule s, lateral (
+    select * from ledger.run r where (r.source, r.url, r.branch) = (s.source, s.url, s.branch)
+    order by r.committed_at desc limit 10) r
+where s.name = $1 and r.plan_checksum = $2 and (r.committed_at < s.retry_requested_at) is not true
+  and r.state in ('refused', 'failed', 'interrupted') and not r.running;
 
 -- name: final_runs
--- Whether each committed run among $1 has ended for good on all its destinations.
-select i.run_id, bool_and(
-    (select e.kind from ledger.event e where e.binding_id = b.id and e.run_id = i.run_id
-     order by e.position desc limit 1)
-    in ('run.applied', 'plan.rejected', 'plan.reopened', 'plan.superseded'))
-from ledger.binding b join ledger.inbox i on i.binding_id = b.id and i.kind = 'commit' and i.run_id = any($1::text[])
+-- Whether each committed run among $1 has ended for good on all its destinations. The inbox says what is committed,
+-- because the projections may be behind.
+select i.run_id, bool_and((r.state in ('applied', 'rejected', 'superseded')) is true)
+from ledger.binding b
+join ledger.inbox i on i.binding_id = b.id and i.kind = 'commit' and i.run_id = any($1::text[])
+left join ledger.run r on r.binding_id = b.id and r.run_id = i.run_id
 group by 1;

@@ -22,3 +22,8 @@ select version, outbox, locked_until > clock_timestamp() from ledger.receiver wh
 -- name: save_outbox
 -- action: save the outbox of notifications
 select ledger.save_outbox($1, $2, $3, $4);
+
+-- name: live_workers
+-- Workers with a current heartbeat.
+select worker_id, host, serves, extract(epoch from expires_at - clock_timestamp())::float8 as expires_in
+from ledger.worker where expires_at >= clock_timestamp() order by worker_id;

@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import json
 import sys
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
@@ -170,7 +171,14 @@ def _render(capsys: pytest.CaptureFixture[str], **changes: Any) -> list[str]:
 
 def _step(position: int, what: str, **texts: str) -> dict[str, Any]:
     empty = dict.fromkeys(("actor", "reason", "policy", "detail"))
-    return {"position": position, "name": what, "at": "2026-11-30T02:52:00.123456+00:00", **empty, **texts}
+    return {
+        "position": position,
+        "kind": f"run.{what}",
+        "name": what,
+        "at": "2026-11-30T02:52:00.123456+00:00",
+        **empty,
+        **texts,
+    }
 
 
 def _operation(ordinal: int, *outcomes: str) -> dict[str, Any]:
@@ -184,10 +192,10 @@ def _operation(ordinal: int, *outcomes: str) -> dict[str, Any]:
 @pytest.mark.parametrize(
     ("changes", "head", "line"),
     [
-        ({"state": "open", "running": True, "writer": WRITER}, "running  source", "writer: there, since"),
-        ({"state": "open", "running": True}, "stalled  source", "no active writer"),
-        ({"running": True, "writer": WRITER}, "running (previously stopped)  source", "writer: there"),
-        ({"running": True}, "stalled (previously stopped)  source", "no active writer"),
+        ({"state": "open", "running": True, "writer": WRITER}, "running  run ", "writer: there, since"),
+        ({"state": "open", "running": True}, "stalled  run ", "no active writer"),
+        ({"running": True, "writer": WRITER}, "running (previously stopped)  run ", "writer: there"),
+        ({"running": True}, "stalled (previously stopped)  run ", "no active writer"),
     ],
 )
 def test_open_run_is_stalled_without_writer(
@@ -209,8 +217,9 @@ def test_abandoned_operation_is_shown_as_possibly_written(
 
 
 def test_running_run_shows_rate_and_remaining_time(capsys: pytest.CaptureFixture[str]) -> None:
-    progress = {"operations_per_second": 84.6, "remaining_seconds": 1200}
-    output = " ".join(_render(capsys, state="open", running=True, writer=WRITER, progress=progress))
+    start = _step(3, "started") | {"at": datetime.now(UTC) - timedelta(seconds=100_000)}
+    counts = {"applied": 8_500_000, "planned": 8_602_000}
+    output = " ".join(_render(capsys, state="open", running=True, writer=WRITER, timeline=[start], **counts))
     assert "since 2026-11-30T02:52:00Z · 85/s, about 1,200 s to go" in output
 
 
@@ -246,7 +255,7 @@ def test_unrelated_events_are_counted_separately(capsys: pytest.CaptureFixture[s
 @pytest.mark.rules("G3")
 def test_attempts_of_failed_and_retried_operations_are_listed(capsys: pytest.CaptureFixture[str]) -> None:
     operations = [_operation(1, "unknown", "applied"), _operation(2, "failed"), _operation(3, "unknown")]
-    output = " ".join(_render(capsys, attempts=operations, failed_operation="op_3"))
+    output = " ".join(_render(capsys, attempts=operations))
     assert "operation 1 (op_1): attempt 1 unknown (E, event 11), attempt 2 applied (event 12)" in output
     assert "operation 2 (op_2): attempt 1 failed (E, event 11)" in output
     assert "operation 3 (" not in output  # its only attempt is already shown as the failure
@@ -255,7 +264,8 @@ def test_attempts_of_failed_and_retried_operations_are_listed(capsys: pytest.Cap
 
 
 def test_slow_rate_is_not_rounded_to_zero(capsys: pytest.CaptureFixture[str]) -> None:
-    assert "· 0.42 operations/s" in " ".join(_render(capsys, operations_per_second=0.417))
+    ending = {"position": 9, "kind": "run.stopped", "recorded_at": "2026-11-30T02:52:05.123456+00:00", "body": {}}
+    assert "· 0.4 operations/s" in " ".join(_render(capsys, timeline=[_step(3, "started")], ending=ending))
 
 
 SECRET = "canary-9a41-token"

@@ -16,7 +16,6 @@ from pydantic import SecretStr
 from ledger.app import Application, ApplyLedgerError, Policy
 from ledger.app import schedules as service
 from ledger.app.reviews import Reviews
-from ledger.app.runs import list_bindings
 from ledger.app.schedules import (
     Scheduler,
     SyncStatus,
@@ -81,10 +80,15 @@ async def test_idle_passes_grow_neither_log_nor_cache(site: Installation) -> Non
     assert (await site.get_status()).state == "pending"
     first = await site.sync()
     assert (first.state, first.source, first.last_change_run) == ("in_sync", "tags", first.last_run)
-    bindings = await list_bindings(site.app)
+
+    async def list_heads() -> list[int]:
+        ledger = await site.app.get_ledger()
+        return [row.head_position for row in await ledger.list_bindings()]
+
+    heads = await list_heads()
     for _ in range(3):
         last = await site.sync()
-    assert await list_bindings(site.app) == bindings
+    assert await list_heads() == heads
     assert len(site.list_directories()) == 2
     assert last.last_change == first.last_change
     assert last.last_success != first.last_success

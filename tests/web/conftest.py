@@ -34,7 +34,6 @@ def scenario_dsns(postgres: PostgresServer) -> Iterator[dict[str, str]]:
 async def site(scenario_dsns: dict[str, str], tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Served]:
     """Serve the scenario, read-only."""
     async with served(scenario_dsns, settings=Settings(cache_dir=tmp_path_factory.mktemp("runs"))) as server:
-        assert await server.service.reader.follower.wait_until_current(max_wait=60)
         yield server
 
 

@@ -9,7 +9,6 @@ import pytest
 import structlog
 from fastapi.routing import APIRoute
 
-from ledger.app.queries.reader import LedgerReader
 from ledger.app.settings import ApiSettings, Settings
 from ledger.app.tokens import Caller, Role, generate_token
 from ledger.store.ledger import Ledger
@@ -132,7 +131,7 @@ async def test_unexpected_error_hides_its_text(site: Served, monkeypatch: pytest
     async def fail(*_: Any) -> NoReturn:
         raise RuntimeError(password)
 
-    monkeypatch.setattr(LedgerReader, "list_bindings", fail)
+    monkeypatch.setattr(Ledger, "list_bindings", fail)
     with structlog.testing.capture_logs() as logs:
         async with site.client() as client:
             response = await client.get(f"{BASE}/bindings")

@@ -8,12 +8,11 @@ from typing import Any, NoReturn
 
 import pytest
 
-from ledger.app.queries.cursors import encode_cursor
-from ledger.app.queries.reader import LedgerReader
-from ledger.app.queries.runs import load_run_detail
 from ledger.app.tokens import Role
 from ledger.core.errors import UnavailableError
 from ledger.plan.canonical import object_key
+from ledger.store.ledger import Ledger
+from ledger.web.pagination import encode_cursor
 from tests.support.ledgers.audit_scenario import TAG, changed_tag, commit, make_covered_plan
 from tests.support.ledgers.recorded_runs import make_plan
 from tests.support.web.api import BASE, Served
@@ -27,7 +26,6 @@ RED = f"/bindings/1/objects/{OBJECT_PAGES['red']}"
 
 
 async def _get(site: Served, path: str, role: Role = Role.AUDITOR, **query: Any) -> Any:
-    assert await site.service.reader.follower.wait_until_current(max_wait=60)
     async with site.client(role) as client:
         response = await client.get(BASE + path, params=query)
     assert response.status_code == 200, response.text
@@ -50,6 +48,7 @@ async def _list_all(site: Served, path: str, **query: Any) -> list[Any]:
         ("/runs", {}, ["run-lost", *RUNS]),
         ("/runs", {"binding": 2}, ["run-lost"]),
         ("/runs", {"state": "applied"}, ["run-delete", "run-create"]),
+        ("/runs", {"text": "DOUBT"}, ["run-doubt"]),
         ("/runs", {"since": "9999-12-31T00:00:00Z"}, []),
         ("/bindings/1/runs", {}, RUNS),
         ("/bindings/1/runs", {"source": "library"}, ["run-refused", "run-update"]),
@@ -105,16 +104,6 @@ async def test_run_accounts_for_every_operation(site: Served) -> None:
     }
 
 
-async def test_replayed_run_equals_projected_run(site: Served) -> None:
-    reader = site.service.reader
-    assert await reader.follower.wait_until_current(max_wait=60)
-    for run_id in RUNS:
-        committed = await reader.ledger.get_committed_run(1, run_id)
-        assert committed is not None
-        replayed = await load_run_detail(reader.ledger, await reader.get_binding_row(1), committed, from_log=True)
-        assert replayed == await reader.get_run_detail(1, run_id, messages=True)
-
-
 @pytest.mark.rules("G11")
 async def test_stored_refusal_keeps_its_explanation(site: Served) -> None:
     finding = (await _get(site, "/bindings/1/runs/run-refused"))["findings"][0]
@@ -126,6 +115,8 @@ async def test_only_auditors_receive_the_destinations_message(site: Served) -> N
     for role, message in ((Role.READER, None), (Role.AUDITOR, "no answer")):
         failure = (await _get(site, "/bindings/1/runs/run-doubt", role))["failure"]
         assert (failure["error"], failure["message"]) == ("ReadTimeout", message)
+    for path in ("/runs", "/bindings/1/runs/run-doubt", "/bindings/1/runs/run-doubt/review"):
+        assert "no answer" not in json.dumps(await _get(site, path, Role.READER))
 
 
 @pytest.mark.parametrize(
@@ -145,7 +136,7 @@ async def test_operation_has_old_and_new_values(site: Served) -> None:
 
 @pytest.mark.rules("G8")
 async def test_events_are_returned_byte_for_byte(site: Served) -> None:
-    stored = [event async for event in site.service.reader.ledger.iter_events(1)]
+    stored = [event async for event in site.service.ledger.iter_events(1)]
     async with site.client() as client:
         page = await client.get(f"{BASE}/bindings/1/events?limit=500")
         event = await client.get(f"{BASE}/bindings/1/events/2")
@@ -240,10 +231,9 @@ async def test_probes_are_public_and_report_an_outage(site: Served, monkeypatch:
     async def fail(*_: Any) -> NoReturn:
         raise UnavailableError("The database is down.", next_action="start it")
 
-    assert await site.service.reader.follower.wait_until_current(max_wait=60)
     async with site.client(None) as client:
         assert (await client.get("/readyz")).status_code == 200
-        monkeypatch.setattr(LedgerReader, "check_connection", fail)
+        monkeypatch.setattr(Ledger, "get_projection_lags", fail)
         unready = await client.get("/readyz")
         assert (unready.status_code, unready.json()["checks"]["database"]) == (503, "UnavailableError")
         assert (await client.get("/healthz")).status_code == 200

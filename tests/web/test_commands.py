@@ -13,7 +13,6 @@ import pytest_asyncio
 from starlette.types import Message
 
 from ledger.app.context import Context
-from ledger.app.queries.reader import LedgerReader
 from ledger.app.settings import DestinationSettings, Settings
 from ledger.app.tokens import Role
 from ledger.core.errors import UnavailableError
@@ -152,7 +151,7 @@ async def test_commit_form_keeps_its_values_after_an_error_and_commits_once(save
         for _ in range(2):
             accepted = await user.send("/commit", form)
         assert "The plan is committed" in (await user.get(accepted.headers["location"])).text
-    [command] = await saved.server.service.reader.ledger.list_open_commands(1)
+    [command] = await saved.server.service.ledger.list_open_commands(1)
     assert (command.body["reason"], command.body["policy"]["allow_stale"]) == ("CHG-1", True)
 
 
@@ -174,7 +173,7 @@ async def test_form_can_be_sent_again_after_a_lost_response(
         form = await user.form(path)
         with monkeypatch.context() as outage:
             outage.setattr(Ledger, "submit_resume", store_and_fail)
-            outage.setattr(LedgerReader, "get_run_detail", fail)
+            outage.setattr(Ledger, "get_run", fail)
             lost = await user.send(path, form)
         assert (lost.status_code, hidden_fields(lost.text)) == (503, form)
         assert "may have been stored" in lost.text

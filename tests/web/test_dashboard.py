@@ -27,7 +27,6 @@ pytestmark = SHARED_LOOP
 
 async def _read(site: Served, path: str, role: Role = Role.OPERATOR) -> str:
     """Return the text of a page, without its markup."""
-    assert await site.service.reader.follower.wait_until_current(max_wait=60)
     async with visitor(site, role) as user:
         response = await user.get(path)
     assert response.status_code == 200, response.text

@@ -19,7 +19,6 @@ async def _request_approval(site: WritableSite, run_id: str, *, changes: int = 1
     plan = make_covered_plan(run_id, run_id, [tag(f"tag-{number}") for number in range(changes)])
     await commit(site.recording, plan, actor="ada", reason="")
     await site.recording.requested(plan)
-    assert await site.server.service.reader.follower.wait_until_current(max_wait=60)
     return f"/bindings/1/runs/{run_id}/review"
 
 
@@ -42,7 +41,6 @@ async def test_approver_rejects_and_reopens(writable: WritableSite) -> None:
         assert (other_plan.status_code, "not today" in other_plan.text) == (409, True)
         for decision, result in (("reject", "Rejected by"), ("reopen", "Reopened by")):
             assert (await user.send(path, form | {"decision": decision})).status_code == 303
-            assert await writable.server.service.reader.follower.wait_until_current(max_wait=60)
             assert result in (await user.get(path)).text
 
 
@@ -84,7 +82,6 @@ async def test_revert_does_not_contact_an_undeclared_destination(
 
 
 async def test_changes_have_outcomes(site: Served) -> None:
-    assert await site.service.reader.follower.wait_until_current(max_wait=60)
     async with site.client(Role.READER) as client:
         review = (await client.get(f"{BASE}/bindings/1/runs/run-update/review")).json()
     assert sorted(change["outcome"] for change in review["changes"]) == ["applied", "failed"]

@@ -249,7 +249,9 @@ async def test_run_whose_outcomes_do_not_match_its_plan_is_not_applied(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def read_forged_history(_session: WriterSession, run_id: str) -> RunHistory:
-        return RunHistory(run_id, skipped={"op_" + "0" * 16})
+        history = RunHistory(run_id)
+        history.skipped.add("op_" + "0" * 16)
+        return history
 
     await harness.plan(tag("a"))
     monkeypatch.setattr(WriterSession, "read_history", read_forged_history)

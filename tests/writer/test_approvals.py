@@ -18,13 +18,13 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.events.policy import ApprovalRules, Precedence
 from ledger.events.refusals import StalePlanError
-from ledger.projections.runs import replay_run
 from ledger.store.errors import ApprovalMissingError, CommandRefusedError
 from ledger.store.ledger import Ledger
 from producers.planner.run import PlannedRun
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.lab import SCHEMA, Inventory, Lab
 from tests.support.harness.pipeline import open_branch
+from tests.support.ledgers.run_documents import fold_run
 from tests.support.plans.committed import cover, save
 from tests.support.plans.operations import update
 from tests.support.servers.sandbox import RunningSandbox
@@ -79,7 +79,7 @@ async def resume(lab: Lab, run_id: str, **policy: Any) -> ExitCode:
 
 
 def get_states(lab: Lab, *run_ids: str) -> list[str]:
-    return [replay_run(lab.pipeline.log, run_id)[0].state for run_id in run_ids]
+    return [fold_run(lab.pipeline.log, run_id).state for run_id in run_ids]
 
 
 def get_note(lab: Lab) -> str:

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import UTC
 from typing import Any
 
 from pydantic import Field
 
-from ledger.app.queries.cursors import decode_cursor, encode_cursor
-from ledger.app.queries.reader import LedgerReader
 from ledger.audit.history.lookup import find_objects
 from ledger.audit.history.nodes import Node, NodeFinder
 from ledger.audit.history.objects import Result, get_outcome_name, load_blame_summary, load_history_page
@@ -20,8 +18,10 @@ from ledger.core.models import Position, Sha256, View
 from ledger.events.commit import format_utc
 from ledger.plan.canonical import object_key
 from ledger.plan.records import parse_cascade
+from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
 from ledger.store.objects import ObjectOutcome, RecentOutcome
+from ledger.web.pagination import decode_cursor, encode_cursor
 
 MAX_ITEMS = 20
 """Maximum number of entries in each list of a blame."""
@@ -188,9 +188,9 @@ class BlameView(View):
 class ObjectReader:
     """Reads objects. Safe for concurrent use; every method may raise ``StoreError``."""
 
-    def __init__(self, reader: LedgerReader) -> None:
-        self._reader = reader
-        self._ledger = reader.ledger
+    def __init__(self, ledger: Ledger, get_binding_row: Callable[[int], Awaitable[BindingRow]]) -> None:
+        self._get_binding_row = get_binding_row
+        self._ledger = ledger
 
     async def find(
         self, kind: str | None, identities: Sequence[Mapping[str, Any]], binding_id: int | None = None
@@ -212,7 +212,7 @@ class ObjectReader:
 
     async def list_recent(self, binding_id: int, *, limit: int) -> list[ObjectView]:
         """Return the most recently attempted objects of a binding, newest first."""
-        row = await self._reader.get_binding_row(binding_id)
+        row = await self._get_binding_row(binding_id)
         objects: dict[str, ObjectView] = {}
         for outcome in await self._ledger.list_recent_outcomes(row.id, scan_limit=RECENT_EVENTS):
             view = _build_recent_view(row, outcome)
@@ -232,7 +232,7 @@ class ObjectReader:
             UsageError: The cursor is invalid.
             NotFoundError: The binding or the object is not in the ledger.
         """
-        row = await self._reader.get_binding_row(binding_id)
+        row = await self._get_binding_row(binding_id)
         scope = ["history", binding_id, key]
         before = None if cursor is None else decode_cursor(cursor, scope, (int,))[0]
         node = await self._get_node(row, key)
@@ -250,7 +250,7 @@ class ObjectReader:
 
     async def get_blame(self, binding_id: int, key: str) -> BlameView:
         """Return the origin of each value of an object, or raise ``NotFoundError``."""
-        row = await self._reader.get_binding_row(binding_id)
+        row = await self._get_binding_row(binding_id)
         document = await load_blame_summary(self._ledger, row, await self._get_node(row, key), limit=MAX_ITEMS)
         return BlameView.model_validate({**document, "binding_id": binding_id})
 
@@ -266,7 +266,7 @@ class ObjectReader:
 
     async def _select_bindings(self, binding_id: int | None) -> list[BindingRow]:
         if binding_id is not None:
-            return [await self._reader.get_binding_row(binding_id)]
+            return [await self._get_binding_row(binding_id)]
         return await self._ledger.list_bindings()
 
 

@@ -6,20 +6,41 @@ Events contain the destination's error messages, so readers may not see them. Th
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from datetime import UTC, datetime
 from typing import Annotated, Any
 
 from fastapi import APIRouter, Query, Response
 from pydantic import Field
 
-from ledger.app.queries.models import EventView, Page, RefusedMessageView, serialize_event
 from ledger.audit.verify import VerifyReport
+from ledger.core.models import Position, Sha256, View
 from ledger.events.catalog import StoredEvent
+from ledger.events.commit import format_utc
+from ledger.store.intake import RefusedMessage
 from ledger.web.auth import CAN_AUDIT
+from ledger.web.pagination import Page, build_page, decode_cursor
 from ledger.web.parameters import MAX_BIGINT, BindingId, EventPosition, Pagination, RunId
-from ledger.web.service import Service
+from ledger.web.service import Service, WebService
 
 router = APIRouter(tags=["audit"], dependencies=[CAN_AUDIT])
+
+
+class EventView(View):
+    """A stored event. `body` is reproduced byte for byte."""
+
+    position: Position
+    event_id: str
+    kind: str
+    schema_version: int
+    run_id: str | None
+    operation_id: str | None
+    ordinal: int | None
+    attempt: int | None
+    writer_epoch: int | None
+    recorded_at: str = Field(examples=["2026-11-29T19:00:00.123456+00:00"])
+    prev_hash: Sha256
+    hash: Sha256
+    body: dict[str, Any]
 
 
 class EventsQuery(Pagination):
@@ -37,10 +58,8 @@ class RunEventsQuery(EventsQuery):
 @router.get("/bindings/{binding_id}/events", response_model=Page[EventView])
 async def list_events(service: Service, binding_id: BindingId, query: Annotated[EventsQuery, Query()]) -> Response:
     """Return events in position order. To follow the log, poll with the last position received as `after`."""
-    events, cursor = await service.reader.list_events(
-        binding_id, cursor=query.cursor, after=query.after, limit=query.limit
-    )
-    return _respond_with_events(events, cursor)
+    await service.get_binding_row(binding_id)
+    return await _respond_with_events(service, binding_id, query)
 
 
 @router.get("/bindings/{binding_id}/runs/{run_id}/events", response_model=Page[EventView])
@@ -48,35 +67,33 @@ async def list_run_events(
     service: Service, binding_id: BindingId, run_id: RunId, query: Annotated[RunEventsQuery, Query()]
 ) -> Response:
     """Return the events of a run, or of one of its operations, in position order."""
-    events, cursor = await service.reader.list_events(
-        binding_id,
-        cursor=query.cursor,
-        after=query.after,
-        limit=query.limit,
-        run_id=run_id,
-        operation_id=query.operation,
-    )
-    return _respond_with_events(events, cursor)
+    await service.get_run(binding_id, run_id)
+    return await _respond_with_events(service, binding_id, query, run_id, query.operation)
 
 
 @router.get("/bindings/{binding_id}/events/{position}", response_model=EventView)
 async def get_event(service: Service, binding_id: BindingId, position: EventPosition) -> Response:
     """Return one event as stored."""
-    event = await service.reader.get_event(binding_id, position)
-    return Response(serialize_event(event), media_type="application/json")
+    event = await service.get_event(binding_id, position)
+    return Response(_serialize_event(event), media_type="application/json")
 
 
 @router.get("/bindings/{binding_id}/events/{position}/body", response_model=dict[str, Any])
 async def get_event_body(service: Service, binding_id: BindingId, position: EventPosition) -> Response:
     """Return the exact bytes of the body, which the event's hash covers."""
-    event = await service.reader.get_event(binding_id, position)
+    event = await service.get_event(binding_id, position)
     return Response(event.body, media_type="application/json")
 
 
 @router.get("/refused-messages")
-async def list_refused_messages(service: Service, query: Annotated[Pagination, Query()]) -> Page[RefusedMessageView]:
+async def list_refused_messages(service: Service, query: Annotated[Pagination, Query()]) -> Page[RefusedMessage]:
     """Return the location, digest and reason of each refused Kafka message, newest first."""
-    return await service.reader.list_refused_messages(cursor=query.cursor, limit=query.limit)
+    scope = ["refused-messages"]
+    before = decode_cursor(query.cursor, scope, (datetime, str, int, int)) if query.cursor else None
+    messages = await service.ledger.list_refused_messages(before=before, limit=query.limit + 1)
+    return build_page(
+        messages, query.limit, scope, lambda item: (item.recorded_at, item.topic, item.partition, item.offset)
+    )
 
 
 @router.post("/bindings/{binding_id}/verify")
@@ -85,7 +102,43 @@ async def verify_binding(service: Service, binding_id: BindingId) -> VerifyRepor
     return await service.verify(binding_id)
 
 
-def _respond_with_events(events: Sequence[StoredEvent], cursor: str | None) -> Response:
-    items = ",".join(serialize_event(event) for event in events)
-    page = '{"items":[' + items + '],"next":' + json.dumps(cursor) + "}"
-    return Response(page, media_type="application/json")
+async def _respond_with_events(
+    service: WebService,
+    binding_id: int,
+    query: EventsQuery,
+    run_id: str | None = None,
+    operation_id: str | None = None,
+) -> Response:
+    scope = ["events", binding_id, run_id, operation_id]
+    after = query.after
+    if query.cursor:
+        after = max(after, decode_cursor(query.cursor, scope, (int,))[0])
+    events = await service.ledger.list_events(
+        binding_id, after=after, until=None, limit=query.limit + 1, run_id=run_id, operation_id=operation_id
+    )
+    page = build_page(events, query.limit, scope, lambda event: (event.position,))
+    items = ",".join(_serialize_event(event) for event in page.items)
+    return Response('{"items":[' + items + '],"next":' + json.dumps(page.next) + "}", media_type="application/json")
+
+
+def _serialize_event(event: StoredEvent) -> str:
+    """Return an event as JSON in the shape of ``EventView``.
+
+    The body is inserted verbatim, because parsing and serializing it could change the format of numbers.
+    """
+    head = {
+        "position": event.position,
+        "event_id": str(event.event_id),
+        "kind": event.kind,
+        "schema_version": event.schema_version,
+        "run_id": event.run_id,
+        "operation_id": event.operation_id,
+        "ordinal": event.ordinal,
+        "attempt": event.attempt,
+        "writer_epoch": event.writer_epoch,
+        "recorded_at": format_utc(event.recorded_at.astimezone(UTC)),
+        "prev_hash": event.prev_hash.hex(),
+        "hash": event.hash.hex(),
+    }
+    text = json.dumps(head, ensure_ascii=False, separators=(",", ":"))
+    return text.removesuffix("}") + ',"body":' + event.body.decode() + "}"

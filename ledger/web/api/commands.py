@@ -9,9 +9,8 @@ from fastapi import APIRouter, Header, Response
 
 from ledger.app import schedules, submit
 from ledger.app.destinations import Target
-from ledger.app.queries.models import Receipt
 from ledger.app.schedules import SyncStatus
-from ledger.app.submit import Decision
+from ledger.app.submit import Decision, Receipt
 from ledger.app.tokens import Permission
 from ledger.approvals import Approval
 from ledger.web.auth import CAN_APPROVE, CAN_OPERATE, CAN_TRIGGER, CurrentCaller

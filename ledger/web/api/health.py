@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-import time
+from collections.abc import Awaitable
 
-from fastapi import APIRouter, Response
+from fastapi import APIRouter, Request, Response
 from pydantic import BaseModel, Field
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.web.service import Service, WebService
+from ledger.web.service import get_service
 
 router = APIRouter(tags=["status"])
-
-STUCK_AFTER = 60.0
-"""Seconds without a successful update after which the projections are reported as stuck."""
 
 
 class Readiness(BaseModel):
@@ -30,25 +27,22 @@ async def check_liveness() -> dict[str, bool]:
 
 
 @router.get("/readyz", responses={503: {"model": Readiness}})
-async def check_readiness(service: Service, response: Response) -> Readiness:
+async def check_readiness(request: Request, response: Response) -> Readiness:
     """Check the database and the projections."""
-    checks = {"database": await _check_database(service), "projections": _check_projections(service)}
+    service = get_service(request)
+    checks = {
+        "database": await _check(service.ledger.get_projection_lags()),
+        "projections": await _check(service.projector.catch_up()),
+    }
     is_ready = all(result == "ok" for result in checks.values())
     if not is_ready:
         response.status_code = 503
     return Readiness(ok=is_ready, checks=checks)
 
 
-async def _check_database(service: WebService) -> str:
+async def _check(call: Awaitable[object]) -> str:
     try:
-        await service.reader.check_connection()
+        await call
     except ApplyLedgerError as exc:
         return exc.code
     return "ok"
-
-
-def _check_projections(service: WebService) -> str:
-    follower = service.reader.follower
-    if follower.last_error:
-        return follower.last_error
-    return "ok" if time.monotonic() - follower.last_success < STUCK_AFTER else "stuck"

@@ -9,12 +9,11 @@ from fastapi import APIRouter, Query
 from pydantic import Field
 
 from ledger.app.drift import ConflictView, DriftView, WriteView, list_conflicts, list_not_converging
-from ledger.app.queries.cursors import decode_cursor, encode_cursor
-from ledger.app.queries.models import Page
 from ledger.app.queries.objects import BlameView, ObjectHistoryView, ObjectView
 from ledger.core.errors import UsageError
 from ledger.plan.canonical import parse_json
 from ledger.web.auth import CAN_AUDIT, CAN_READ
+from ledger.web.pagination import Page, decode_cursor, encode_cursor
 from ledger.web.parameters import (
     MAX_IDENTITY_LENGTH,
     ApiQuery,
@@ -87,8 +86,8 @@ async def get_conflicts(
     service: Service, binding_id: BindingId, query: Annotated[ConflictQuery, Query()]
 ) -> Page[ConflictView]:
     """Return the fields on which a source disagrees with the owner. The destination is not contacted."""
-    row = await service.reader.get_binding_row(binding_id)
-    conflicts = await list_conflicts(service.reader.ledger, row, resolved=query.resolved)
+    row = await service.get_binding_row(binding_id)
+    conflicts = await list_conflicts(service.ledger, row, resolved=query.resolved)
     return _paginate(conflicts, query, scope=["conflicts", binding_id, query.resolved])
 
 
@@ -97,16 +96,16 @@ async def get_not_converging(
     service: Service, binding_id: BindingId, query: Annotated[Pagination, Query()]
 ) -> Page[WriteView]:
     """Return the fields to which the last three or more runs of a source wrote the same value."""
-    row = await service.reader.get_binding_row(binding_id)
-    writes = await list_not_converging(service.reader.ledger, row)
+    row = await service.get_binding_row(binding_id)
+    writes = await list_not_converging(service.ledger, row)
     return _paginate(writes, query, scope=["not-converging", binding_id])
 
 
 @router.get("/bindings/{binding_id}/drift", dependencies=[CAN_AUDIT])
 async def get_drift(service: Service, binding_id: BindingId, query: Annotated[DriftQuery, Query()]) -> list[DriftView]:
     """Compare every written object with the destination, which the server's settings must declare."""
-    row = await service.reader.get_binding_row(binding_id)
-    return await service.drift.check(service.reader.ledger, row, query.kind)
+    row = await service.get_binding_row(binding_id)
+    return await service.drift.check(service.ledger, row, query.kind)
 
 
 def _parse_identity(text: str) -> dict[str, Any]:

@@ -7,16 +7,15 @@ import json
 from collections.abc import Mapping
 from typing import Annotated
 
-from fastapi import APIRouter, Form, Query, Request
-from pydantic import AfterValidator, Field
+from fastapi import APIRouter, Form, Request
 from starlette.responses import Response
 
+from ledger.app.bindings import describe_binding, list_bindings
 from ledger.audit.records import try_parse_json
 from ledger.audit.verify import VerifyReport
 from ledger.core.text import escape_json
-from ledger.events.catalog import BODIES
 from ledger.web.auth import CAN_AUDIT, CAN_READ, CSRF_CHECK
-from ledger.web.dashboard.rendering import PageQuery, render
+from ledger.web.dashboard.rendering import render
 from ledger.web.parameters import MAX_BIGINT, BindingId, EventPosition
 from ledger.web.service import Service, WebService
 
@@ -26,61 +25,21 @@ EVENTS_PER_PAGE = 50
 MAX_FORMATTED_BYTES = 20_000
 
 
-def _validate_kind(kind: str) -> str:
-    if kind not in BODIES:
-        raise ValueError(f"must be one of {', '.join(BODIES)}")
-    return kind
-
-
-class EventsQuery(PageQuery):
-    """Filters of the event list. ``until`` defaults to the head of the log."""
-
-    until: Annotated[int | None, Field(ge=1, le=MAX_BIGINT)] = None
-    kind: Annotated[str, AfterValidator(_validate_kind)] | None = None
-
-
-@router.get("/bindings/{binding_id}/events", dependencies=[CAN_AUDIT])
-async def list_events(
-    request: Request, service: Service, binding_id: BindingId, query: Annotated[EventsQuery, Query()]
-) -> Response:
-    """Show the log of a binding, newest first."""
-    reader = service.reader
-    binding = await reader.get_head(binding_id)
-    head = binding.head_position
-    until = min(query.until or head, head)
-    events, older = await reader.list_latest_events(binding_id, until=until, limit=EVENTS_PER_PAGE, kind=query.kind)
-    return render(
-        request,
-        "events.html",
-        title="Events",
-        current="/workers",
-        binding=binding,
-        events=events,
-        until=until,
-        kind=query.kind,
-        kinds=list(BODIES),
-        older=older,
-        newer=min(until + EVENTS_PER_PAGE, head) if until < head and query.kind is None else None,
-        has_previous=until < head,
-    )
-
-
 @router.get("/bindings/{binding_id}/events/{position}", dependencies=[CAN_AUDIT])
 async def show_event(request: Request, service: Service, binding_id: BindingId, position: EventPosition) -> Response:
     """Show a stored event and whether it matches its hash."""
-    reader = service.reader
-    event = await reader.get_event(binding_id, position)
+    event = await service.get_event(binding_id, position)
     return render(
         request,
         "event.html",
         title=f"Event {position:,}",
         current="/workers",
-        binding=await reader.get_head(binding_id),
+        binding=await describe_binding(service.ledger, await service.get_binding_row(binding_id)),
         event=event,
         text=event.body.decode(),
         digest=hashlib.sha256(event.body).hexdigest(),
         pretty=_format_body(event.body),
-        check=await reader.check_event(binding_id, event),
+        check=await service.check_event(binding_id, event),
     )
 
 
@@ -117,6 +76,6 @@ async def _render_verification(request: Request, service: WebService, reports: M
         "verification.html",
         title="Verification",
         current="/verification",
-        bindings=await service.reader.list_heads(),
+        bindings=await list_bindings(service.ledger),
         reports=reports,
     )

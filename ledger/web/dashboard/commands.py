@@ -15,10 +15,10 @@ from pydantic import BaseModel, Field, ValidationError
 from starlette.responses import RedirectResponse, Response
 
 from ledger.app.destinations import Target
-from ledger.app.queries.runs import RunDetail
 from ledger.app.submit import IdempotencyConflictError, resume_run, stop_run
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import Policy
+from ledger.projections.run import Run
 from ledger.web.auth import CAN_OPERATE, CSRF_CHECK, get_caller
 from ledger.web.dashboard.rendering import render
 from ledger.web.dashboard.templating import href
@@ -117,7 +117,7 @@ async def commit(request: Request, service: Service, form: Annotated[CommitForm,
 @router.get(_RUN + "/resume")
 async def show_resume_form(request: Request, service: Service, binding_id: BindingId, run_id: RunId) -> Response:
     """Show the resume form, with the policy of the run's commit selected."""
-    committed = (await service.reader.get_run_detail(binding_id, run_id)).commit.policy
+    committed = (await service.get_run(binding_id, run_id)).policy
     form = ResumeForm(command_key=_generate_key(), **PolicyForm.from_policy(committed).model_dump())
     return await _render_run_form(service, request, binding_id, run_id, form)
 
@@ -192,12 +192,10 @@ async def _render_run_form(
     )
 
 
-async def _load_run(
-    service: WebService, binding_id: int, run_id: str, error: ApplyLedgerError | None
-) -> RunDetail | None:
+async def _load_run(service: WebService, binding_id: int, run_id: str, error: ApplyLedgerError | None) -> Run | None:
     """Load the run of a form. Return None during an outage, so that a submitted form keeps its key."""
     try:
-        return await service.reader.get_run_detail(binding_id, run_id)
+        return await service.get_run(binding_id, run_id)
     except ApplyLedgerError as exc:
         if error is None or get_http_status(exc) < 500:
             raise

@@ -8,6 +8,7 @@ from fastapi import APIRouter, Query, Request
 from pydantic import BeforeValidator, Field
 from starlette.responses import Response
 
+from ledger.app.bindings import list_bindings
 from ledger.app.drift import list_conflicts, list_not_converging
 from ledger.app.queries.objects import BlameView, ObjectView
 from ledger.audit.history.lookup import NODE_ID_PATTERN, parse_identity
@@ -48,7 +49,7 @@ class ObjectQuery(PageQuery):
 @router.get("/objects")
 async def find_objects(request: Request, service: Service, query: Annotated[ObjectsQuery, Query()]) -> Response:
     """Show the search form with its results or the most recent objects."""
-    bindings = await service.reader.list_heads()
+    bindings = await list_bindings(service.ledger)
     results: list[ObjectView] | None = None
     error: ApplyLedgerError | None = None
     if query.identity and query.identity.strip():
@@ -162,7 +163,7 @@ class ConflictsQuery(PageQuery):
 @router.get("/conflicts")
 async def show_conflicts(request: Request, service: Service, query: Annotated[ConflictsQuery, Query()]) -> Response:
     """Show the open conflicts, the fields that do not converge, and the conflicts that precedence decides."""
-    ledger = service.reader.ledger
+    ledger = service.ledger
     conflicts, repeated = [], []
     for row in await ledger.list_bindings():
         conflicts += [(row, item) for item in await list_conflicts(ledger, row, resolved=True)]

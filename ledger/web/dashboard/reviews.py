@@ -86,9 +86,8 @@ async def _render_review(
     reason: str = "",
     error: ApplyLedgerError | None = None,
 ) -> Response:
-    reader = service.reader
-    review = await service.reviews.get_stored(await reader.get_run_detail(binding_id, run_id), query)
-    commit = await reader.ledger.get_run_commit(binding_id, run_id)
+    review = await service.reviews.get_stored(await service.get_run(binding_id, run_id), query)
+    commit = await service.ledger.get_run_commit(binding_id, run_id)
     return render_form(
         request,
         "review.html",
@@ -112,7 +111,7 @@ async def list_plans(request: Request, service: Service) -> Response:
 @router.get("/plans/{source}/{run_id}")
 async def show_plan(request: Request, service: Service, source: SyncName, run_id: RunId, query: Filters) -> Response:
     """Show a saved plan with the form that commits it. Once it is committed, show the ledger's copy instead."""
-    ledger = service.reader.ledger
+    ledger = service.ledger
     for row in await ledger.list_bindings():
         if await ledger.get_run_commit(row.id, run_id):
             return RedirectResponse(f"/bindings/{row.id}/runs/{run_id}/review", status_code=303)

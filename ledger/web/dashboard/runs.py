@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Annotated, Any, Literal, NamedTuple, get_args
 
@@ -11,19 +10,17 @@ from fastapi import APIRouter, Query, Request
 from pydantic import AfterValidator, Field
 from starlette.responses import Response
 
-from ledger.app.queries.cursors import to_utc
-from ledger.app.queries.models import OutcomeName
-from ledger.app.queries.reader import OperationFilter, RunFilter
-from ledger.app.queries.runs import RunStateName, RunView, parse_findings
+from ledger.app.bindings import describe_binding, list_bindings
 from ledger.app.reviews import ReviewFilter
-from ledger.audit.history.timeline import format_policy
 from ledger.audit.records import try_parse_object
-from ledger.core.errors import Finding
-from ledger.events.catalog import StoredEvent, Truncation
+from ledger.events.catalog import StoredEvent
 from ledger.plan.canonical import object_key
 from ledger.plan.records import asserted_fields, get_removed_fields
+from ledger.projections.run import OutcomeName, Run, RunState, format_policy
+from ledger.store.runs import OperationFilter, RunFilter
 from ledger.web.auth import CAN_READ, CurrentCaller
 from ledger.web.dashboard.rendering import PageQuery, render
+from ledger.web.pagination import paginate_operations, paginate_runs, to_utc
 from ledger.web.parameters import BindingFilter, BindingId, Cursor, KindName, Ordinal, RunId, SourceName
 from ledger.web.service import Service
 
@@ -56,7 +53,7 @@ class RunsQuery(RunQuery):
     """Filters of the run list."""
 
     binding: BindingFilter = None
-    state: RunStateName | None = None
+    state: RunState | None = None
     source: SourceName | None = None
     since: FormTimestamp = None
     until: FormTimestamp = None
@@ -79,7 +76,7 @@ class OperationsQuery(PageQuery):
             case "had_unknown":
                 return OperationFilter(kind=self.kind, attempt_outcome="unknown")
             case "but_skipped":
-                return OperationFilter(kind=self.kind, excluded_outcome="skipped")
+                return OperationFilter(kind=self.kind)
             case outcome:
                 return OperationFilter(outcome, self.kind)
 
@@ -87,20 +84,21 @@ class OperationsQuery(PageQuery):
 @router.get("/runs")
 async def list_runs(request: Request, service: Service, query: Annotated[RunsQuery, Query()]) -> Response:
     """Show runs, newest first."""
-    reader = service.reader
-    run_filter = RunFilter(query.binding, query.source, query.state, query.since, query.until, query.text)
+    run_filter = RunFilter(
+        query.binding, query.source, (query.state,) if query.state else None, query.since, query.until, query.text
+    )
     filters = query.model_dump(exclude={"cursor", "submitted"})
     return render(
         request,
         "runs.html",
         title="Runs",
         current="/runs",
-        page=await reader.list_runs(run_filter, cursor=query.cursor, limit=RUNS_PER_PAGE),
+        page=await paginate_runs(service.ledger, run_filter, query.cursor, RUNS_PER_PAGE),
         query=query,
         filters=filters,
         filtered=any(value is not None for value in filters.values()),
-        destinations={binding.id: binding for binding in await reader.list_heads()},
-        states=get_args(RunStateName),
+        destinations={binding.id: binding for binding in await list_bindings(service.ledger)},
+        states=get_args(RunState),
     )
 
 
@@ -114,14 +112,12 @@ async def show_run(
     query: Annotated[RunQuery, Query()],
 ) -> Response:
     """Show a run with its errors, changes and timeline."""
-    reader = service.reader
-    binding = await reader.get_head(binding_id)
-    run = await reader.get_run_detail(binding_id, run_id, messages=caller.can_read_events)
+    binding = await describe_binding(service.ledger, await service.get_binding_row(binding_id))
+    run = await service.get_run(binding_id, run_id, messages=caller.can_read_events)
     steps = run.timeline[::-1][:MAX_STEPS]
-    latest_events, _ = await reader.list_latest_events(binding_id, until=run.position, limit=1)
     failed_operation = None
     if run.unsettled and run.plan_stored:
-        failed_operation = await reader.get_operation(binding_id, run_id, run.unsettled[-1].ordinal)
+        failed_operation = await service.get_operation(run, run.unsettled[-1].ordinal)
     # The parameter may come from an old link, so only a command that is still queued is confirmed.
     is_queued = any(command.kind == query.submitted for command in run.queued_commands)
     return render(
@@ -133,15 +129,15 @@ async def show_run(
         run=run,
         binding=binding,
         failed_operation=failed_operation,
-        refusal=parse_refusal(run.ending.body) if run.ending and run.state == "refused" else None,
+        refusal={"findings": run.findings, "omitted": 0, "detail_digest": None} if run.findings else None,
         max_findings=MAX_FINDINGS,
         parts=build_progress_bar(run),
         steps=steps,
-        latest_event_at=latest_events[0].recorded_at if latest_events and run.running else None,
-        writers=await reader.list_writers({(binding_id, step.writer_epoch) for step in steps if step.writer_epoch}),
-        commands=await reader.list_run_commands(binding_id, run_id, limit=MAX_COMMANDS),
+        latest_event_at=run.last_outcome_at,
+        writers=[],
+        commands=[],
         max_commands=MAX_COMMANDS,
-        policy=format_policy(run.commit.policy.model_dump()),
+        policy=format_policy(run.policy),
         submitted=query.submitted if is_queued else None,
         review=await service.reviews.get_stored(run, ReviewFilter(category="write", limit=MAX_CHANGES)),
     )
@@ -156,17 +152,15 @@ async def list_operations(
     query: Annotated[OperationsQuery, Query()],
 ) -> Response:
     """Show the operations of a run in plan order."""
-    run = await service.reader.get_run_detail(binding_id, run_id)
+    run = await service.get_run(binding_id, run_id)
     return render(
         request,
         "operations.html",
         title=f"Operations of {run_id}",
         current="/runs",
         run=run,
-        binding=await service.reader.get_head(binding_id),
-        operations=await service.reader.list_operations(
-            binding_id, run_id, query.to_filter(), cursor=query.cursor, limit=OPERATIONS_PER_PAGE
-        ),
+        binding=await describe_binding(service.ledger, await service.get_binding_row(binding_id)),
+        operations=await paginate_operations(service.ledger, run, query.to_filter(), query.cursor, 100),
         query=query,
         outcomes=get_args(OutcomeFilter),
     )
@@ -182,17 +176,11 @@ async def show_operation(
     ordinal: Ordinal,
 ) -> Response:
     """Show an operation with its old and new values and its attempts."""
-    reader = service.reader
-    operation = await reader.get_operation(binding_id, run_id, ordinal)
+    operation = await service.get_operation(await service.get_run(binding_id, run_id), ordinal)
     messages = {}
     if caller.can_read_events:
-        events, _ = await reader.list_events(
-            binding_id,
-            cursor=None,
-            after=0,
-            limit=OPERATIONS_PER_PAGE,
-            run_id=run_id,
-            operation_id=operation.operation_id,
+        events = await service.ledger.list_events(
+            binding_id, after=0, until=None, limit=100, run_id=run_id, operation_id=operation.operation_id
         )
         messages = {event.position: _parse_attempt(event) for event in events}
     values = asserted_fields(try_parse_object(operation.line.encode()) or {})
@@ -204,7 +192,7 @@ async def show_operation(
         current="/runs",
         operation=operation,
         run_id=run_id,
-        binding=await reader.get_head(binding_id),
+        binding=await describe_binding(service.ledger, await service.get_binding_row(binding_id)),
         changes=list_changes(values, operation.observed),
         key=object_key(operation.kind, operation.identity).hex() if operation.kind and operation.identity else None,
         removed=[(item, get_removed_fields(item)) for item in operation.cascade],
@@ -227,7 +215,7 @@ class Segment(NamedTuple):
     width: float
 
 
-def build_progress_bar(run: RunView) -> list[Segment]:
+def build_progress_bar(run: Run) -> list[Segment]:
     """Return one segment for each of the five outcome counts."""
     segments, start = [], 0.0
     for name in ("applied", "skipped", "failed", "unknown", "not_attempted"):
@@ -238,31 +226,6 @@ def build_progress_bar(run: RunView) -> list[Segment]:
         segments.append(Segment(name, count, round(start, 2), round(width, 2)))
         start += width
     return segments
-
-
-@dataclass(frozen=True, slots=True)
-class Refusal:
-    """The findings of a ``plan.refused`` event.
-
-    Attributes:
-        findings: The findings in the event.
-        omitted: The number of findings that did not fit.
-        detail_digest: The SHA-256 under which the full list is stored, if it was truncated.
-    """
-
-    findings: list[Finding]
-    omitted: int
-    detail_digest: str | None
-
-
-def parse_refusal(body: Mapping[str, Any]) -> Refusal:
-    """Parse the body of a ``plan.refused`` event, tolerating malformed content."""
-    findings = parse_findings(body)
-    try:
-        truncation = Truncation.model_validate(body.get("truncation"))
-    except ValueError:
-        return Refusal(findings, omitted=0, detail_digest=None)
-    return Refusal(findings, omitted=max(0, truncation.total - len(findings)), detail_digest=truncation.sha256)
 
 
 class Change(NamedTuple):

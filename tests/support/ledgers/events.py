@@ -111,9 +111,11 @@ class EventLog:
         body = OperationFailed(error="PeerNotFoundError", message="no such peer", next_action="make a fresh plan")
         return self.append("operation.failed", body, ordinal=ordinal, attempt=attempt, run_id=run_id)
 
-    def unknown(self, ordinal: int, *, attempt: int = 1, run_id: str = RUN) -> StoredEvent:
+    def unknown(self, ordinal: int, *, attempt: int = 1, run_id: str = RUN, rejected: bool = False) -> StoredEvent:
         """Append ``operation.unknown``: may have written."""
-        body = OperationUnknown(error="ReadTimeout", message="no answer", sent=True, next_action="resume")
+        body = OperationUnknown(
+            error="ReadTimeout", message="no answer", sent=True, rejected=rejected, next_action="resume"
+        )
         return self.append("operation.unknown", body, ordinal=ordinal, attempt=attempt, run_id=run_id)
 
     def started(self, planned: int, *, run_id: str = RUN) -> StoredEvent:

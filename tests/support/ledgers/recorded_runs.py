@@ -226,6 +226,7 @@ class Recorder:
             "skipped": OperationSkipped(reason="recorded delete"),
             "failed": OperationFailed(error="PeerNotFoundError", message="no such peer", next_action="plan again"),
             "unknown": OperationUnknown(error="ReadTimeout", message="no answer", sent=True, next_action="resume"),
+            "rejected": OperationUnknown(error="Invalid", message="no", sent=True, rejected=True, next_action="plan"),
         }
         event = _build_outcome(plan, ordinal, f"operation.{outcome}", bodies[outcome], attempt)
         return await self.writer.append(self.lease, [event])

@@ -1,54 +1,40 @@
-"""Builds run models for tests that need no ledger."""
+"""Builds runs for tests that need no ledger."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
-from ledger.app.queries.runs import Run, get_status
-from ledger.events.commit import Policy
+from ledger.events.catalog import StoredEvent
+from ledger.projections.page import Entry, parse_body
+from ledger.projections.run import Run
+from ledger.projections.run_fold import apply_event
 
 RUN_ID = "20261130T0252-0dfbc44f"
-_TIME = "2026-11-30T03:00:00.000000+00:00"
 
 
 def make_run(**changes: Any) -> Run:
     """Return a stopped run of three operations without a writer or open commands, with ``changes`` applied."""
-    lists = ("timeline", "attempts", "open_commands", "findings", "unsettled")
-    counts = ("skipped", "failed", "unknown", "skipped_delete_count", "overlaps_total", "unrecognised_events")
-    fields: dict[str, Any] = {
-        **dict.fromkeys(Run.model_fields),
-        **{name: [] for name in (*lists, "applied_operations", "skipped_delete_operations")},
-        **dict.fromkeys(counts, 0),
-        **dict.fromkeys(("running", "served", "may_have_partially_written", "already_finished"), False),
+    fields = {
         "run_id": RUN_ID,
-        "run": RUN_ID,
-        "binding_id": 1,
-        "destination": "http://infrahub.example",
         "source": "tags",
         "state": "stopped",
-        "command_state": "done",
         "planned": 3,
         "applied": 2,
-        "not_attempted": 1,
+        "created": 2,
         "committed_position": 1,
         "started_position": 3,
         "position": 9,
         "events": 9,
         "plan_checksum": "0" * 64,
-        "plan_stored": True,
-        "received_at": _TIME,
-        "ended_at": _TIME,
-        "commit": {
-            "commit_id": "commit-1",
-            "artifact": f"tags/{RUN_ID}",
-            "artifact_digest": "0" * 64,
-            "config_version": "1",
-            "format_version": 3,
-            "reason": "",
-            "policy": Policy(),
-            "traceparent": None,
-        },
-        **changes,
     }
-    fields["status"] = get_status(fields["state"], running=fields["running"], has_writer=fields["writer"] is not None)
-    return Run.model_validate(fields)
+    return Run.model_validate(fields | changes)
+
+
+def fold_run(events: Iterable[StoredEvent], run_id: str) -> Run:
+    """Return the run that a log describes."""
+    run = Run(run_id=run_id)
+    for event in events:
+        if event.run_id == run_id:
+            run = apply_event(run, Entry(event, parse_body(event)))
+    return run

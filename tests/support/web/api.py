@@ -62,7 +62,7 @@ async def served(
 ) -> AsyncIterator[Served]:
     """Open the API and the dashboard on a test database."""
     created = tokens if tokens is not None else await make_tokens(dsns)
-    connections = Connections(dsns["reader"], dsns["writer"], dsns["projector"], allow_unsafe_fsync=True)
+    connections = Connections(dsns["reader"], dsns["writer"], allow_unsafe_fsync=True)
     async with open_app(connections, settings or Settings(), commands=commands, local=local) as app:
         yield Served(app, app.state.service, created)
 

@@ -1,4 +1,4 @@
-"""Opaque pagination cursors.
+"""Pages of lists, and the opaque cursors that continue them.
 
 A cursor contains nothing secret, so it is validated but not signed. A checksum detects corruption, and a digest of the
 list's name and filters detects use with a different list.
@@ -10,13 +10,18 @@ import base64
 import binascii
 import hashlib
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import astuple
 from datetime import UTC, datetime
-from typing import Annotated, Any
+from typing import Annotated, Any, Generic, TypeVar
 
-from pydantic import AfterValidator, AwareDatetime
+from pydantic import AfterValidator, AwareDatetime, Field
 
 from ledger.core.errors import UsageError
+from ledger.core.models import View
+from ledger.projections.run import Run
+from ledger.store.ledger import Ledger
+from ledger.store.runs import Operation, OperationFilter, RunFilter
 
 
 def to_utc(value: datetime) -> datetime:
@@ -43,6 +48,38 @@ _CHECKSUM_SIZE = 8
 _MAX_INTEGER = 2**63 - 1
 
 Part = int | str | datetime
+T = TypeVar("T")
+
+
+class Page(View, Generic[T]):
+    """One page of a list."""
+
+    items: list[T]
+    next: str | None = Field(description="Pass it as `cursor` with the same filters; null at the end.")
+
+
+def build_page(items: list[T], limit: int, scope: Sequence[Any], get_key: Callable[[T], Sequence[Part]]) -> Page[T]:
+    """Return a page of ``limit`` items. Read one item more than that, which shows whether the list continues."""
+    cursor = encode_cursor(scope, get_key(items[limit - 1])) if len(items) > limit else None
+    return Page(items=items[:limit], next=cursor)
+
+
+async def paginate_runs(ledger: Ledger, filters: RunFilter, cursor: str | None, limit: int) -> Page[Run]:
+    """Return a page of runs, newest first, without the texts of their failures."""
+    scope = ["runs", *astuple(filters)]
+    before = decode_cursor(cursor, scope, (datetime, int, str)) if cursor else None
+    runs = [run.redact() for run in await ledger.list_runs(filters, before=before, limit=limit + 1)]
+    return build_page(runs, limit, scope, lambda run: (run.committed_at, run.binding_id, run.run_id))
+
+
+async def paginate_operations(
+    ledger: Ledger, run: Run, filters: OperationFilter, cursor: str | None, limit: int
+) -> Page[Operation]:
+    """Return a page of a run's operations, in plan order."""
+    scope = ["operations", run.binding_id, run.run_id, *astuple(filters)]
+    after = decode_cursor(cursor, scope, (int,))[0] if cursor else -1
+    operations = await ledger.list_operations(run, filters, after=after, limit=limit + 1)
+    return build_page(operations, limit, scope, lambda operation: (operation.ordinal,))
 
 
 def encode_cursor(scope: Sequence[Any], parts: Sequence[Part]) -> str:

@@ -1,0 +1,100 @@
+"""Reading runs and operations from the projection tables."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from ledger.projections.run import Run, RunSummary
+from ledger.store.ledger import Ledger
+from ledger.store.runs import OperationFilter, RunFilter
+from tests.projections.scenario import APPLIED, REJECTED, record_runs
+from tests.support.ledgers.recorded_runs import copy_scenario
+from tests.support.servers.postgres import PostgresServer
+
+LONG_AGO = datetime(2000, 1, 1, tzinfo=UTC)
+
+
+@pytest.fixture(scope="module")
+def dsns(postgres: PostgresServer) -> Iterator[dict[str, str]]:
+    yield from copy_scenario(postgres, record_runs)
+
+
+@pytest.fixture
+async def ledger(dsns: dict[str, str]) -> AsyncIterator[Ledger]:
+    async with await Ledger.open(dsns["writer"], allow_unsafe_fsync=True) as opened:
+        yield opened
+
+
+async def get_run(ledger: Ledger, run_id: str) -> Run:
+    run = await ledger.get_run(1, run_id, with_operation_ids=True)
+    assert run is not None
+    return run
+
+
+@pytest.mark.rules("P121", "P125", "P126")
+@pytest.mark.parametrize("run_id", ["run-empty", "run-refused"])
+async def test_run_without_outcomes_has_all_summary_fields(ledger: Ledger, run_id: str) -> None:
+    assert RunSummary.model_validate(await get_run(ledger, run_id)).model_dump() == {
+        "applied_operations": [],
+        "skipped_delete_operations": [],
+        "skipped_delete_count": 0,
+        "failed_operation": None,
+        "failed_operation_wrote": None,
+        "may_have_partially_written": False,
+    }
+
+
+@pytest.mark.rules("P110", "P111", "P113", "P120", "P145", "P146", "P147", "G3")
+async def test_completed_run_lists_all_operations_in_order(ledger: Ledger) -> None:
+    run = await get_run(ledger, "run-applied")
+    ids = [operation.operation_id for operation in APPLIED.operations]
+    assert (run.applied_operations, run.skipped_delete_operations, run.skipped_delete_count) == (ids[:3], ids[3:], 2)
+    assert (run.title, run.command_state, run.plan_stored) == ("netbox: 3 created", "done", True)
+    assert await ledger.count_run_operations(run) == [("BuiltinTag", "create", 3)]
+
+
+@pytest.mark.rules("P112", "P132", "P133", "G3", "G5")
+async def test_interrupted_run_lists_only_confirmed_operations(ledger: Ledger) -> None:
+    run = await get_run(ledger, "run-rejected")
+    ids = [operation.operation_id for operation in REJECTED.operations]
+    assert (run.applied_operations, run.failed_operation) == (ids[:2], ids[2])
+    assert (run.title, run.error) == ("library: 2 created, 1 rejected", "Invalid")
+
+
+async def test_runs_are_filtered_and_searched(ledger: Ledger) -> None:
+    cases = [
+        (RunFilter(source="library"), ["run-rejected"]),
+        (RunFilter(states=("applied", "refused")), ["run-refused", "run-empty", "run-applied"]),
+        (RunFilter(active_since=LONG_AGO), ["run-rejected", "run-applied"]),
+        (RunFilter(active_until=LONG_AGO), []),
+        (RunFilter(source="netbox", has_writes=True), ["run-applied"]),
+        (RunFilter(was_accepted=True), ["run-empty", "run-applied"]),
+        (RunFilter(binding_id=2), []),
+    ]
+    for filters, expected in cases:
+        assert [run.run_id for run in await ledger.list_runs(filters)] == expected
+    assert [len(await ledger.search_runs(text)) for text in ("SOMEBODY", "n-emp", "%")] == [4, 1, 0]
+
+
+async def test_operations_are_filtered_by_outcome(ledger: Ledger) -> None:
+    run = await get_run(ledger, "run-rejected")
+    cases = [
+        (OperationFilter("applied"), [0, 1]),
+        (OperationFilter("failed"), []),
+        (OperationFilter(attempt_outcome="failed"), [1]),
+        (OperationFilter("unknown"), [2]),
+        (OperationFilter("not_attempted"), [3]),
+    ]
+    for filters, expected in cases:
+        assert [operation.ordinal for operation in await ledger.list_operations(run, filters)] == expected
+
+
+@pytest.mark.rules("G5")
+async def test_chart_counts_rejected_writes_apart(ledger: Ledger) -> None:
+    assert await ledger.count_operations(LONG_AGO, timedelta(days=100_000)) == [
+        (LONG_AGO, "library", 2, 0, 1, 0),
+        (LONG_AGO, "netbox", 3, 0, 0, 0),
+    ]
