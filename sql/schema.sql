@@ -1457,23 +1457,22 @@ create index operation_by_run on ledger.operation (binding_id, run_id, ordinal);
 create index operation_by_time on ledger.operation (recorded_at);
 create index operation_unsuccessful on ledger.operation (binding_id, object_key) where outcome in ('failed', 'unknown');
 
--- One row for each Infrahub object that a run wrote or claimed, with its latest name.
+-- One row for each Infrahub object that a run wrote, tried to write or claimed, with its latest name.
 create table ledger.node (
     binding_id bigint not null,
     node_id text collate "C" not null,
     kind text not null,
     name text not null,
     identity jsonb not null,
-    -- The source that created the object, and the one that no longer declares it.
-    created_by text,
-    orphan_of text,
-    former_ids text[] not null default '{}',
+    object_key bytea not null,
+    -- The outcomes that created and deleted it. An object that existed before the ledger met it has no creation.
     created_position bigint,
     deleted_position bigint,
     primary key (binding_id, node_id)
 );
 
--- The present and former names of each node. `position` is where the node last got the name.
+-- The present and former names of each node. Several nodes can have had one name. It belongs to the one with the
+-- highest position that has not been deleted.
 create table ledger.node_name (
     binding_id bigint not null,
     node_id text collate "C" not null,
@@ -1481,12 +1480,16 @@ create table ledger.node_name (
     kind text not null,
     identity jsonb not null,
     name text not null,
+    -- The name in Unicode case folding, because lower() knows only ASCII in the C locale.
+    search_name text collate "C" not null,
+    -- The last event that used this name for the node.
     position bigint not null,
     primary key (binding_id, node_id, object_key)
 );
 create index node_name_by_key on ledger.node_name (binding_id, object_key);
 
--- One row for each write to a field. The state of an object at a position is the last confirmed row of each field.
+-- One row for each field that an operation sent, or that a delete emptied. The state of an object at a position is the
+-- last confirmed row of each field up to it.
 create table ledger.field_write (
     binding_id bigint not null,
     node_id text collate "C" not null,
@@ -1495,32 +1498,72 @@ create table ledger.field_write (
     run_id text collate "C" not null,
     source text not null,
     recorded_at timestamptz not null,
+    -- A delete has rows for each node of its cascade. `unlink` is the link that it removed from another node.
+    action text not null check (action in ('create', 'update', 'delete', 'unlink')),
     -- SQL null means that the value is not known, and JSON null that the field is empty.
     old jsonb,
-    new jsonb,
-    -- The nodes that a relationship refers to after the write.
+    new jsonb not null,
+    -- For a relationship, the node ID of each peer in `new`, or null for a peer that the ledger does not know.
     peer_ids text[],
     -- False if the outcome of the operation is unknown.
     confirmed boolean not null,
+    -- The number of consecutive runs of the source that had to write this same value.
+    repeats integer not null,
     primary key (binding_id, node_id, field, position)
 );
+create index field_write_by_peer on ledger.field_write using gin (peer_ids) where peer_ids is not null;
+create index field_write_repeated on ledger.field_write (binding_id, source, position) where repeats > 1;
 
--- What a source declares about a node, from one position until another. `to_position` is null for a current claim.
-create table ledger.claim (
+-- The claims on a node and the owners of its fields, from one position until just before another. The views below show
+-- the present. Values are json and not jsonb, which would rewrite numbers such as 1e+22 and so invent conflicts.
+create table ledger.ownership (
     binding_id bigint not null,
     node_id text collate "C" not null,
-    source text not null,
     from_position bigint not null,
     to_position bigint,
-    identity jsonb,
-    rows jsonb,
-    "values" jsonb,
-    links jsonb,
-    peers jsonb,
-    owned_fields text[] not null default '{}',
-    peer_ids text[] not null default '{}',
-    primary key (binding_id, node_id, source, from_position)
+    kind text not null,
+    -- The claim of each source, and the owning source of each field.
+    claims json not null,
+    owners json not null,
+    -- The source that created the object, and the last one that mapped it if none does now.
+    created_by text,
+    orphan_of text,
+    former_identities json not null,
+    -- The IDs that the object had before it was deleted and a revert created it again.
+    former_ids text[] not null,
+    -- The nodes to which any claim links.
+    peer_ids text[] not null,
+    -- Whether sources disagree about a field, even if precedence decides between them.
+    has_conflict boolean not null,
+    primary key (binding_id, node_id, from_position)
 );
+create unique index ownership_present on ledger.ownership (binding_id, node_id) where to_position is null;
+create index ownership_by_start on ledger.ownership (binding_id, from_position);
+create index ownership_by_end on ledger.ownership (binding_id, to_position) where to_position is not null;
+create index ownership_by_peer on ledger.ownership using gin (peer_ids) where to_position is null;
+create index ownership_in_conflict on ledger.ownership (binding_id) where to_position is null and has_conflict;
+
+-- What each source now declares about a node, including values that lost a conflict. Peers are node IDs.
+create view ledger.claim as
+select o.binding_id, o.node_id, o.kind, c.key as source,
+       (c.value -> 'identity')::jsonb as identity,
+       coalesce(c.value -> 'rows', '{}')::jsonb as rows,
+       coalesce(c.value -> 'values', '{}')::jsonb as "values",
+       coalesce(c.value -> 'links', '{}')::jsonb as links,
+       coalesce(c.value -> 'peers', '{}')::jsonb as peers,
+       array(select f.key from json_each_text(o.owners) f where f.value = c.key order by f.key) as owned_fields,
+       o.from_position
+from ledger.ownership o
+cross join json_each(o.claims) c
+where o.to_position is null;
+
+-- The source that now owns each field, and the value or the peer's node ID that it declares.
+create view ledger.field_owner as
+select o.binding_id, o.node_id, o.kind, f.key as field, f.value as source,
+       coalesce(o.claims -> f.value -> 'values' -> f.key, o.claims -> f.value -> 'links' -> f.key)::jsonb as value
+from ledger.ownership o
+cross join json_each_text(o.owners) f
+where o.to_position is null;
 
 -- The former projections, which the tables above replace.
 
@@ -1799,7 +1842,7 @@ begin
     grant insert, update, delete on ledger.document_cursor, ledger.projection_document to ledger_projector;
     grant insert, update, delete on
         ledger.projection_cursor, ledger.run, ledger.operation, ledger.node, ledger.node_name, ledger.field_write,
-        ledger.claim
+        ledger.ownership
         to ledger_projector, ledger_writer;
     grant execute on function ledger.submit_checked, ledger.decide_plan, ledger.pause_source, ledger.record_pass
         to ledger_committer;

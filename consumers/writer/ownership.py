@@ -51,6 +51,7 @@ async def check_ownership(
     """
     effects = PlanEffects(artifact, destination.schema, history)
     await effects.load(destination.reader)
+    await ledger.wait_for_ownership(binding_id)
     ownership = await ledger.read_ownership(binding_id, _collect_nodes(effects, artifact))
     rules = _Rules(source, artifact, destination.schema, effects, ownership)
     result = await asyncio.to_thread(rules.check, history)

@@ -42,8 +42,7 @@ async def read_ownership(context: Context, binding: DestinationBinding, *, apply
     declared = context.settings.get_precedence(binding)
     if row is None:
         return Ownership({}, declared, 0)
-    dsns = await context.get_dsns()
-    await update_ownership(dsns.projector)
+    await ledger.wait_for_ownership(row.id)
     ownership = await ledger.read_ownership(row.id)
     if declared.source_names:
         return replace(ownership, precedence=declared)
@@ -162,6 +161,7 @@ async def transfer_ownership(
     ledger = await context.get_existing_ledger()
     row = await select_binding(ledger, url, branch)
     await _require_idle(ledger, row)
+    await ledger.wait_for_ownership(row.id)
     ownership = await ledger.read_ownership(row.id)
     transfer = _count_claims(ownership, row, body)
     if confirm is not None and not confirm(transfer):
@@ -174,6 +174,7 @@ async def transfer_ownership(
         if exc.sqlstate != _HEAD_MOVED:
             raise
         raise _build_busy_error("the ledger has changed in the meantime") from exc
+    await ledger.catch_up(row.id)
     ranked = context.settings.get_precedence(row.binding).source_names or ownership.precedence.source_names
     if to and source in ranked and to not in ranked:
         context.reporter.warning(

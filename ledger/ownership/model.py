@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import BaseModel, Field
 
 from ledger.events.policy import Precedence
 from ledger.plan.canonical import same_bytes
@@ -45,8 +45,6 @@ class ObjectOwnership(BaseModel):
         former_ids: The node ids that the object had before it was deleted and a revert created it again.
     """
 
-    model_config = ConfigDict(extra="forbid")
-
     kind: str
     claims: dict[str, Claim] = Field(default_factory=dict)
     owners: dict[str, str] = Field(default_factory=dict)
@@ -59,6 +57,11 @@ class ObjectOwnership(BaseModel):
     def claimants(self) -> list[str]:
         """The sources that map the object."""
         return sorted(source for source, claim in self.claims.items() if claim.identity is not None)
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether there is nothing to remember about the object."""
+        return not (self.claims or self.created_by or self.orphan_of or self.former_ids)
 
     def decide(self, source: str, field: str, value: Any, precedence: Precedence) -> Decision:
         """Return whether ``source`` may set an attribute or a cardinality-one relationship to ``value``."""
@@ -109,6 +112,29 @@ class ObjectOwnership(BaseModel):
             self.orphan_of = None
         elif was_claimant:
             self.orphan_of = source
+
+    def claim_write(self, source: str, written: Claim, fields: Collection[str], precedence: Precedence) -> None:
+        """Add a write to the claim of its source, for a plan that has no claims of its own.
+
+        ``fields`` are all that the operation wrote. Those that ``written`` lacks are no longer claimed.
+        """
+        previous = self.claims.get(source, Claim())
+        claim = Claim(
+            identity=written.identity,
+            rows=previous.rows,
+            values=_omit(previous.values, fields) | written.values,
+            links=_omit(previous.links, fields) | written.links,
+            peers=_omit(previous.peers, fields) | written.peers,
+        )
+        # The destination has the new value, so the source owns each field that it overwrote. No other field moves.
+        overwritten = [
+            field
+            for field in self.owners
+            if field in fields and not same_bytes(self._get_value(field), claim.get(field))
+        ]
+        other_owners = _omit(self.owners, fields)
+        self.set_claim(source, claim, precedence, overwritten)
+        self.owners.update(other_owners)
 
     def restore(self, source: str, earlier: Restoration, *, is_new: bool) -> None:
         """Apply a revert by ``source``. It can give away its own fields. Taking one back is a forced conflict."""
@@ -172,6 +198,9 @@ class ObjectOwnership(BaseModel):
             if claim.links.get(field) == peer or peer in claim.peers.get(field, ())
         )
 
+    def _get_value(self, field: str) -> Any:
+        return self.claims[self.owners[field]].get(field)
+
     def _remember_rename(self, previous: Claim, claim: Claim) -> None:
         if previous.identity and claim.identity and previous.identity not in (claim.identity, *self.former_identities):
             self.former_identities.append(previous.identity)
@@ -187,6 +216,10 @@ class ObjectOwnership(BaseModel):
             _, _, self.owners[field] = min(candidates)
         else:
             del self.owners[field]
+
+
+def _omit(values: Mapping[str, Any], fields: Collection[str]) -> dict[str, Any]:
+    return {field: value for field, value in values.items() if field not in fields}
 
 
 def _merge_claims(old: Claim, new: Claim) -> Claim:

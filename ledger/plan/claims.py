@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Sequence
-from itertools import pairwise
+from itertools import chain, pairwise
 from typing import Any
 
 from pydantic import Field
@@ -51,6 +51,10 @@ class Claim(StrictModel):
     def get(self, field: str) -> Any:
         """Return the asserted value or peer of a field, or None."""
         return self.values.get(field, self.links.get(field))
+
+    def list_peers(self) -> list[str]:
+        """Return the peers of all relationships."""
+        return [*self.links.values(), *chain.from_iterable(self.peers.values())]
 
 
 class OwnedValue(StrictModel):

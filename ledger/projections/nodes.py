@@ -1,9 +1,73 @@
-"""The fold that writes the tables ``node``, ``node_name``, ``field_write`` and ``claim``."""
+"""The fold that writes the tables ``node``, ``node_name``, ``field_write`` and ``ownership``.
+
+- The start of a run names the existing objects that its plan is about.
+- An outcome records the fields that its operation wrote (``field_writes``).
+- The end of a run, and a transfer, change who claims and owns them (``claims``).
+"""
 
 from __future__ import annotations
 
-from ledger.projections.page import Page, Transaction
+import asyncio
+from collections.abc import Mapping
+from itertools import groupby
+
+from ledger.events.catalog import OUTCOME_KINDS, OwnershipTransferred, RunStarted
+from ledger.projections.claims import OWNERSHIP_KINDS, fold_run_end, fold_transfer
+from ledger.projections.field_writes import fold_outcomes
+from ledger.projections.names import Name, NodeIndex
+from ledger.projections.page import Entry, Page, Transaction
+from ledger.projections.plan_lines import iter_claim_changes, iter_observed_updates
+from ledger.projections.progress import is_operation_id
+
+_FOLDED_KINDS = OUTCOME_KINDS | OWNERSHIP_KINDS | {"run.started"}
 
 
 async def fold_nodes(tx: Transaction, page: Page) -> None:
     """Update the tables with the next page of events."""
+    entries = [entry for entry in page if entry.event.kind in _FOLDED_KINDS and entry.body is not None]
+    for are_outcomes, group in groupby(entries, lambda entry: entry.event.kind in OUTCOME_KINDS):
+        if are_outcomes:
+            await fold_outcomes(tx, list(group))
+        else:
+            for entry in group:
+                await _fold_event(tx, entry)
+
+
+async def _fold_event(tx: Transaction, entry: Entry) -> None:
+    event, body = entry.event, entry.body
+    if isinstance(body, RunStarted):
+        if entry.manifest is not None:
+            await _name_existing_nodes(tx, body.plan_checksum, event.position)
+    elif isinstance(body, OwnershipTransferred):
+        await fold_transfer(tx, body, event.position)
+    elif event.run_id is not None:
+        await fold_run_end(tx, event.run_id, event.position)
+
+
+async def _name_existing_nodes(tx: Transaction, checksum: str, position: int) -> None:
+    """Record the names that a plan found. Its operations refer to peers by name, and this gives their node ids."""
+    updated: set[str] = set()
+    async for updates in iter_observed_updates(tx, checksum):
+        names = {update.destination_id: Name.build(update.kind, update.observed_identity) for update in updates}
+        await _add_names(tx, names, position)
+        updated.update(names)
+
+    async for changes in iter_claim_changes(tx, checksum):
+        names = {}
+        for change in changes:
+            # The claim on a new or an updated object has a name that it gets only if its operation succeeds.
+            has_operation = is_operation_id(change.node) or change.node in updated
+            if change.claim and change.claim.identity and not has_operation:
+                names[change.node] = Name.build(change.kind, change.claim.identity)
+        await _add_names(tx, names, position)
+
+
+async def _add_names(tx: Transaction, names: Mapping[str, Name], position: int) -> None:
+    def add_names(index: NodeIndex) -> None:
+        for node_id, name in names.items():
+            index.add_name(node_id, name, position)
+
+    if names:
+        index = await NodeIndex.load(tx, names)
+        await asyncio.to_thread(add_names, index)
+        await index.save()

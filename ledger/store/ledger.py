@@ -1,9 +1,6 @@
 """The ledger interface for reading events, submitting commands and storing plans."""
 
 from __future__ import annotations
-
-from typing import NamedTuple, Self
-
 from ledger.store.approvals import ApprovalQueries
 from ledger.store.checkpoints import CheckpointQueries
 from ledger.store.connection import Timeouts
@@ -13,9 +10,12 @@ from ledger.store.intake import IntakeQueries
 from ledger.store.metrics import MetricQueries
 from ledger.store.objects import ObjectHistoryQueries
 from ledger.store.ownership import OwnershipQueries
+from ledger.store.ownership_documents import DocumentQueries
 from ledger.store.relay import RelayQueries
 from ledger.store.syncs import SyncQueries
 from ledger.store.tokens import TokenQueries
+from typing import NamedTuple
+from typing import Self
 
 
 class Login(NamedTuple):
@@ -32,6 +32,7 @@ class Ledger(
     ApprovalQueries,
     ObjectHistoryQueries,
     CheckpointQueries,
+    DocumentQueries,
     OwnershipQueries,
     RelayQueries,
     MetricQueries,

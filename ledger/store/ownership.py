@@ -1,100 +1,71 @@
-"""Reading and updating the stored ownership projection (ADR 0026)."""
+"""Reading who claims and owns what, now or at an earlier position."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
-from typing import Any, TypeVar
+import asyncio
+import time
+from collections.abc import Collection, Mapping
+from typing import Any, NamedTuple
 
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import TamperingError
-from ledger.events.catalog import StoredEvent
+from ledger.core.errors import UnavailableError
 from ledger.ownership.model import ObjectOwnership, Ownership
-from ledger.plan.canonical import canonical_json_text, object_key
-from ledger.projections.ownership.documents import (
-    CONFLICTS,
-    IDENTITIES,
-    NODES,
-    OBJECTS,
-    SOURCES,
-    WRITES,
-    Changes,
-    DocumentStore,
-    KnownNode,
-    MemoryStore,
-    ObjectWrites,
-    Subject,
-    load_documents,
-    load_precedence,
-)
-from ledger.projections.ownership.fold import FOLDED_KINDS, OWNERSHIP, fold_event
-from ledger.store.database import PAGE_SIZE, PinnedSession, Session, transaction
+from ledger.plan.canonical import same_bytes
+from ledger.projections.claims import OWNERSHIP_KINDS, StoredOwnership, read_precedence
+from ledger.projections.progress import list_attempt_ends
+from ledger.projections.projector import Projector
 from ledger.store.log import BindingQueries
-from ledger.store.plans import PlanQueries
-from ledger.store.sql_files import get_query
 
-T = TypeVar("T")
-_EVENTS_PER_TRANSACTION = 20
+PROJECTOR_TIMEOUT = 120.0
+"""The seconds for which a login that cannot update the tables waits for another process to do so."""
+_POLL_SECONDS = 0.1
 
 
-class OwnershipQueries(BindingQueries):
+class RunOwnership(NamedTuple):
+    """The ownership of some nodes before a run first changed it and after it last did, and those that differ."""
+
+    before: Mapping[str, ObjectOwnership]
+    after: Mapping[str, ObjectOwnership]
+    changed: set[str]
+
+
+class OwnershipQueries(Projector, BindingQueries):
     """The ownership methods of ``Ledger``.
 
-    Results include every run that has ended: what the stored projection lacks is folded in memory. The returned
-    mappings parse a document on each access. Any method raises a ``TamperingError`` if stored data was edited.
+    They read the tables as far as they have been projected. Call :meth:`wait_for_ownership` first if a plan or a
+    refusal depends on the result. The returned mappings are by node id, and give a new copy on each access.
     """
 
-    _session: Session
+    async def wait_for_ownership(self, binding_id: int) -> None:
+        """Return once the tables include every run that has ended and every transfer.
+
+        Raises:
+            UnavailableError: This login cannot update the tables, and no other process has done so in time.
+        """
+        if self.is_projector:
+            await self.update_projections(binding_id)
+            return
+        deadline = time.monotonic() + PROJECTOR_TIMEOUT
+        while not await self._session.fetch_value("is_ownership_current", binding_id, sorted(OWNERSHIP_KINDS)):
+            if time.monotonic() >= deadline:
+                raise UnavailableError(
+                    "The ownership of the last run has not been projected, and this login cannot do that.",
+                    next_action="start the writer with `apply-ledger serve`, then try again",
+                )
+            await asyncio.sleep(_POLL_SECONDS)
 
     async def read_ownership(
         self, binding_id: int, node_ids: Collection[str] | None = None, kinds: Collection[str] | None = None
     ) -> Ownership:
         """Return the ownership of all objects, or of those that match both filters."""
-        return await self._read_objects(binding_id, OBJECTS, node_ids, kinds)
+        kind_list = None if kinds is None else list(kinds)
+        if node_ids is None:
+            return await self._read_present("present_ownership", binding_id, kind_list)
+        return await self._read_present("ownership_of_nodes", binding_id, list(set(node_ids)), None, kind_list)
 
     async def read_conflicts(self, binding_id: int) -> Ownership:
         """Return the ownership of the objects on which sources disagree, even if precedence decides between them."""
-        return await self._read_objects(binding_id, CONFLICTS, None, None)
-
-    async def read_writes(
-        self, binding_id: int, node_ids: Collection[str] | None = None, kinds: Collection[str] | None = None
-    ) -> Mapping[str, ObjectWrites]:
-        """Return what was last written to all objects, or to those that match both filters, by node id."""
-        return await self._read_current(binding_id, lambda store, _: load_documents(store, WRITES, node_ids, kinds))
-
-    async def read_identities(
-        self, binding_id: int, node_ids: Collection[str] | None = None, kinds: Collection[str] | None = None
-    ) -> Mapping[str, KnownNode]:
-        """Return the past and present identities of all objects, or of those that match both filters, by node id."""
-        return await self._read_current(binding_id, lambda store, _: load_documents(store, NODES, node_ids, kinds))
-
-    async def search_identities(self, binding_id: int, kind: str, containing: Collection[str]) -> list[dict[str, Any]]:
-        """Return the identities of the nodes of a kind whose identities contain all the given texts."""
-        texts = [f'"kind":{canonical_json_text(kind)}', *(canonical_json_text(text)[1:-1] for text in containing)]
-
-        async def read(store: DocumentStore, _position: int) -> list[dict[str, Any]]:
-            found = [item async for item in store.scan(NODES.name) if all(text in item[1] for text in texts)]
-            return [identity for item in sorted(found) for identity in NODES.parse(*item).identities]
-
-        return await self._read_current(binding_id, read)
-
-    async def read_repeated_writes(self, binding_id: int, min_repeats: int) -> dict[str, ObjectWrites]:
-        """Return, by node id, the fields to which a source's last ``min_repeats`` (2 or more) runs wrote one value."""
-
-        async def read(store: DocumentStore, _position: int) -> dict[str, ObjectWrites]:
-            started = {name: state.started_at for name, state in (await load_documents(store, SOURCES)).items()}
-            # A document omits the default, which is one write.
-            found = {
-                node: WRITES.parse(node, text) async for node, text in store.scan(WRITES.name) if '"repeats":' in text
-            }
-            for item in found.values():
-                item.fields = {
-                    name: write
-                    for name, write in item.fields.items()
-                    if write.repeats >= min_repeats and write.position > started.get(write.source, 0)
-                }
-            return {node: item for node, item in found.items() if item.fields}
-
-        return await self._read_current(binding_id, read)
+        return await self._read_present("conflicting_ownership", binding_id)
 
     async def count_open_conflicts(self) -> dict[DestinationBinding, int]:
         """Return the number of conflicts that precedence does not decide, for each binding."""
@@ -108,121 +79,48 @@ class OwnershipQueries(BindingQueries):
             )
         return counts
 
-    async def find_nodes(self, binding_id: int, kind: str, identity: Mapping[str, Any]) -> list[str]:
-        """Return the nodes that have had an identity or were claimed under it, the most recent last."""
-        key = object_key(kind, identity)
-        return (await self.find_nodes_by_key(binding_id, [key])).get(key, [])
+    async def read_ownership_at(
+        self, binding_id: int, position: int, node_ids: Collection[str]
+    ) -> Mapping[str, ObjectOwnership]:
+        """Return the ownership that some nodes had after the event at a position."""
+        rows = await self._session.fetch_all("ownership_of_nodes", binding_id, list(set(node_ids)), position, None)
+        return StoredOwnership(rows)
 
-    async def find_nodes_by_key(
-        self, binding_id: int, object_keys: Collection[bytes], *, include_deleted: bool = False
-    ) -> dict[bytes, list[str]]:
-        """Return the result of :meth:`find_nodes` for each object key that is known."""
-        items = [key.hex() for key in object_keys]
-        found = await self._read_current(binding_id, lambda store, _: load_documents(store, IDENTITIES, items))
-        nodes = {item: known.deleted + known.nodes if include_deleted else known.nodes for item, known in found.items()}
-        return {bytes.fromhex(item): ids for item, ids in nodes.items() if ids}
+    async def read_run_ownership(self, binding_id: int, run_id: str, node_ids: Collection[str] = ()) -> RunOwnership:
+        """Return the ownership around a run, of the nodes whose ownership changed and of ``node_ids``.
 
-    async def _read_objects(
-        self,
-        binding_id: int,
-        subject: Subject[ObjectOwnership],
-        node_ids: Collection[str] | None,
-        kinds: Collection[str] | None,
-    ) -> Ownership:
-        async def read(store: DocumentStore, position: int) -> Ownership:
-            objects = await load_documents(store, subject, node_ids, kinds)
-            return Ownership(objects, await load_precedence(store), position)
+        If the run was resumed, the changes include those of other runs between its attempts. If it has never ended,
+        the result is empty.
+        """
+        await self.catch_up(binding_id)
+        ends = await list_attempt_ends(self._session, binding_id, run_id)
+        if not ends:
+            return RunOwnership({}, {}, set())
+        first, last = ends[0], ends[-1]
+        rows = await self._session.fetch_all("nodes_with_changed_ownership", binding_id, first, last)
+        touched = {row["node_id"] for row in rows}
+        before = await self.read_ownership_at(binding_id, first - 1, touched.union(node_ids))
+        after = await self.read_ownership_at(binding_id, last, touched.union(node_ids))
+        changed = {node_id for node_id in touched if not same_bytes(_dump(before, node_id), _dump(after, node_id))}
+        return RunOwnership(before, after, changed)
 
-        return await self._read_current(binding_id, read)
+    async def find_nodes_by_key(self, binding_id: int, object_keys: Collection[bytes]) -> dict[bytes, list[str]]:
+        """Return the existing nodes that have had each name, the most recent last. Unknown names are left out."""
+        await self.catch_up(binding_id)
+        nodes: dict[bytes, list[str]] = {}
+        for row in await self._session.fetch_all("name_holders", binding_id, list(set(object_keys))):
+            nodes.setdefault(row["object_key"], []).append(row["node_id"])
+        return nodes
 
-    async def _read_current(self, binding_id: int, read: Callable[[DocumentStore, int], Awaitable[T]]) -> T:
-        """Call ``read`` with the documents at the head of the log, and that position."""
-
-        async def run(connection: Any) -> T:
-            async with transaction(connection):
-                await connection.execute(get_query("use_snapshot"))
-                stored = _StoredOwnership(connection, binding_id, "live")
-                cursor = await connection.fetchrow(get_query("projection_cursor"), *stored.key)
-                position = await stored.check_cursor(cursor)
-                head, _ = await stored.find_last_event(None)
-                store = MemoryStore(stored if position else None)
-                for event in await stored.list_folded_events(position, head, None):
-                    await fold_event(stored, binding_id, event, store)
-                return await read(store, head)
-
-        return await self._session.run(run, action="read the ownership")
+    async def _read_present(self, query: str, binding_id: int, *arguments: object) -> Ownership:
+        await self.catch_up(binding_id)
+        # Read the position first, so that the rows are at least as new as it says.
+        progress = await self._session.fetch_one("projection_progress", binding_id)
+        position = progress["position"] if progress else None
+        rows = await self._session.fetch_all(query, binding_id, *arguments)
+        precedence = await read_precedence(self._session, binding_id)
+        return Ownership(StoredOwnership(rows), precedence, position or 0)
 
 
-async def advance_ownership(connection: Any, binding_id: int, slot: str, until: int | None) -> int:
-    """Fold the next events up to ``until`` in one transaction, and return how far the cursor moved.
-
-    If another process is folding, return 0 at once. A large run takes a while, and readers need not wait for it.
-    """
-    stored = _StoredOwnership(connection, binding_id, slot)
-    end = await stored.find_last_event(until)
-    cursor = await connection.fetchrow(get_query("projection_cursor"), *stored.key)
-    if await stored.check_cursor(cursor) >= end[0]:
-        return 0  # Taking the lock is a write, which an idle projector should not cause.
-    async with transaction(connection):
-        cursor = await connection.fetchrow(get_query("try_lock_projection_cursor"), *stored.key)
-        if cursor is None or cursor["position"] >= end[0]:
-            return 0
-        events = await stored.list_folded_events(cursor["position"], end[0], _EVENTS_PER_TRANSACTION)
-        if len(events) == _EVENTS_PER_TRANSACTION:
-            end = events[-1].position, events[-1].hash
-        for event in events:
-            await fold_event(stored, binding_id, event, stored)
-        await connection.execute(get_query("move_projection_cursor"), *stored.key, *end, *cursor)
-        return end[0] - int(cursor["position"])
-
-
-class _StoredOwnership(BindingQueries, PlanQueries):
-    """The log and the documents of one binding, on the connection of one transaction."""
-
-    def __init__(self, connection: Any, binding_id: int, slot: str) -> None:
-        self._session = PinnedSession(connection)
-        self._connection = connection
-        self._binding_id = binding_id
-        self.key = (OWNERSHIP.name, OWNERSHIP.version, slot, binding_id)
-
-    async def find_last_event(self, until: int | None) -> tuple[int, bytes]:
-        row = await self._session.fetch_one("last_event", self._binding_id, until)
-        return (row["position"], row["hash"]) if row else (0, b"")
-
-    async def check_cursor(self, cursor: Any) -> int:
-        """Return the position of a cursor row, after checking that the log has its event."""
-        position: int = cursor["position"] if cursor else 0
-        if position and await self.find_last_event(position) != tuple(cursor):
-            raise TamperingError(
-                f"Projection {OWNERSHIP.name} of binding {self._binding_id} does not match the event log.",
-                next_action="run `apply-ledger verify` and, if the log is intact, `apply-ledger rebuild`",
-            )
-        return position
-
-    async def list_folded_events(self, after: int, until: int, limit: int | None) -> list[StoredEvent]:
-        return await self.list_events_of_kinds(self._binding_id, after, until, FOLDED_KINDS, limit)
-
-    async def fetch(self, subject: str, items: Collection[str]) -> dict[str, str]:
-        ordered = sorted(items)
-        found: dict[str, str] = {}
-        for start in range(0, len(ordered), PAGE_SIZE):
-            page = ordered[start : start + PAGE_SIZE]
-            rows = await self._session.fetch_all("projection_documents", *self.key, [subject] * len(page), page)
-            found.update((row["item"], row["document"]) for row in rows)
-        return found
-
-    async def scan(self, subject: str) -> AsyncIterator[tuple[str, str]]:
-        cursor = await self._connection.cursor(get_query("scan_projection_documents"), *self.key, subject)
-        while True:
-            rows = await cursor.fetch(PAGE_SIZE)
-            for item, document in rows:
-                yield item, document
-            if len(rows) < PAGE_SIZE:
-                return
-
-    async def save(self, subject: str, changes: Changes) -> None:
-        if texts := {item: text for item, text in changes.items() if text is not None}:
-            columns = [subject] * len(texts), list(texts), list(texts.values())
-            await self._session.fetch_all("put_projection_documents", *self.key, *columns)
-        for item in changes.keys() - texts.keys():
-            await self._session.fetch_all("delete_projection_document", *self.key, subject, item)
+def _dump(objects: Mapping[str, ObjectOwnership], node_id: str) -> dict[str, Any] | None:
+    return objects[node_id].model_dump() if node_id in objects else None

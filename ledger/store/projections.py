@@ -24,7 +24,7 @@ from ledger.store.connection import Timeouts
 from ledger.store.database import Session, transaction
 from ledger.store.errors import UnreadableValueError
 from ledger.store.log import parse_event
-from ledger.store.ownership import advance_ownership
+from ledger.store.ownership_documents import advance_ownership
 from ledger.store.sql_files import get_query
 
 LIVE = "live"

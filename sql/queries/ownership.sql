@@ -22,3 +22,51 @@ where projection = $1 and version = $2 and slot = $3 and binding_id = $4 and sub
 -- name: delete_projection_document
 delete from ledger.projection_document
 where projection = $1 and version = $2 and slot = $3 and binding_id = $4 and subject = $5 and item = $6;
+
+-- name: present_ownership
+-- The ownership of all nodes, or of those with one of the kinds $2.
+select node_id, to_json(o) as document from ledger.ownership o
+where binding_id = $1 and to_position is null and ($2::text[] is null or kind = any($2));
+
+-- name: conflicting_ownership
+select node_id, to_json(o) as document from ledger.ownership o
+where binding_id = $1 and to_position is null and has_conflict;
+
+-- name: ownership_of_nodes
+-- The ownership of the nodes $2 after the event at position $3, or at present if that is null. The nodes can be
+-- restricted to the kinds $4.
+select o.node_id, to_json(o) as document
+from unnest($2::text[]) as wanted (node_id)
+cross join lateral (
+    select * from ledger.ownership
+    where binding_id = $1 and node_id = wanted.node_id and from_position <= coalesce($3::bigint, 9223372036854775807)
+    order by node_id desc, from_position desc limit 1
+) o
+where (o.to_position is null or o.to_position > $3) and ($4::text[] is null or o.kind = any($4));
+
+-- name: nodes_with_changed_ownership
+-- The nodes whose ownership has a version that begins or ends from position $2 to $3.
+select node_id from ledger.ownership where binding_id = $1 and from_position between $2 and $3
+union
+select node_id from ledger.ownership where binding_id = $1 and to_position between $2 and $3;
+
+-- name: is_ownership_current
+-- Whether the tables include every event of the kinds $2.
+select not exists (
+    select from ledger.event
+    where binding_id = $1 and kind = any($2::text[])
+      and position > coalesce((select position from ledger.projection_cursor where binding_id = $1), 0)
+);
+
+-- name: policy_at
+-- The body of the last policy.changed up to position $2, or of the whole log if that is null.
+select body from ledger.event
+where binding_id = $1 and kind = 'policy.changed' and position <= coalesce($2::bigint, 9223372036854775807)
+order by position desc limit 1;
+
+-- name: attempt_events
+-- The events of run $2 without its outcomes. The condition is that of the index event_run_lifecycle.
+select position, kind from ledger.event
+where binding_id = $1 and run_id = $2
+  and kind not in ('operation.applied', 'operation.skipped', 'operation.failed', 'operation.unknown')
+order by position;

@@ -54,7 +54,7 @@ select 'node_name', count(*), sum(hashtextextended(t::text, 0)) from ledger.node
 union all
 select 'field_write', count(*), sum(hashtextextended(t::text, 0)) from ledger.field_write t where binding_id = $1
 union all
-select 'claim', count(*), sum(hashtextextended(t::text, 0)) from ledger.claim t where binding_id = $1;
+select 'ownership', count(*), sum(hashtextextended(t::text, 0)) from ledger.ownership t where binding_id = $1;
 
 -- name: delete_projections
 with run as (delete from ledger.run where binding_id = $1),
@@ -62,4 +62,4 @@ with run as (delete from ledger.run where binding_id = $1),
      node as (delete from ledger.node where binding_id = $1),
      node_name as (delete from ledger.node_name where binding_id = $1),
      field_write as (delete from ledger.field_write where binding_id = $1)
-delete from ledger.claim where binding_id = $1;
+delete from ledger.ownership where binding_id = $1;

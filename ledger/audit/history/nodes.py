@@ -88,7 +88,7 @@ class NodeFinder:
     async def find(self, key: bytes) -> list[Node]:
         """Return the nodes that have had the identity with this object key, starting with the one that has it now."""
         entries = await self._load_entries(key)
-        claimed = (await self.ledger.find_nodes_by_key(self.binding_id, [key], include_deleted=True)).get(key, [])
+        claimed = (await self.ledger.find_old_nodes_by_key(self.binding_id, [key], include_deleted=True)).get(key, [])
         node_ids = {entry.node_id for entry in entries if entry.node_id}.union(claimed)
         nodes = [node for node_id in sorted(node_ids) if (node := await self.get(node_id))]
         assigned = {outcome.position for node in nodes for outcome in node.outcomes}

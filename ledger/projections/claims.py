@@ -1,0 +1,290 @@
+"""The table ``ownership``: the claims on each node and the owners of its fields, with all earlier versions.
+
+Ownership changes when a run ends and when claims are transferred. ``ledger.ownership`` has the rules for one object,
+and ``progress`` says how much of a plan is in force. Batches are computed in a thread, so that a writer can renew its
+lease meanwhile.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import chain
+from typing import Any, NamedTuple, Self
+
+from pydantic import ValidationError
+
+from ledger.core.errors import TamperingError
+from ledger.events.catalog import OwnershipTransferred, PolicyChanged
+from ledger.events.policy import Precedence
+from ledger.ownership.model import ObjectOwnership
+from ledger.plan.canonical import canonical_json_text
+from ledger.plan.claims import Claim, ClaimChange
+from ledger.plan.model import PlannedOperation
+from ledger.projections.names import Name, NodeIndex, list_peer_names
+from ledger.projections.page import Transaction
+from ledger.projections.plan_lines import iter_claim_changes, iter_operations, split_batches
+from ledger.projections.progress import RUN_END_KINDS, RunProgress, read_progress
+from ledger.store.database import Session
+
+OWNERSHIP_KINDS = RUN_END_KINDS | {"ownership.transferred"}
+"""The events that can change claims and owners."""
+
+
+class StoredOwnership(Mapping[str, ObjectOwnership]):
+    """Rows of the table, sorted by node id.
+
+    They are kept as text and parsed on each access, because the objects would take more memory than the inventory.
+    """
+
+    def __init__(self, rows: Iterable[Any]) -> None:
+        self._documents: dict[str, str] = dict(sorted((row["node_id"], row["document"]) for row in rows))
+
+    def __getitem__(self, node_id: str) -> ObjectOwnership:
+        try:
+            return ObjectOwnership.model_validate_json(self._documents[node_id])
+        except ValidationError:
+            raise TamperingError(
+                f"The row of node {node_id} in ledger.ownership is malformed.",
+                next_action="find out who changed it, then run `apply-ledger rebuild`",
+            ) from None  # The validation error would quote stored values.
+
+    def __contains__(self, node_id: object) -> bool:
+        return node_id in self._documents
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._documents)
+
+    def __len__(self) -> int:
+        return len(self._documents)
+
+
+async def read_precedence(session: Session, binding_id: int, position: int | None = None) -> Precedence:
+    """Return the precedence that was in force at a position, or else the last recorded one."""
+    body = await session.fetch_value("policy_at", binding_id, position)
+    return Precedence() if body is None else PolicyChanged.model_validate_json(body).precedence
+
+
+async def fold_transfer(tx: Transaction, transfer: OwnershipTransferred, position: int) -> None:
+    """Pass the claims of a source to another one, or release them."""
+    precedence = await read_precedence(tx.session, tx.binding_id, position)
+    rows = await tx.session.fetch_all("fold_nodes_of_source", tx.binding_id, transfer.source)
+    for node_ids in split_batches(row["node_id"] for row in rows):
+        batch = await _Batch.load(tx, position, node_ids)
+        for owned in batch.objects.values():
+            if transfer.to is None:
+                owned.set_claim(transfer.source, None, precedence)
+            else:
+                owned.transfer(transfer.source, transfer.to)
+        await batch.save()
+
+
+async def fold_run_end(tx: Transaction, run_id: str, position: int) -> None:
+    """Put in force what a run has achieved in the attempt that ends at a position."""
+    run = await read_progress(tx, run_id, position)
+    if run is not None:
+        precedence = await read_precedence(tx.session, tx.binding_id, position)
+        await _RunEnd(tx, position, run, precedence).fold()
+
+
+class _RunEnd:
+    """The end of one attempt of a run."""
+
+    def __init__(self, tx: Transaction, position: int, run: RunProgress, precedence: Precedence) -> None:
+        self._tx = tx
+        self._position = position
+        self._run = run
+        self._precedence = precedence
+
+    async def fold(self) -> None:
+        if self._run.has_claims:
+            claimed = await self._fold_claims()
+            await self._fold_unclaimed_writes(self._run.new_writes.keys() - claimed)
+        elif self._run.new_writes:
+            async for operations in iter_operations(self._tx, self._run.checksum):
+                await self._fold_implicit_claims(operations)
+        if self._run.removed:
+            await self._fold_deletes()
+
+    def _get_object(self, batch: _Batch, node_id: str, kind: str) -> ObjectOwnership:
+        # A create is an upsert, so one that hits an object with an ownership did not create it.
+        if node_id not in batch.objects:
+            creator = self._run.source if node_id in self._run.created else None
+            batch.objects[node_id] = ObjectOwnership(kind=kind, created_by=creator)
+        return batch.objects[node_id]
+
+    # Plans with claims
+
+    async def _fold_claims(self) -> set[str]:
+        """Apply the claims that are due, and return their nodes."""
+        claimed: set[str] = set()
+        async for changes in iter_claim_changes(self._tx, self._run.checksum):
+            due, names = {}, {}
+            for change in filter(self._run.is_due, changes):
+                node_id = self._run.get_node_id(change.node)
+                if node_id is None:
+                    continue
+                due[node_id] = change
+                if change.claim and change.claim.identity:
+                    names[node_id] = Name.build(change.kind, change.claim.identity)
+
+            batch = await _Batch.load(self._tx, self._position, due, names.values())
+            await asyncio.to_thread(self._apply_claims, batch, due, names)
+            await batch.save()
+            claimed.update(due)
+        return claimed
+
+    def _apply_claims(self, batch: _Batch, due: Mapping[str, ClaimChange], names: Mapping[str, Name]) -> None:
+        source = self._run.source
+        for node_id, change in due.items():
+            owned = self._get_object(batch, node_id, change.kind)
+            claim, forced = self._run.build_claim(change, previous=owned.claims.get(source, Claim()))
+            owned.set_claim(source, claim, self._precedence, forced)
+            if change.restore is not None:
+                owned.restore(source, change.restore, is_new=node_id in self._run.created)
+        for node_id, name in names.items():
+            if batch.index.find(name) != node_id:
+                batch.index.add_name(node_id, name, self._position)
+
+    async def _fold_unclaimed_writes(self, written: Collection[str]) -> None:
+        """Settle the creator and the name of the nodes that were written without a change to their claim."""
+        for node_ids in split_batches(sorted(written)):
+            batch = await _Batch.load(self._tx, self._position, node_ids)
+            for node_id in node_ids:
+                self._get_object(batch, node_id, self._run.new_writes[node_id])
+            await batch.save()
+
+    # Plans from other tools
+
+    async def _fold_implicit_claims(self, operations: Sequence[PlannedOperation]) -> None:
+        """Let the source claim what these operations wrote in this attempt."""
+        writes: list[tuple[str, PlannedOperation]] = []
+        peers: list[Name] = []
+        for operation in operations:
+            success = self._run.successes.get(operation.operation_id)
+            if success and success.position > self._run.previous_end and operation.action != "delete":
+                writes.append((success.node_id, operation))
+                peers += chain.from_iterable(list_peer_names(operation).values())
+
+        batch = await _Batch.load(self._tx, self._position, {node_id for node_id, _ in writes}, peers)
+        await asyncio.to_thread(self._apply_writes, batch, writes)
+        await batch.save()
+
+    def _apply_writes(self, batch: _Batch, writes: Iterable[tuple[str, PlannedOperation]]) -> None:
+        for node_id, operation in writes:
+            owned = self._get_object(batch, node_id, operation.kind)
+            written = _build_implicit_claim(operation, batch.index)
+            owned.claim_write(self._run.source, written, operation.field_values.keys(), self._precedence)
+
+    # Deletes
+
+    async def _fold_deletes(self) -> None:
+        """End the ownership of the deleted nodes, and drop every claim on a link to them."""
+        tx, removed = self._tx, self._run.removed
+        await tx.session.fetch_all("fold_end_ownership", tx.binding_id, list(removed), self._position)
+        # The cascades do not list these nodes, because a link that lost a conflict is not at the destination.
+        rows = await tx.session.fetch_all("fold_nodes_linking_to", tx.binding_id, list(removed))
+        for node_ids in split_batches(row["node_id"] for row in rows):
+            batch = await _Batch.load(tx, self._position, node_ids)
+            for owned in batch.objects.values():
+                owned.unlink(removed, self._precedence)
+            await batch.save()
+
+
+def _build_implicit_claim(operation: PlannedOperation, index: NodeIndex) -> Claim:
+    """Return what an operation asserts. Nulls assert nothing, and peers that the ledger does not know are left out."""
+    values = {name: value for name, value in (operation.payload or {}).items() if value is not None}
+    links, peers = {}, {}
+    peer_names = list_peer_names(operation)
+    for reference in operation.relationships or ():
+        found = {index.find(name) for name in peer_names[reference.field]}
+        node_ids = sorted(node_id for node_id in found if node_id)
+        if node_ids and reference.cardinality == "one":
+            links[reference.field] = node_ids[0]
+        elif node_ids:
+            peers[reference.field] = node_ids
+    return Claim(identity=operation.identity, values=values, links=links, peers=peers)
+
+
+class _Row(NamedTuple):
+    """A new row of the table. Columns of type ``json`` are text."""
+
+    binding_id: int
+    node_id: str
+    from_position: int
+    kind: str
+    claims: str
+    owners: str
+    created_by: str | None
+    orphan_of: str | None
+    former_identities: str
+    former_ids: list[str]
+    peer_ids: list[str]
+    has_conflict: bool
+
+
+class _Batch:
+    """The ownership of some nodes while the event at ``position`` changes it.
+
+    Attributes:
+        objects: The ownership by node id. Change it in place or add to it, and then call :meth:`save`.
+        index: The names of these nodes.
+    """
+
+    def __init__(self, tx: Transaction, position: int, stored: StoredOwnership, index: NodeIndex) -> None:
+        self.objects = dict(stored)
+        self.index = index
+        self._tx = tx
+        self._position = position
+        self._stored_rows = {node_id: self._build_row(node_id, owned) for node_id, owned in self.objects.items()}
+
+    @classmethod
+    async def load(cls, tx: Transaction, position: int, node_ids: Collection[str], names: Iterable[Name] = ()) -> Self:
+        """Read the present ownership of some nodes. ``names`` are those that will be looked up in ``index``."""
+        rows = await tx.session.fetch_all("ownership_of_nodes", tx.binding_id, list(node_ids), None, None)
+        index = await NodeIndex.load(tx, node_ids, names)
+        return await asyncio.to_thread(cls, tx, position, StoredOwnership(rows), index)
+
+    async def save(self) -> None:
+        """Write a new version of each object that has changed."""
+        tx = self._tx
+        changed = await asyncio.to_thread(self._find_changes)
+        replaced = [node_id for node_id in changed if node_id in self._stored_rows]
+        if replaced:
+            await tx.session.fetch_all("fold_end_ownership", tx.binding_id, replaced, self._position)
+        await tx.insert("ownership", [row for node_id, row in changed.items() if not self.objects[node_id].is_empty])
+
+        await asyncio.to_thread(self._choose_names)
+        await self.index.save()
+
+    def _find_changes(self) -> dict[str, _Row]:
+        rows = {node_id: self._build_row(node_id, owned) for node_id, owned in self.objects.items()}
+        return {node_id: row for node_id, row in rows.items() if row != self._stored_rows.get(node_id)}
+
+    def _choose_names(self) -> None:
+        """Show each node under the identity of the source that owns its key, and not of the one that wrote last."""
+        for node_id, owned in self.objects.items():
+            identities = owned.list_identities()
+            if not identities:
+                continue
+            name = Name.build(owned.kind, identities[-1])
+            if not self.index.has_name(node_id, name):
+                self.index.set_name(node_id, name, self._position)
+
+    def _build_row(self, node_id: str, owned: ObjectOwnership) -> _Row:
+        claims = {source: claim.model_dump(exclude_defaults=True) for source, claim in owned.claims.items()}
+        peer_ids = {peer for claim in owned.claims.values() for peer in claim.list_peers()}
+        return _Row(
+            binding_id=self._tx.binding_id,
+            node_id=node_id,
+            from_position=self._position,
+            kind=owned.kind,
+            claims=canonical_json_text(claims),
+            owners=canonical_json_text(owned.owners),
+            created_by=owned.created_by,
+            orphan_of=owned.orphan_of,
+            former_identities=canonical_json_text(owned.former_identities),
+            former_ids=list(owned.former_ids),
+            peer_ids=sorted(peer_ids),
+            has_conflict=any(owned.iter_conflicts()),
+        )

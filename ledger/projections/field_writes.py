@@ -1,0 +1,343 @@
+"""The table ``field_write``: what each operation wrote, or may have written, to each field.
+
+Values come only from admitted plans, and admission refuses the value of a Password attribute (G12).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime
+from decimal import Decimal
+from functools import cached_property
+from itertools import groupby
+from typing import Any, NamedTuple
+
+from ledger.events.catalog import OperationApplied, StoredEvent
+from ledger.plan.canonical import canonical_json_text
+from ledger.plan.model import PlannedOperation, RemovedObject, get_node_id
+from ledger.plan.records import get_removed_fields, observed_values
+from ledger.projections.names import Name, NodeIndex, list_peer_names
+from ledger.projections.page import Entry, Transaction
+from ledger.projections.plan_lines import parse_operation
+
+_NULL = "null"
+
+
+class FieldWrite(NamedTuple):
+    """A row of the table. ``old`` and ``new`` are JSON text."""
+
+    binding_id: int
+    node_id: str
+    field: str
+    position: int
+    run_id: str
+    source: str
+    recorded_at: datetime
+    action: str
+    old: str | None
+    new: str
+    peer_ids: list[str | None] | None
+    confirmed: bool
+    repeats: int
+
+
+@dataclass
+class _Result:
+    """The outcome of one attempt at an operation.
+
+    Attributes:
+        applied: The body of the event, if the destination confirmed the write.
+        coverage: The coverage line with the values that the plan observed, if there is one.
+    """
+
+    binding_id: int
+    event: StoredEvent
+    source: str
+    checksum: str
+    operation: PlannedOperation
+    applied: OperationApplied | None
+    coverage: dict[str, Any] | None
+
+    @property
+    def may_have_written(self) -> bool:
+        return self.event.kind in ("operation.applied", "operation.unknown")
+
+    @property
+    def node_id(self) -> str | None:
+        """The node, if the event or the plan has its id. That of a recorded delete is only in the coverage."""
+        if self.applied:
+            return self.applied.node_id
+        return self.operation.destination_id or (self.coverage or {}).get("destination_id")
+
+    @cached_property
+    def name(self) -> Name:
+        return Name.build(self.operation.kind, self.operation.identity)
+
+    @cached_property
+    def peer_names(self) -> dict[str, list[Name]]:
+        return list_peer_names(self.operation)
+
+    def build_row(self, node_id: str, field: str, *, old: str | None, new: str) -> FieldWrite:
+        return FieldWrite(
+            binding_id=self.binding_id,
+            node_id=node_id,
+            field=field,
+            position=self.event.position,
+            run_id=str(self.event.run_id),
+            source=self.source,
+            recorded_at=self.event.recorded_at,
+            action=self.operation.action,
+            old=old,
+            new=new,
+            peer_ids=None,
+            confirmed=self.applied is not None,
+            repeats=1,
+        )
+
+
+async def fold_outcomes(tx: Transaction, entries: Sequence[Entry]) -> None:
+    """Record consecutive outcomes, with the nodes and names that they are about."""
+    results = await asyncio.to_thread(_parse_results, tx.binding_id, entries)
+    batches = groupby(results, lambda result: (result.event.run_id, result.operation.is_executed_delete))
+    for (_, are_deletes), batch in batches:
+        if are_deletes:
+            for result in batch:
+                await _fold_delete(tx, result)
+        else:
+            await _WriteBatch(tx, list(batch)).fold()
+
+
+def _parse_results(binding_id: int, entries: Iterable[Entry]) -> list[_Result]:
+    results = []
+    for entry in entries:
+        outcome = entry.outcome
+        if outcome is None:
+            continue
+        applied = entry.body if isinstance(entry.body, OperationApplied) else None
+        with suppress(ValueError):  # The line was edited, which ``verify`` reports.
+            operation = parse_operation(outcome.operation)
+            source, checksum = outcome.source, outcome.plan_checksum
+            results.append(_Result(binding_id, entry.event, source, checksum, operation, applied, outcome.coverage))
+    return results
+
+
+# Creates and updates
+
+
+class _WriteBatch:
+    """Consecutive outcomes of one run's creates, updates and recorded deletes."""
+
+    def __init__(self, tx: Transaction, results: Sequence[_Result]) -> None:
+        self._tx = tx
+        self._results = results
+        self._index = NodeIndex(tx)
+        self._last_writes: dict[tuple[str, str], FieldWrite] = {}
+        self._has_partial_updates = False
+        self._previous_run_start = 0
+
+    async def fold(self) -> None:
+        await self._load_run()
+        await self._load_coverage_of_steps()
+        await self._load_nodes()
+        rows = await asyncio.to_thread(self._build_rows)
+        await self._index.save()
+        await self._tx.insert("field_write", rows)
+        await self._delete_unsent_nulls()
+
+    async def _load_run(self) -> None:
+        tx, first = self._tx, self._results[0]
+        plan = await tx.get_plan(first.checksum)
+        self._has_partial_updates = plan is not None and json.loads(plan.body).get("partial_updates") is True
+        start = await tx.session.fetch_value("last_applied_start", tx.binding_id, first.source, first.event.position)
+        self._previous_run_start = start or 0
+
+    async def _load_coverage_of_steps(self) -> None:
+        """Give each step on an existing object the coverage line of that object's main update."""
+        steps = [result for result in self._results if result.operation.step and result.operation.destination_id]
+        if not steps:
+            return
+        node_ids = [step.operation.destination_id for step in steps]
+        rows = await self._tx.session.fetch_all("fold_read_updates", bytes.fromhex(steps[0].checksum), node_ids)
+        records = [json.loads(row["line"]) for row in rows]
+        coverage = {record["destination_id"]: record for record in records}
+        for step in steps:
+            step.coverage = coverage.get(step.operation.destination_id)
+
+    async def _load_nodes(self) -> None:
+        tx = self._tx
+        names = await asyncio.to_thread(self._list_names)
+        self._index = await NodeIndex.load(tx, filter(None, (result.node_id for result in self._results)), names)
+
+        node_ids, fields = [], []
+        for result in self._results:
+            node_id = result.node_id or self._index.find(result.name)
+            if node_id is not None and node_id in self._index:
+                for field in result.operation.field_values:
+                    node_ids.append(node_id)
+                    fields.append(field)
+        for row in await tx.session.fetch_all("fold_read_last_writes", tx.binding_id, node_ids, fields):
+            self._last_writes[row["node_id"], row["field"]] = FieldWrite(*row)
+
+    def _list_names(self) -> list[Name]:
+        names = []
+        for result in self._results:
+            if result.node_id is None:
+                names.append(result.name)
+            for peers in result.peer_names.values():
+                names += peers
+        return names
+
+    def _build_rows(self) -> list[FieldWrite]:
+        rows = []
+        for result in self._results:
+            # A create is an upsert, so an unconfirmed one may have written to the node that has its name.
+            node_id = result.node_id or self._index.find_current(result.name)
+            if node_id is None:
+                continue
+            if result.may_have_written:
+                rows += self._build_writes(result, node_id)
+            self._record_node(result, node_id)
+        return rows
+
+    def _record_node(self, result: _Result, node_id: str) -> None:
+        is_new, position = node_id not in self._index, result.event.position
+        if result.applied:
+            self._index.set_name(node_id, result.name, position)
+            if is_new and result.operation.action == "create":
+                self._index.mark_created(node_id, position)
+        elif is_new:
+            self._index.add_name(node_id, result.name, position)
+
+    def _build_writes(self, result: _Result, node_id: str) -> list[FieldWrite]:
+        observed = observed_values(result.coverage)
+        rows = []
+        for field, value in result.operation.field_values.items():
+            last = self._last_writes.get((node_id, field))
+            if not self._is_sent(result, field, value, last, is_changed=field in observed):
+                continue
+            new = canonical_json_text(value)
+            row = result.build_row(node_id, field, old=_find_old_value(result, field, new, observed, last), new=new)
+            if field in result.peer_names:
+                row = row._replace(peer_ids=[self._index.find(peer) for peer in result.peer_names[field]])
+            if row.confirmed:
+                if last is not None and field in observed:
+                    row = row._replace(repeats=self._count_repeats(row, last))
+                self._last_writes[node_id, field] = row
+            rows.append(row)
+        return rows
+
+    def _is_sent(self, result: _Result, field: str, value: Any, last: FieldWrite | None, *, is_changed: bool) -> bool:
+        operation = result.operation
+        is_partial = self._has_partial_updates and operation.action == "update"
+        if is_partial and field in operation.identity and not is_changed:
+            return False  # It only names the object.
+        if value is not None or field in result.peer_names:
+            return True
+        # A null in the payload is not sent if the field is a relationship. Only an applied outcome says which are.
+        if result.applied:
+            return field not in result.applied.omitted_fields
+        return last is None or last.peer_ids is None
+
+    def _count_repeats(self, row: FieldWrite, last: FieldWrite) -> int:
+        is_consecutive = last.source == row.source and last.position >= self._previous_run_start
+        if not is_consecutive or not _is_same_json(last.new, row.new):
+            return 1
+        return last.repeats if last.run_id == row.run_id else last.repeats + 1
+
+    async def _delete_unsent_nulls(self) -> None:
+        """Clear the doubt about the nulls of earlier unknown outcomes that have turned out to be relationships."""
+        unsent = []
+        for result in self._results:
+            if result.applied:
+                for field in result.applied.omitted_fields:
+                    unsent.append((result.applied.node_id, field, result.event.position))
+        if unsent:
+            columns = zip(*unsent, strict=True)
+            await self._tx.session.fetch_all("fold_delete_unsent_nulls", self._tx.binding_id, *columns)
+
+
+def _find_old_value(
+    result: _Result, field: str, new: str, observed: dict[str, Any], last: FieldWrite | None
+) -> str | None:
+    """Return what a field held before a write, or None if that is not known.
+
+    A write by an earlier run proves nothing, because someone may have edited the field since.
+    """
+    if last is not None and last.run_id == result.event.run_id:
+        return last.new
+    if field in observed:
+        return canonical_json_text(observed[field])
+    if result.operation.action == "update" and result.coverage is not None:
+        return new  # The coverage lists every field that differed.
+    return None
+
+
+def _is_same_json(left: str, right: str) -> bool:
+    """Compare two values as ``jsonb`` stores them. It writes a number without an exponent, and ``true`` is not 1."""
+
+    def parse(text: str) -> Any:
+        return json.loads(text, parse_float=_parse_number, parse_int=_parse_number)
+
+    return bool(parse(left) == parse(right))
+
+
+def _parse_number(text: str) -> tuple[Decimal]:
+    return (Decimal(text),)
+
+
+# Deletes
+
+
+async def _fold_delete(tx: Transaction, result: _Result) -> None:
+    """Record an executed delete for each object of its cascade, and for the objects that linked to them."""
+    cascade = {item.id: item for item in result.operation.cascade or ()}
+    position = result.event.position
+
+    index = await NodeIndex.load(tx, cascade)
+    for item in cascade.values():
+        is_keyless = get_node_id(item.identity) is not None
+        if item.id not in index or not is_keyless:
+            index.add_name(item.id, Name.build(item.kind, item.identity), position)
+        if result.applied:
+            index.mark_deleted(item.id, position)
+    await index.save()
+    if not result.may_have_written:
+        return
+
+    last_writes: dict[str, list[FieldWrite]] = {node_id: [] for node_id in cascade}
+    for row in await tx.session.fetch_all("fold_read_fields", tx.binding_id, list(cascade)):
+        last_writes[row["node_id"]].append(FieldWrite(*row))
+    rows = []
+    for item in cascade.values():
+        rows += _build_removal(result, item, last_writes[item.id])
+    if result.applied:
+        for row in await tx.session.fetch_all("fold_read_links", tx.binding_id, list(cascade)):
+            if row["node_id"] not in cascade:
+                rows.append(_build_unlink(result, FieldWrite(*row), cascade))
+    await tx.insert("field_write", rows)
+
+
+def _build_removal(result: _Result, item: RemovedObject, last_writes: Iterable[FieldWrite]) -> list[FieldWrite]:
+    """Return a row for each field that the plan observed on a deleted object, or that the ledger has written."""
+    old_values: dict[str, str | None] = {
+        field: canonical_json_text(value) for field, value in get_removed_fields(item).items()
+    }
+    for last in last_writes:
+        if last.run_id == result.event.run_id:
+            old_values[last.field] = last.new
+        elif last.new != _NULL:
+            old_values.setdefault(last.field, None)  # The plan leaves out nulls and defaults, so it may be either.
+    return [result.build_row(item.id, field, old=old, new=_NULL) for field, old in old_values.items()]
+
+
+def _build_unlink(result: _Result, last: FieldWrite, removed: Collection[str]) -> FieldWrite:
+    """Return the row that drops deleted nodes from a written relationship, as the destination did."""
+    value, peer_ids = json.loads(last.new), last.peer_ids or []
+    kept = [number for number, peer_id in enumerate(peer_ids) if peer_id not in removed]
+    remaining = [value[number] for number in kept] if isinstance(value, list) else None
+    row = result.build_row(last.node_id, last.field, old=last.new, new=canonical_json_text(remaining))
+    return row._replace(action="unlink", peer_ids=[peer_ids[number] for number in kept])

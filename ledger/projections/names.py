@@ -1,0 +1,146 @@
+"""The tables ``node`` and ``node_name``: which objects the ledger knows, and under which names.
+
+Plans name an object by its identity, which differs between sources, changes with a rename and can pass to another
+object. The node id does none of that, so the tables are keyed by node id, and names only lead to it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Iterable, Sequence
+from typing import Any, NamedTuple, Self
+
+from ledger.plan.canonical import Identity, canonical_json_bytes, canonical_json_text
+from ledger.plan.describe import format_name
+from ledger.plan.model import NODE_ID, PlannedOperation, get_node_id, is_placeholder
+from ledger.projections.page import Transaction
+
+
+class Name(NamedTuple):
+    """A kind and a canonical identity, with their object key."""
+
+    kind: str
+    identity: Identity
+    key: bytes
+
+    @classmethod
+    def build(cls, kind: str, identity: Identity) -> Self:
+        """Return the name for an identity from a stored plan, which is already canonical."""
+        return cls(kind, identity, hashlib.sha256(canonical_json_bytes([kind, identity])).digest())
+
+
+def list_peer_names(operation: PlannedOperation) -> dict[str, list[Name]]:
+    """Return the names of the peers in each relationship that an operation writes."""
+    names = {}
+    for reference in operation.relationships or ():
+        names[reference.field] = [Name.build(kind, identity) for kind, identity in reference.typed_peers]
+    return names
+
+
+class _NodeRow(NamedTuple):
+    node_id: str
+    kind: str
+    name: str
+    identity: str
+    object_key: bytes
+    created_position: int | None = None
+    deleted_position: int | None = None
+
+
+class _NameRow(NamedTuple):
+    node_id: str
+    object_key: bytes
+    kind: str
+    identity: str
+    name: str
+    search_name: str
+    position: int
+
+
+class NodeIndex:
+    """The part of both tables that one batch of a fold needs.
+
+    Call :meth:`load` with every node id and name that the batch will use, make the changes, and call :meth:`save`.
+    """
+
+    def __init__(self, tx: Transaction) -> None:
+        self._tx = tx
+        self._holders: dict[bytes, str] = {}
+        self._nodes: dict[str, _NodeRow] = {}
+        self._changed_nodes: dict[str, _NodeRow] = {}
+        self._changed_names: dict[tuple[str, bytes], _NameRow] = {}
+
+    @classmethod
+    async def load(cls, tx: Transaction, node_ids: Iterable[str], names: Iterable[Name] = ()) -> Self:
+        """Read some nodes, and the holders of some names."""
+        index = cls(tx)
+        keys = {name.key for name in names}
+        for row in await tx.session.fetch_all("name_holders", tx.binding_id, list(keys)):
+            index._holders[row["object_key"]] = row["node_id"]  # The most recent holder comes last.
+        wanted = {*node_ids, *index._holders.values()}
+        for row in await tx.session.fetch_all("fold_read_nodes", tx.binding_id, list(wanted)):
+            index._nodes[row["node_id"]] = _NodeRow(*row)
+        return index
+
+    async def save(self) -> None:
+        """Write the changes."""
+        await self._upsert("fold_save_nodes", list(self._changed_nodes.values()))
+        await self._upsert("fold_save_names", list(self._changed_names.values()))
+
+    def __contains__(self, node_id: str) -> bool:
+        return node_id in self._nodes
+
+    def find(self, name: Name) -> str | None:
+        """Return the existing node that last had a name, even if it has been renamed since."""
+        return self._holders.get(name.key) or get_node_id(name.identity)
+
+    def find_current(self, name: Name) -> str | None:
+        """Return the node that still has a name. A name with other fields, as another source uses, is no rename."""
+        node_id = self._holders.get(name.key)
+        if node_id is None:
+            return None
+        node = self._nodes[node_id]
+        is_renamed = node.object_key != name.key and json.loads(node.identity).keys() == name.identity.keys()
+        return None if is_renamed else node_id
+
+    def add_name(self, node_id: str, name: Name, position: int) -> None:
+        """Let a name lead to a node. A node that is not known yet is added under that name."""
+        text, identity = format_name(name.identity), canonical_json_text(name.identity)
+        if node_id not in self._nodes:
+            self._put(_NodeRow(node_id, name.kind, text, identity, name.key))
+        row = _NameRow(node_id, name.key, name.kind, identity, text, text.casefold(), position)
+        self._changed_names[node_id, name.key] = row
+        if self._nodes[node_id].deleted_position is None:
+            self._holders[name.key] = node_id
+
+    def set_name(self, node_id: str, name: Name, position: int) -> None:
+        """Make a name the one under which a node is shown."""
+        if is_placeholder(name.identity):
+            # The rest of the plan refers to the new object by its placeholder, and later plans by its id.
+            self.add_name(node_id, name, position)
+            name = Name.build(name.kind, {NODE_ID: node_id})
+        self.add_name(node_id, name, position)
+        node, row = self._nodes[node_id], self._changed_names[node_id, name.key]
+        if node.object_key != name.key:
+            self._put(node._replace(name=row.name, identity=row.identity, object_key=name.key))
+
+    def has_name(self, node_id: str, name: Name) -> bool:
+        """Return whether a node is shown under this name."""
+        return node_id in self._nodes and self._nodes[node_id].object_key == name.key
+
+    def mark_created(self, node_id: str, position: int) -> None:
+        """Record the outcome that created a node."""
+        self._put(self._nodes[node_id]._replace(created_position=position))
+
+    def mark_deleted(self, node_id: str, position: int) -> None:
+        """Record the outcome that deleted a node. From the next batch on, its names are free for other objects."""
+        self._put(self._nodes[node_id]._replace(deleted_position=position))
+
+    def _put(self, node: _NodeRow) -> None:
+        self._nodes[node.node_id] = self._changed_nodes[node.node_id] = node
+
+    async def _upsert(self, query: str, rows: Sequence[tuple[Any, ...]]) -> None:
+        if rows:
+            columns = zip(*rows, strict=True)
+            await self._tx.session.fetch_all(query, self._tx.binding_id, *columns)

@@ -1,0 +1,127 @@
+-- The statements of the fold that writes node, node_name, field_write and ownership.
+--
+-- A first load fills the tables faster than they are analysed. Lateral subqueries with a limit force one key lookup for
+-- each item, even without statistics.
+
+-- name: fold_read_nodes
+select n.node_id, n.kind, n.name, n.identity, n.object_key, n.created_position, n.deleted_position
+from unnest($2::text[]) as wanted (node_id)
+cross join lateral (select * from ledger.node where binding_id = $1 and node_id = wanted.node_id limit 1) n;
+
+-- name: name_holders
+-- For each object key in $2, the existing nodes that have had it, the most recent last.
+select wanted.object_key, holder.node_id
+from unnest($2::bytea[]) as wanted (object_key)
+cross join lateral (
+    select m.node_id, m.position
+    from ledger.node_name m
+    where m.binding_id = $1 and m.object_key = wanted.object_key
+      and (select n.deleted_position is null from ledger.node n where n.binding_id = $1 and n.node_id = m.node_id)
+    offset 0
+) holder
+order by holder.position, holder.node_id;
+
+-- name: fold_save_nodes
+insert into ledger.node (binding_id, node_id, kind, name, identity, object_key, created_position, deleted_position)
+select $1, * from unnest($2::text[], $3::text[], $4::text[], $5::jsonb[], $6::bytea[], $7::bigint[], $8::bigint[])
+on conflict (binding_id, node_id) do update
+set name = excluded.name, identity = excluded.identity, object_key = excluded.object_key,
+    created_position = excluded.created_position, deleted_position = excluded.deleted_position;
+
+-- name: fold_save_names
+insert into ledger.node_name (binding_id, node_id, object_key, kind, identity, name, search_name, position)
+select $1, * from unnest($2::text[], $3::bytea[], $4::text[], $5::jsonb[], $6::text[], $7::text[], $8::bigint[])
+on conflict (binding_id, node_id, object_key) do update set position = excluded.position;
+
+-- name: fold_read_updates
+-- The coverage lines of plan $1 that update one of the nodes $2. This scans the plan, and only steps need it.
+select line from ledger.plan_coverage
+where plan_checksum = $1
+  and case when starts_with(line, '{"action":"update",') then line::json ->> 'destination_id' = any($2::text[]) end
+order by ordinal;
+
+-- name: fold_read_last_writes
+-- The last confirmed write for each pair of a node in $2 and a field in $3.
+select w.*
+from unnest($2::text[], $3::text[]) as wanted (node_id, field)
+cross join lateral (
+    select * from ledger.field_write
+    where binding_id = $1 and node_id = wanted.node_id and field = wanted.field and confirmed
+    order by position desc limit 1
+) w;
+
+-- name: fold_read_fields
+-- The last confirmed write to each field of the nodes $2.
+select w.*
+from unnest($2::text[]) as wanted (node_id)
+cross join lateral (
+    select distinct on (field) * from ledger.field_write
+    where binding_id = $1 and node_id = wanted.node_id and confirmed
+    order by field, position desc
+) w;
+
+-- name: fold_read_links
+-- The last confirmed writes that link to one of the nodes $2.
+with link as materialized (select * from ledger.field_write where peer_ids && $2::text[])
+select * from link
+where binding_id = $1
+  and position = (
+      select max(position) from ledger.field_write
+      where binding_id = $1 and node_id = link.node_id and field = link.field and confirmed
+  );
+
+-- name: fold_delete_unsent_nulls
+-- Remove the unconfirmed nulls of field $3 of node $2 before position $4, which turned out not to have been sent.
+delete from ledger.field_write
+where ctid = any(array(
+    select w.ctid
+    from unnest($2::text[], $3::text[], $4::bigint[]) as unsent (node_id, field, position)
+    cross join lateral (
+        select ctid from ledger.field_write
+        where binding_id = $1 and node_id = unsent.node_id and field = unsent.field and position < unsent.position
+          and not confirmed and peer_ids is null and new = 'null'
+        offset 0
+    ) w
+));
+
+-- name: last_applied_start
+-- The position at which the last run of source $2 started that was fully applied before position $3.
+select (select position from ledger.event where binding_id = $1 and run_id = e.run_id and kind = 'run.started'
+        order by position limit 1)
+from ledger.event e
+where e.binding_id = $1 and e.kind = 'run.applied' and e.position < $3
+  and (select source from ledger.artifact where binding_id = $1 and run_id = e.run_id) = $2
+order by e.position desc limit 1;
+
+-- name: fold_read_successes
+-- The operations of run $2 that were applied before position $3.
+select operation_id, node_id, position from ledger.operation
+where binding_id = $1 and run_id = $2 and position < $3 and outcome = 'applied';
+
+-- name: fold_nodes_of_source
+-- The nodes that source $2 claims, created or has dropped.
+select node_id from ledger.ownership
+where binding_id = $1 and to_position is null and (claims -> $2::text is not null or $2 in (created_by, orphan_of))
+order by node_id;
+
+-- name: fold_nodes_linking_to
+-- The nodes with a claim on a link to one of the nodes $2.
+with linking as materialized (
+    select binding_id, node_id from ledger.ownership where to_position is null and peer_ids && $2::text[]
+)
+select node_id from linking where binding_id = $1 order by node_id;
+
+-- name: fold_end_ownership
+-- End the present versions of the nodes $2 at position $3. One that the same event began is removed instead.
+with present as materialized (
+    select o.ctid as row_id, o.from_position
+    from unnest($2::text[]) as wanted (node_id)
+    cross join lateral (
+        select ctid, from_position from ledger.ownership
+        where binding_id = $1 and node_id = wanted.node_id and to_position is null limit 1
+    ) o
+), removed as (
+    delete from ledger.ownership where ctid = any(array(select row_id from present where from_position = $3))
+)
+update ledger.ownership set to_position = $3
+where ctid = any(array(select row_id from present where from_position < $3));
