@@ -130,7 +130,7 @@ class ObjectOwnership(BaseModel):
         overwritten = [
             field
             for field in self.owners
-            if field in fields and not same_bytes(self._get_value(field), claim.get(field))
+            if field in fields and not same_bytes(self.get_value(field), claim.get(field))
         ]
         other_owners = _omit(self.owners, fields)
         self.set_claim(source, claim, precedence, overwritten)
@@ -198,7 +198,8 @@ class ObjectOwnership(BaseModel):
             if claim.links.get(field) == peer or peer in claim.peers.get(field, ())
         )
 
-    def _get_value(self, field: str) -> Any:
+    def get_value(self, field: str) -> Any:
+        """Return the owner's value of an owned field."""
         return self.claims[self.owners[field]].get(field)
 
     def _remember_rename(self, previous: Claim, claim: Claim) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
-from typing import Any, NamedTuple, Self
+from typing import Any, NamedTuple
 
 from pydantic import ValidationError
 
@@ -239,11 +239,13 @@ class _Batch:
         self._stored_rows = {node_id: self._build_row(node_id, owned) for node_id, owned in self.objects.items()}
 
     @classmethod
-    async def load(cls, tx: Transaction, position: int, node_ids: Collection[str], names: Iterable[Name] = ()) -> Self:
+    async def load(
+        cls, tx: Transaction, position: int, node_ids: Collection[str], names: Iterable[Name] = ()
+    ) -> _Batch:
         """Read the present ownership of some nodes. ``names`` are those that will be looked up in ``index``."""
         rows = await tx.session.fetch_all("ownership_of_nodes", tx.binding_id, list(node_ids), None, None)
         index = await NodeIndex.load(tx, node_ids, names)
-        return await asyncio.to_thread(cls, tx, position, StoredOwnership(rows), index)
+        return await asyncio.to_thread(_Batch, tx, position, StoredOwnership(rows), index)
 
     async def save(self) -> None:
         """Write a new version of each object that has changed."""

@@ -1,6 +1,9 @@
 """The ledger interface for reading events, submitting commands and storing plans."""
 
 from __future__ import annotations
+
+from typing import NamedTuple, Self
+
 from ledger.store.approvals import ApprovalQueries
 from ledger.store.checkpoints import CheckpointQueries
 from ledger.store.connection import Timeouts
@@ -14,8 +17,6 @@ from ledger.store.ownership_documents import DocumentQueries
 from ledger.store.relay import RelayQueries
 from ledger.store.syncs import SyncQueries
 from ledger.store.tokens import TokenQueries
-from typing import NamedTuple
-from typing import Self
 
 
 class Login(NamedTuple):
