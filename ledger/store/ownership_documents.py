@@ -128,7 +128,7 @@ class DocumentQueries(BindingQueries):
                 position = await stored.check_cursor(cursor)
                 head, _ = await stored.find_last_event(None)
                 store = MemoryStore(stored if position else None)
-                for event in await stored.list_events(position, head, None):
+                for event in await stored.list_folded_events(position, head, None):
                     await fold_event(stored, binding_id, event, store)
                 return await read(store, head)
 
@@ -149,7 +149,7 @@ async def advance_ownership(connection: Any, binding_id: int, slot: str, until: 
         cursor = await connection.fetchrow(get_query("try_lock_projection_cursor"), *stored.key)
         if cursor is None or cursor["position"] >= end[0]:
             return 0
-        events = await stored.list_events(cursor["position"], end[0], _EVENTS_PER_TRANSACTION)
+        events = await stored.list_folded_events(cursor["position"], end[0], _EVENTS_PER_TRANSACTION)
         if len(events) == _EVENTS_PER_TRANSACTION:
             end = events[-1].position, events[-1].hash
         for event in events:
@@ -181,7 +181,7 @@ class _StoredOwnership(BindingQueries, PlanQueries):
             )
         return position
 
-    async def list_events(self, after: int, until: int, limit: int | None) -> list[StoredEvent]:
+    async def list_folded_events(self, after: int, until: int, limit: int | None) -> list[StoredEvent]:
         return await self.list_events_of_kinds(self._binding_id, after, until, FOLDED_KINDS, limit)
 
     async def fetch(self, subject: str, items: Collection[str]) -> dict[str, str]:
