@@ -16,7 +16,7 @@ from ledger.events.refusals import OwnershipConflictError
 from ledger.infrahub.destination import OpenDestination
 from ledger.infrahub.nodes import NodeKey, NodeLookup
 from ledger.infrahub.objects import PeerPointer
-from ledger.ownership.model import ObjectOwnership, Ownership
+from ledger.ownership import ObjectOwnership, Ownership
 from ledger.plan.canonical import object_key, same_bytes
 from ledger.plan.claims import ClaimChange
 from ledger.plan.describe import SecretFields, format_field, format_object, is_reference
@@ -169,18 +169,15 @@ class _Rules:
         state = self._get_ownership(written.node)
         if state is None or written in self._errors:
             return
-        if written in self._forced and value is not None:
-            return
         name = written.name
-        if state.decide(self._source, name, value, self._precedence) == "write":
+        decision = state.decide_write(self._source, name, value, self._precedence, force=written in self._forced)
+        if decision.may_write:
+            return
+        if value is not None and self._is_same_value(state.kind, name, value, state.get_value(name)):
             return
         owner = state.owners[name]
-        owned_value = state.claims[owner].get(name)
-        if value is not None and self._is_same_value(state.kind, name, value, owned_value):
-            return
         if owner == self._source:  # Its null yields to a source that agrees with its previous value.
-            agreeing = {source for source, claim in state.claims.items() if claim.get(name) == owned_value}
-            owner = min(agreeing - {self._source})
+            owner = state.list_other_holders(self._source, name)[0]
         self._errors[written] = self._build_conflict_error(written, state, owner, value)
 
     def _is_same_value(self, kind: str, name: str, left: Any, right: Any) -> bool:
@@ -291,7 +288,7 @@ class _Rules:
     ) -> OwnershipConflictError:
         subject, name = self._name_field(claimed), claimed.name
         owner, reviewed = state.owners[name], change.contested.get(name)
-        theirs = self._format(state, name, state.claims[owner].get(name))
+        theirs = self._format(state, name, state.get_value(name))
         ours = self._format(state, name, change.claim.get(name) if change.claim else None)
         before = f"{self._format(state, name, reviewed.value)} owned by {reviewed.owner}" if reviewed else "no conflict"
         return OwnershipConflictError(

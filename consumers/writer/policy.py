@@ -13,7 +13,7 @@ from ledger.approvals import validate_approval_kinds
 from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import PolicyChanged, new_event
 from ledger.events.policy import ApprovalRules
-from ledger.ownership.precedence import resolve_precedence
+from ledger.ownership import resolve_precedence
 from ledger.store.ledger import Ledger
 
 _log = structlog.get_logger(__name__)

@@ -24,7 +24,7 @@ from ledger.infrahub import health
 from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.gateway import InfrahubGateway, open_gateway
 from ledger.infrahub.reader import InfrahubReader
-from ledger.ownership.precedence import resolve_precedence
+from ledger.ownership import resolve_precedence
 from ledger.plan.remote import ObjectStore
 from producers.config.loader import LoadedConfiguration
 from producers.config.settings import expand_variables

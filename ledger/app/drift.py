@@ -22,7 +22,7 @@ from ledger.core.models import Position, View
 from ledger.core.schema import DestinationSchema
 from ledger.infrahub.nodes import NodeLookup, get_pointers, is_readable, iter_batches, list_peers
 from ledger.infrahub.objects import NodeReader, ObservedObject
-from ledger.ownership.model import ObjectOwnership
+from ledger.ownership import ObjectOwnership
 from ledger.plan import read_saved_plan
 from ledger.plan.canonical import canonical_json_text, same_bytes
 from ledger.plan.describe import format_object

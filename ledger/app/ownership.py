@@ -17,7 +17,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, UnavailableError, UsageError
 from ledger.core.text import with_close_match
 from ledger.events.catalog import NewEvent, OwnershipTransferred, new_event
-from ledger.ownership.model import Ownership
+from ledger.ownership import Ownership
 from ledger.projections.ownership.fold import FOLDED_KINDS
 from ledger.store.errors import LedgerPermissionError, StoreError
 from ledger.store.ledger import Ledger

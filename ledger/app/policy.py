@@ -10,7 +10,7 @@ from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import PolicyChanged
 from ledger.events.policy import Precedence
-from ledger.ownership.precedence import resolve_precedence
+from ledger.ownership import resolve_precedence
 from ledger.store.errors import LedgerUnavailableError
 
 

@@ -17,7 +17,7 @@ from pydantic import ValidationError
 from ledger.core.errors import TamperingError
 from ledger.events.catalog import OwnershipTransferred, PolicyChanged
 from ledger.events.policy import Precedence
-from ledger.ownership.model import ObjectOwnership
+from ledger.ownership import ObjectOwnership
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.model import PlannedOperation

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UnavailableError
-from ledger.ownership.model import ObjectOwnership, Ownership
+from ledger.ownership import ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
 from ledger.projections.claims import OWNERSHIP_KINDS, StoredOwnership, read_precedence
 from ledger.projections.progress import list_attempt_ends

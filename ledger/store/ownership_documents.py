@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from ledger.core.errors import TamperingError
 from ledger.events.catalog import StoredEvent
-from ledger.ownership.model import ObjectOwnership, Ownership
+from ledger.ownership import ObjectOwnership, Ownership
 from ledger.plan.canonical import canonical_json_text, object_key
 from ledger.projections.ownership.documents import (
     IDENTITIES,

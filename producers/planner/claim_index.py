@@ -12,8 +12,7 @@ from functools import cached_property, lru_cache
 from typing import Any
 
 from ledger.events.policy import Precedence
-from ledger.ownership.model import ObjectOwnership, Ownership
-from ledger.ownership.precedence import resolve_precedence
+from ledger.ownership import ObjectOwnership, Ownership, resolve_precedence
 from ledger.plan.canonical import Identity
 from ledger.plan.claims import Claim
 from producers.planner.extract.destination import DestinationSide
@@ -118,7 +117,7 @@ class ClaimIndex:
     def is_held_by_others(self, node_id: str, field: str) -> bool:
         """Return whether another source has the value of a field too, so that this source may not clear it."""
         state = self.get_shared(node_id)
-        return state is not None and state.decide(self.source, field, None, self.precedence) == "keep"
+        return state is not None and not state.decide_write(self.source, field, None, self.precedence).may_write
 
     def describe_node(self, node_id: str) -> Any:
         """Return a node as the coverage report names a peer: by a known identity, or else by its id."""

@@ -13,8 +13,7 @@ from collections import defaultdict
 from dataclasses import replace
 from typing import Any
 
-from ledger.plan.canonical import same_bytes
-from ledger.plan.coverage import ConflictPeer, ConflictStatus, FieldConflict
+from ledger.plan.coverage import ConflictPeer, FieldConflict
 from producers.planner.extract.records import ObjectRef
 from producers.planner.model import Context, DesiredObject, End, Matches, ObjectId, Row
 from producers.planner.problems import Problems
@@ -145,19 +144,13 @@ class ConflictResolver:
     def _find_conflict(self, end: End, value: Any) -> FieldConflict | None:
         object_id, name = end
         state = self._claims.get_shared(object_id)
-        if state is None or name not in state.owners:
+        if state is None:
             return None
-        source, owner = self._context.source, state.owners[name]
-        owner_value = state.claims[owner].get(name)
-        if owner == source or same_bytes(value, owner_value):
+        source, force = self._context.source, self._context.options.force_conflicts
+        status = state.decide_write(source, name, value, self._claims.precedence, force=force).conflict
+        if status is None:
             return None
-        status: ConflictStatus
-        if self._claims.precedence.outranks(source, owner, state.kind, name):
-            status = "prevails"
-        elif self._claims.precedence.outranks(owner, source, state.kind, name):
-            status = "overruled"  # Even --force-conflicts does not go against the configured precedence.
-        else:
-            status = "forced" if self._context.options.force_conflicts else "open"
+        owner, owner_value = state.owners[name], state.get_value(name)
         return FieldConflict(field=name, value=value, owner=owner, owner_value=owner_value, status=status)
 
     def _describe_link_conflicts(

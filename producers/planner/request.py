@@ -9,7 +9,7 @@ from pathlib import Path
 
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.reader import InfrahubReader
-from ledger.ownership.model import Ownership
+from ledger.ownership import Ownership
 from ledger.plan.coverage import OnConflict
 from ledger.plan.manifest import PlanManifest, PruneMode, SourceRevision
 from producers.planner.progress import PlanProgress

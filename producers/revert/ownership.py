@@ -7,7 +7,7 @@ from itertools import pairwise
 from typing import Any
 
 from ledger.infrahub.objects import PeerPointer
-from ledger.ownership.model import ObjectOwnership, Ownership
+from ledger.ownership import ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import Claim, ClaimChange, Restoration
 from ledger.projections.ownership.documents import OBJECTS, Documents, MemoryStore, load_documents
@@ -52,7 +52,7 @@ class OwnershipHistory:
     def find_holder(self, node: PeerPointer, name: str, value: Any) -> str | None:
         """Return the source whose claim keeps a revert from writing a value or a peer's id, if there is one."""
         state = self.get(node)
-        if state.decide(self.source, name, value, self.now.precedence) == "write":
+        if state.decide_write(self.source, name, value, self.now.precedence).may_write:
             return None
         if value is not None and self._list_owners(node).get(name) == self.source:
             return None

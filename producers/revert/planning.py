@@ -9,7 +9,7 @@ from functools import cached_property
 from ledger.core.schema import TEMPLATE_FIELD
 from ledger.infrahub.cascades import DeleteGraph, read_graph
 from ledger.infrahub.objects import PeerPointer
-from ledger.ownership.model import Ownership
+from ledger.ownership import Ownership
 from ledger.plan.canonical import canonical_json_text, canonical_operation_id
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.coverage import DELETE_BLOCKED, CoverageLine, FieldConflict, MappingEntry, Providers

@@ -13,7 +13,7 @@ from ledger.app import ownership as projector
 from ledger.core.errors import TamperingError
 from ledger.events.catalog import OwnershipTransferred, PolicyChanged, new_event
 from ledger.events.policy import Precedence
-from ledger.ownership.model import Conflict, ObjectOwnership
+from ledger.ownership import Conflict, ObjectOwnership
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.model import PlannedOperation
 from ledger.store.ledger import Ledger

@@ -12,7 +12,7 @@ from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.events.policy import Precedence
-from ledger.ownership.model import Ownership
+from ledger.ownership import Ownership
 from ledger.plan.model import PlannedOperation, RelationshipReference
 from producers.planner.run import PlannedRun
 from tests.support.harness.real_writer import RealWriter

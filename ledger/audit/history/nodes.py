@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from ledger.audit.records import get_text, try_parse_json, try_parse_object
 from ledger.events.commit import format_utc
-from ledger.ownership.model import ObjectOwnership
+from ledger.ownership import ObjectOwnership
 from ledger.plan.canonical import object_key
 from ledger.plan.records import parse_cascade
 from ledger.store.ledger import Ledger

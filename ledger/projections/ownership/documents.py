@@ -10,7 +10,7 @@ from pydantic import BaseModel, Field, ValidationError
 
 from ledger.core.errors import TamperingError
 from ledger.events.policy import Precedence
-from ledger.ownership.model import ObjectOwnership
+from ledger.ownership import ObjectOwnership
 from ledger.plan.canonical import canonical_json_text
 
 M = TypeVar("M", bound=BaseModel)

@@ -17,7 +17,7 @@ from pydantic import BaseModel, Field
 
 from ledger.events.catalog import OwnershipTransferred, PolicyChanged, StoredEvent
 from ledger.events.policy import Precedence
-from ledger.ownership.model import ObjectOwnership
+from ledger.ownership import ObjectOwnership
 from ledger.plan.canonical import canonical_json_bytes, same_bytes
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.coverage import Difference

@@ -27,7 +27,7 @@ from ledger.infrahub.peers import InfrahubPeerResolver
 from ledger.infrahub.reader import open_reader
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.infrahub.write_surface import InfrahubWriteSurface
-from ledger.ownership.model import Ownership
+from ledger.ownership import Ownership
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import load_plan_artifact
 from ledger.store.ledger import Ledger

@@ -1,0 +1,373 @@
+"""Which source owns each field. The planner, the writer and the projection share these rules.
+
+A source *claims* the objects that it maps, with their values and links. Of the sources that claim a field, one *owns*
+it. A claimed value that differs from the owner's is a *conflict*. Conflicts are not stored: they follow from the claims
+and the owners. ``docs/concepts/several-sources.md`` describes the rules for users.
+
+Only an attribute, or a relationship of cardinality one, has an owner. The value of a relationship is a node id.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Literal
+
+from pydantic import BaseModel, Field
+
+from ledger.core.errors import ConfigurationError
+from ledger.core.schema import DestinationSchema
+from ledger.core.text import with_close_match
+from ledger.events.policy import Precedence
+from ledger.plan.canonical import Identity, same_bytes
+from ledger.plan.claims import Claim, OwnedValue, Restoration
+
+
+@dataclass(frozen=True, slots=True)
+class Conflict:
+    """A source's value that differs from the owner's."""
+
+    field: str
+    owner: str
+    owner_value: Any
+    source: str
+    value: Any
+
+    def get_status(self, kind: str, precedence: Precedence) -> Literal["open", "overruled", "prevails"]:
+        """Return whether precedence leaves the conflict open, or decides against or for ``source``."""
+        if precedence.outranks(self.owner, self.source, kind, self.field):
+            return "overruled"
+        if precedence.outranks(self.source, self.owner, kind, self.field):
+            return "prevails"
+        return "open"
+
+
+@dataclass(frozen=True, slots=True)
+class Decision:
+    """Whether a source may write a value and, if that value is a conflict, what became of it."""
+
+    may_write: bool
+    conflict: Literal["open", "overruled", "prevails", "forced"] | None = None
+
+
+class ObjectOwnership(BaseModel):
+    """The claims on one object and the owner of each field.
+
+    Attributes:
+        claims: The current claim of each source.
+        owners: The owning source of each claimed field. The owner's claim always has a value for that field.
+        created_by: The source that created the object, or None if it was not created through this ledger.
+        orphan_of: The last source that mapped the object, if none maps it now.
+        former_identities: The identities that sources have replaced with another one.
+        former_ids: The node ids that the object had before it was deleted and a revert created it again.
+    """
+
+    kind: str
+    claims: dict[str, Claim] = Field(default_factory=dict)
+    owners: dict[str, str] = Field(default_factory=dict)
+    created_by: str | None = None
+    orphan_of: str | None = None
+    former_identities: list[Identity] = Field(default_factory=list)
+    former_ids: list[str] = Field(default_factory=list)
+
+    @property
+    def claimants(self) -> list[str]:
+        """The sources that map the object. A source that only lists it as a peer does not."""
+        return sorted(source for source, claim in self.claims.items() if claim.identity is not None)
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether there is nothing to remember about the object."""
+        return not (self.claims or self.created_by or self.orphan_of or self.former_ids)
+
+    # Decisions
+
+    def decide_write(
+        self, source: str, field: str, value: Any, precedence: Precedence, *, force: bool = False
+    ) -> Decision:
+        """Decide whether ``source`` may set a field to ``value``. The planner and the writer both ask this.
+
+        ``force`` wins an open conflict, but does not go against the precedence.
+        """
+        if value is None:
+            # A null is never a conflict, but it does not clear a value that another source has too.
+            return Decision(may_write=not self.list_other_holders(source, field))
+        conflict = self._find_conflict(source, field, value)
+        if conflict is None:
+            return Decision(may_write=True)
+        status = conflict.get_status(self.kind, precedence)
+        if status == "open" and force:
+            return Decision(may_write=True, conflict="forced")
+        return Decision(may_write=status == "prevails", conflict=status)
+
+    def get_value(self, field: str) -> Any:
+        """Return the owner's value of an owned field."""
+        return self.claims[self.owners[field]].get(field)
+
+    def get_owned_value(self, field: str) -> OwnedValue:
+        """Return the owner of an owned field together with its value, as a plan records them."""
+        return OwnedValue(owner=self.owners[field], value=self.get_value(field))
+
+    def list_other_holders(self, source: str, field: str) -> list[str]:
+        """Return the sources other than ``source`` that claim the owner's value of a field."""
+        if field not in self.owners:
+            return []
+        others = sorted(self.claims.keys() - {source})
+        return [other for other in others if same_bytes(self.claims[other].get(field), self.get_value(field))]
+
+    def iter_conflicts(self) -> Iterator[Conflict]:
+        """Yield the conflicts by field and source, including those that precedence decides."""
+        if len(self.claims) < 2:
+            return
+        for field in sorted(self.owners):
+            for source in sorted(self.claims):
+                if conflict := self._find_conflict(source, field, self.claims[source].get(field)):
+                    yield conflict
+
+    def find_contested(self, source: str, claim: Claim | None) -> dict[str, OwnedValue]:
+        """Return the fields of a new claim that another source owns with a different value."""
+        if claim is None:
+            return {}
+        contested = [field for field in self.owners if self._find_conflict(source, field, claim.get(field))]
+        return {field: self.get_owned_value(field) for field in contested}
+
+    def list_identities(self) -> list[Identity]:
+        """Return the claimed identities that lost no conflict. That of the source that owns most of its key is last."""
+        lost = {(conflict.source, conflict.field) for conflict in self.iter_conflicts()}
+        ranked = []
+        for source, claim in self.claims.items():
+            if claim.identity and not any((source, field) in lost for field in claim.identity):
+                owned_parts = sum(self.owners.get(field) == source for field in claim.identity)
+                ranked.append((owned_parts, source, claim.identity))
+        return [identity for _, _, identity in sorted(ranked)]
+
+    def list_linking_sources(self, field: str, peer: str) -> list[str]:
+        """Return the sources whose link to ``peer`` is in force on this end of a relationship."""
+        if field in self.owners and self.get_value(field) != peer:
+            return []
+        return sorted(
+            source
+            for source, claim in self.claims.items()
+            if claim.links.get(field) == peer or peer in claim.peers.get(field, ())
+        )
+
+    def _find_conflict(self, source: str, field: str, value: Any) -> Conflict | None:
+        owner = self.owners.get(field)
+        if owner is None or owner == source or value is None or same_bytes(value, self.get_value(field)):
+            return None
+        return Conflict(field, owner, self.get_value(field), source, value)
+
+    # Changes
+
+    def set_claim(self, source: str, claim: Claim | None, precedence: Precedence, forced: Collection[str] = ()) -> None:
+        """Replace the claim of a source, or release the object if ``claim`` is None.
+
+        The source becomes the owner of each claimed field that has none, is ``forced``, or is its own by precedence.
+        """
+        previous = self.claims.pop(source, Claim())
+        claimed_fields = []
+        if claim is not None:
+            self.claims[source] = claim
+            claimed_fields = claim.fields
+            self._remember_rename(previous, claim)
+
+        for field in claimed_fields:
+            owner = self.owners.get(field)
+            if owner is None or field in forced or precedence.outranks(source, owner, self.kind, field):
+                self.owners[field] = source
+        for field in previous.fields:
+            if field not in claimed_fields and self.owners[field] == source:
+                self._release(field, previous.get(field), precedence)
+
+        if self.claimants:
+            self.orphan_of = None
+        elif previous.identity is not None:
+            self.orphan_of = source
+
+    def claim_write(self, source: str, written: Claim, fields: Collection[str], precedence: Precedence) -> None:
+        """Add a write to the claim of its source, for a plan that has no claims of its own.
+
+        ``fields`` are all that the operation wrote. Those that ``written`` lacks are no longer claimed.
+        """
+        previous = self.claims.get(source, Claim())
+        claim = Claim(
+            identity=written.identity,
+            rows=previous.rows,
+            values=_omit(previous.values, fields) | written.values,
+            links=_omit(previous.links, fields) | written.links,
+            peers=_omit(previous.peers, fields) | written.peers,
+        )
+        # The destination has the new value, so the source owns each field that it overwrote. No other field moves.
+        overwritten = [
+            field
+            for field in self.owners
+            if field in fields and not same_bytes(self.get_value(field), claim.get(field))
+        ]
+        other_owners = _omit(self.owners, fields)
+        self.set_claim(source, claim, precedence, overwritten)
+        self.owners.update(other_owners)
+
+    def restore(self, source: str, earlier: Restoration, *, is_new: bool) -> None:
+        """Apply a revert by ``source``. It can give away its own fields. Taking one back is a forced conflict."""
+        for field, owner in earlier.owners.items():
+            if self.owners.get(field) == source and self.claims.get(owner, Claim()).get(field) is not None:
+                self.owners[field] = owner
+        if not self.claimants:
+            self.orphan_of = earlier.orphan_of
+        if is_new:
+            self.created_by, self.former_ids = earlier.created_by, earlier.former_ids
+
+    def unlink(self, removed: Collection[str], precedence: Precedence) -> None:
+        """Drop every claim on a link to one of the deleted nodes."""
+        self.claims = {source: _remove_peers(claim, removed) for source, claim in self.claims.items()}
+        for field, owner in list(self.owners.items()):
+            if self.claims[owner].get(field) is None:
+                self._release(field, None, precedence)
+        self.claims = {source: claim for source, claim in self.claims.items() if claim != Claim()}
+
+    def transfer(self, source: str, to: str) -> None:
+        """Pass everything of a source to another one. Where both claim a field, the value of ``to`` is kept."""
+        if source in self.claims:
+            old = self.claims.pop(source)
+            self.claims[to] = _merge_claims(old, self.claims.get(to, old))
+        self.owners = {field: to if owner == source else owner for field, owner in self.owners.items()}
+        if self.created_by == source:
+            self.created_by = to
+        if self.orphan_of == source:
+            self.orphan_of = to
+
+    def _remember_rename(self, previous: Claim, claim: Claim) -> None:
+        if previous.identity and claim.identity and previous.identity not in (claim.identity, *self.former_identities):
+            self.former_identities.append(previous.identity)
+
+    def _release(self, field: str, value: Any, precedence: Precedence) -> None:
+        """Pass a field to another source that claims it: by precedence, then to one that has the same ``value``."""
+
+        def rank(source: str) -> tuple[Any, ...]:
+            disagrees = not same_bytes(self.claims[source].get(field), value)
+            return precedence.rank(source, self.kind, field), disagrees, source
+
+        candidates = [source for source, claim in self.claims.items() if claim.get(field) is not None]
+        if candidates:
+            self.owners[field] = min(candidates, key=rank)
+        else:
+            del self.owners[field]
+
+
+@dataclass(frozen=True, slots=True)
+class Ownership:
+    """The ownership of a destination's objects, by node id, at a position of its log."""
+
+    objects: Mapping[str, ObjectOwnership]
+    precedence: Precedence
+    position: int
+
+
+def _remove_peers(claim: Claim, removed: Collection[str]) -> Claim:
+    links = {field: peer for field, peer in claim.links.items() if peer not in removed}
+    peers = {}
+    for field, node_ids in claim.peers.items():
+        remaining = [node_id for node_id in node_ids if node_id not in removed]
+        if remaining:
+            peers[field] = remaining
+    return claim.model_copy(update={"links": links, "peers": peers})
+
+
+def _omit(values: Mapping[str, Any], fields: Collection[str]) -> dict[str, Any]:
+    return {field: value for field, value in values.items() if field not in fields}
+
+
+def _merge_claims(old: Claim, new: Claim) -> Claim:
+    mapped = old if new.identity is None else new  # A claim without an identity has only links.
+    peers = dict(old.peers)
+    for name, ids in new.peers.items():
+        peers[name] = sorted({*ids, *old.peers.get(name, ())})
+    return Claim(
+        identity=mapped.identity,
+        rows=mapped.rows,
+        values=old.values | new.values,
+        links=old.links | new.links,
+        peers=peers,
+    )
+
+
+# Precedence
+
+
+def resolve_precedence(precedence: Precedence, schema: DestinationSchema) -> Precedence:
+    """Return the precedence for node kinds, with each relationship on its ends of cardinality one.
+
+    An entry for a node kind beats one for its generic. Resolving the result again changes nothing.
+
+    Raises:
+        ConfigurationError: An entry names an unknown kind or field, or a field that cannot have an owner.
+    """
+    kinds: dict[str, list[str]] = {}
+    for name in _sort_by_specificity(precedence.kinds, schema):
+        for kind in _list_node_kinds(name, schema):
+            kinds.setdefault(kind, precedence.kinds[name])
+    fields: dict[str, list[str]] = {}
+    for name in _sort_by_specificity(precedence.fields, schema):
+        for path in _resolve_field(name, schema):
+            fields.setdefault(path, precedence.fields[name])
+    for kind, order in sorted(kinds.items()):
+        # Both ends of a one-to-one link must have the same owner.
+        for relationship in schema.kinds[kind].relationships.values():
+            ends = list(_iter_owned_ends(kind, relationship.name, schema))
+            if relationship.cardinality == "one" and len(ends) > 1:
+                fields = dict.fromkeys(ends, order) | fields
+    resolved = Precedence(sources=precedence.sources, kinds=kinds, fields=fields)
+    # An entry that was added for one end of a link still has to reach the link's other ends.
+    return resolved if resolved == precedence else resolve_precedence(resolved, schema)
+
+
+def _sort_by_specificity(names: Iterable[str], schema: DestinationSchema) -> list[str]:
+    """Sort kinds or fields: those of node kinds first, then those of generics from the narrowest to the widest."""
+
+    def key(name: str) -> tuple[bool, int, str]:
+        kind = name.partition(".")[0]
+        return schema.node(kind) is None, len(schema.concrete_kinds(kind)), name
+
+    return sorted(names, key=key)
+
+
+def _list_node_kinds(name: str, schema: DestinationSchema) -> tuple[str, ...]:
+    if name not in schema.kinds:
+        raise _build_error(f"the unknown kind {with_close_match(name, schema.kinds)}")
+    return schema.concrete_kinds(name)
+
+
+def _resolve_field(name: str, schema: DestinationSchema) -> list[str]:
+    kind, _, field = name.partition(".")
+    if not field:
+        raise _build_error(f"the field {name}, which does not have the form Kind.field")
+    node_kinds = _list_node_kinds(kind, schema)
+    known = [*schema.kinds[kind].attributes, *schema.kinds[kind].relationships]
+    if field not in known:
+        raise _build_error(f"the unknown field {kind}.{with_close_match(field, known)}")
+    paths = [path for node_kind in node_kinds for path in _iter_owned_ends(node_kind, field, schema)]
+    if node_kinds and not paths:
+        raise _build_error(f"{name}, which has no owner because the peers of all sources are merged")
+    return paths
+
+
+def _iter_owned_ends(kind: str, field: str, schema: DestinationSchema) -> Iterator[str]:
+    """Yield ``Kind.field`` for an attribute, or for each end of a relationship that has cardinality one."""
+    relationship = schema.kinds[kind].relationships.get(field)
+    if relationship is None:
+        if field in schema.kinds[kind].attributes:
+            yield f"{kind}.{field}"
+        return
+    if relationship.cardinality == "one":
+        yield f"{kind}.{field}"
+    for peer_kind in schema.concrete_kinds(relationship.peer):
+        reverse = schema.find_reverse(relationship, peer_kind)
+        if reverse is not None and reverse.cardinality == "one":
+            yield f"{peer_kind}.{reverse.name}"
+
+
+def _build_error(found: str) -> ConfigurationError:
+    return ConfigurationError(
+        f"The destination's precedence names {found}.",
+        next_action="correct or remove that entry of [destination.precedence] in the writer's apply-ledger.toml",
+    )
