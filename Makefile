@@ -44,11 +44,11 @@ sandbox: $(PRODUCT) ## serve an in-memory Infrahub (PORT=8000 SCHEMA=FILE)
 
 test: $(TOOLS) ## run the tests that need only Python (PYTEST_ARGS="tests/writer -x")
 	@rm -rf $(STATE)
-	@$(PYTEST) -m "not (live or live_crash or slow or broker or browser or postgres15)" $(PYTEST_ARGS)
+	@$(PYTEST) -m "not (live or live_crash or slow or broker or browser or postgres15 or promtool)" $(PYTEST_ARGS)
 
-test-full: $(TOOLS) ## add the Kafka, browser, PostgreSQL 15 and slow tests, and measure coverage
+test-full: $(TOOLS) ## add the Kafka, browser, PostgreSQL 15, promtool and slow tests, and measure coverage
 	@rm -rf $(STATE)
-	@bash scripts/require.sh postgresql-15 kafka chromium
+	@bash scripts/require.sh postgresql-15 kafka chromium promtool
 	@$(PYTEST) -m "not (live or live_crash)" --cov $(PYTEST_ARGS)
 
 lint: $(TOOLS) ## run ruff, mypy --strict and import-linter

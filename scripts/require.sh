@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Install the system packages that some tests need, unless they are present.
-# Usage: require.sh [postgresql-15] [kafka] [chromium] [infrahub]
+# Usage: require.sh [postgresql-15] [kafka] [chromium] [promtool] [infrahub]
 set -eu
 cd "$(dirname "$0")/.."
 
@@ -35,6 +35,21 @@ require_kafka() {
 
 require_chromium() {
     command -v chromium >/dev/null || install chromium fonts-dejavu-core
+}
+
+# Installing Debian 12's package would start a Prometheus server, so only the program is unpacked, into .venv/bin.
+require_promtool() {
+    if command -v promtool >/dev/null || [ -x .venv/bin/promtool ]; then
+        return
+    fi
+    as_root apt-get update -qq
+    local package folder
+    package=$(apt-cache search --names-only '^promtool$' | sed -n '1s/ .*//p') # Debian 13 has a package of its own.
+    folder=$(mktemp -d)
+    (cd "$folder" && apt-get download -qq -o APT::Sandbox::User="$(id -un)" "${package:-prometheus}")
+    dpkg-deb --extract "$folder"/*.deb "$folder"
+    mv "$folder/usr/bin/promtool" .venv/bin/
+    rm -r "$folder"
 }
 
 # Infrahub needs Python 3.12 or 3.13, and its database needs Java.
