@@ -88,6 +88,7 @@ nav:
       - reference/metrics.md
       - reference/logging.md
       - reference/roles.md
+      - reference/sql.md
       - reference/resources.md
       - reference/support.md
       - reference/glossary.md

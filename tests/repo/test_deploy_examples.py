@@ -7,6 +7,8 @@ import json
 import os
 import re
 import shlex
+import shutil
+import subprocess
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, get_args
@@ -35,15 +37,25 @@ _TARGET_LABELS = {"instance", "job"}
 
 
 def _load_rules() -> Iterator[dict[str, Any]]:
-    document = yaml.safe_load((FOLDER / "alerts.yml").read_text(encoding="utf-8"))
-    assert set(document) == {"groups"}
-    for group in document["groups"]:
-        assert set(group) == {"name", "rules"}
+    for group in yaml.safe_load((FOLDER / "alerts.yml").read_text(encoding="utf-8"))["groups"]:
         yield from group["rules"]
 
 
 RULES = list(_load_rules())
-PANELS = json.loads((FOLDER / "grafana-dashboard.json").read_bytes())["panels"]
+DASHBOARD = json.loads((FOLDER / "grafana-dashboard.json").read_bytes())
+PANELS = [panel for panel in DASHBOARD["panels"] if panel["datasource"]["type"] == "prometheus"]
+"""The other panels use SQL, and ``tests/sql`` runs their queries."""
+
+
+@pytest.mark.promtool
+def test_promtool_accepts_the_alerts_and_the_queries_of_the_panels(tmp_path: Path) -> None:
+    promtool = shutil.which("promtool") or shutil.which("promtool", path=ROOT / ".venv/bin")
+    assert promtool, "Run scripts/require.sh promtool."
+    rules = [{"record": f"panel_{panel['id']}", "expr": panel["targets"][0]["expr"]} for panel in PANELS]
+    panel_rules = tmp_path / "panels.yml"
+    panel_rules.write_text(yaml.safe_dump({"groups": [{"name": "panels", "rules": rules}]}), encoding="utf-8")
+
+    subprocess.run([promtool, "check", "rules", "--lint-fatal", FOLDER / "alerts.yml", panel_rules], check=True)
 
 
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule["alert"])
@@ -54,7 +66,6 @@ def test_alert_uses_existing_series_and_labels(rule: dict[str, Any]) -> None:
 @pytest.mark.parametrize("panel", PANELS, ids=lambda panel: panel["title"])
 def test_panel_uses_existing_series_and_labels(panel: dict[str, Any]) -> None:
     [target] = panel["targets"]
-    assert expression_is_balanced(target["expr"])
     check_expression(target["expr"], set(re.findall(r"{{(\w+)}}", target.get("legendFormat", ""))))
 
 
@@ -74,22 +85,9 @@ def check_expression(expression: str, template_labels: set[str]) -> None:
 
 
 def test_alerts_have_severity_summary_and_description() -> None:
-    assert len({rule["alert"] for rule in RULES}) == len(RULES)
     for rule in RULES:
-        assert set(rule) <= {"alert", "expr", "for", "labels", "annotations"}, rule
         assert rule["labels"]["severity"] in ("warning", "critical"), rule["alert"]
         assert all(rule["annotations"][name].strip() for name in ("summary", "description")), rule["alert"]
-        assert re.fullmatch(r"\d+[mhd]", rule.get("for", "1m")), rule["alert"]
-        assert expression_is_balanced(rule["expr"]), rule["alert"]
-
-
-def expression_is_balanced(expression: str) -> bool:
-    depth = 0
-    for character in expression:
-        depth += (character in "([{") - (character in ")]}")
-        if depth < 0:
-            return False
-    return depth == 0
 
 
 def test_example_settings_load(monkeypatch: pytest.MonkeyPatch) -> None:
