@@ -30,14 +30,14 @@ class AppendTimer:
         lease = await writer.claim(binding_id, owner="bench", ttl=3600, settle=0, host="host")
         return cls(writer, lease, count)
 
-    async def append(self) -> float:
-        """Run one round and return events per second."""
+    async def time_append(self) -> float:
+        """Run one round and return the seconds per event."""
         events = self.build_events()
         started = time.perf_counter()
         for ordinal, event in enumerate(events, start=1):
             marker = InFlight(event.run_id or "", ordinal, 1) if ordinal < self.count else None
             await self._writer.append(self.lease, [event], in_flight=marker)
-        return self.count / (time.perf_counter() - started)
+        return (time.perf_counter() - started) / self.count
 
     async def release(self) -> None:
         """Release the lease."""

@@ -14,13 +14,7 @@ from benchmarks.model import Figure, Series, Target, compute_ratio, run_interlea
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize(
-    "name",
-    [
-        pytest.param(case.name, marks=pytest.mark.broker if case.name in ("dispatch", "broker") else ())
-        for case in CASES
-    ],
-)
+@pytest.mark.parametrize("name", [case.name for case in CASES])
 def test_case_prints_and_saves_results(name: str, folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--only", name, "--smoke", "--rounds", "1", "--state", str(folder), "--output", "json"]) == 0
 
@@ -33,7 +27,7 @@ def test_case_prints_and_saves_results(name: str, folder: Path, capsys: pytest.C
     for figure in case["figures"]:
         for series in (figure["value"], *figure["details"]):
             (value,) = series["rounds"]
-            assert value > 0 or series["unit"] in ("scans", "kB")  # A small run can fit in existing pages.
+            assert value > 0 or series["unit"] == "kB"  # A small run can fit in existing pages.
     assert "noise: fixed loop" in (folder / "bench.txt").read_text(encoding="utf-8")
     assert list((folder / "scratch").iterdir()) == []
 

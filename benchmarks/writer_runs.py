@@ -38,11 +38,15 @@ class WriterRuns:
         self._rounds = 0
         self._binding = DestinationBinding(url=url, branch=branch)
 
-    async def measure_rate(self) -> float:
-        """Apply a run and return operations per second between ``run.started`` and ``run.applied``."""
+    async def apply_run(self) -> str:
+        """Commit and apply a run, and return its id."""
         run_id = await self._commit()
         await self._apply(run_id)
-        times = await self._read_event_times(run_id)
+        return run_id
+
+    async def measure_rate(self) -> float:
+        """Apply a run and return operations per second between ``run.started`` and ``run.applied``."""
+        times = await self._read_event_times(await self.apply_run())
         return self._count / (times["run.applied"] - times["run.started"]).total_seconds()
 
     async def time_run(self) -> float:

@@ -20,7 +20,6 @@ from ledger.plan.model import PlannedOperation
 from ledger.plan.read import load_plan_artifact
 from ledger.store.embedded import Dsns
 from ledger.store.ledger import Ledger
-from ledger.store.projections import ProjectionStore
 from producers.planner.request import LedgerState, PlanRequest
 from producers.planner.sync import make_plan
 from scripts.paths import ROOT
@@ -70,9 +69,6 @@ class _Inventory:
         async with open_connection(self._dsns.writer) as connection:
             before = Counter({row["table"]: row["bytes"] for row in await connection.fetch(_SIZES)})
             await self._sync()
-            pooled = await connection.fetchval("select count(*) from ledger.coverage_pool")
-            if pooled != len(self._types) + _MAKERS:
-                raise RuntimeError(f"The pool has {pooled} lines, not one for each object.")
             return Counter({row["table"]: row["bytes"] for row in await connection.fetch(_SIZES)}) - before
 
     async def _sync(self) -> None:
@@ -101,12 +97,7 @@ class _Inventory:
         outcome = await writer.drain(commit.run_id, actor="bench")
         if outcome.ending != "run.applied":
             raise RuntimeError(f"The benchmark run ended with {outcome.ending}: {outcome.findings}")
-        async with await ProjectionStore.open(self._dsns.projector) as projections:
-            await projections.catch_up()
-            await projections.catch_up_ownership()
-        restored = [line async for line in self._ledger.iter_coverage_lines(commit.plan_checksum)]
-        if restored != list(artifact.raw.coverage_lines or ()):
-            raise RuntimeError("The stored coverage report differs from the plan's.")
+        await self._ledger.update_projections(binding_id)
 
 
 def measure(options: RunOptions) -> Sequence[Figure]:

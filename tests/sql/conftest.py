@@ -1,0 +1,84 @@
+"""A ledger that the real planner and writer have filled, for queries with the reader role.
+
+Runs, in order:
+
+    CHG-1001  netbox  ada  creates sw1, sw2 and sw3
+    CHG-1002  netbox  ada  changes the MTU of sw1, approved by grace
+    CHG-1003  cmdb    bob  claims sw1, and disagrees about its note
+    CHG-1004  netbox  eve  deletes sw3
+    CHG-1005  cmdb    bob  creates sw4, which Infrahub rejects
+    CHG-1006  netbox  ada  updates sw2, which somebody deletes at that moment
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+from typing import Any
+from unittest import mock
+
+import asyncpg
+import pytest
+
+from ledger.events.commit import Policy
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
+from tests.support.harness.lab import SCHEMA, Lab
+from tests.support.harness.pipeline import open_branch
+from tests.support.servers.postgres import PostgresServer, run_in_thread
+from tests.support.servers.sandbox import RunningSandbox
+
+
+@pytest.fixture(scope="package")
+def reader_dsn(postgres: PostgresServer, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """Record the runs in a database of their own, because the queries cover all bindings."""
+    database = postgres.create_ledger()
+    dsns = postgres.get_dsns(database)
+    with (
+        RunningSandbox(SCHEMA, token="sql-token") as sandbox,
+        mock.patch("tests.support.harness.pipeline.get_shared_dsns", return_value=dsns),
+    ):
+        run_in_thread(_record_runs(Lab(open_branch(sandbox, tmp_path_factory.mktemp("sql")))))
+    yield dsns["reader"]
+    postgres.drop_database(database)
+
+
+@pytest.fixture
+async def reader(reader_dsn: str) -> AsyncIterator[asyncpg.Connection]:
+    """Yield a connection that has only the role ``ledger_reader``."""
+    connection = await asyncpg.connect(reader_dsn)
+    yield connection
+    await connection.close()
+
+
+async def _record_runs(lab: Lab) -> None:
+    pipeline, sandbox = lab.pipeline, lab.pipeline.sandbox
+
+    async def sync(change: str, source: str, actor: str, hosts: dict[str, Any], **policy: Any) -> str:
+        prune = "allow_deletes" in policy
+        run = await lab.plan(source, {"Host": hosts}, prune=prune, confirm_prune=prune, allow_rowcount_drop=prune)
+        commit = {"actor": actor, "reason": change, "ledger_position": len(pipeline.log)}
+        await pipeline.apply(run, policy=Policy(**policy), **commit)
+        return run.run_id
+
+    netbox = {name: {"mtu": 1500, "note": "uplink"} for name in ("sw1", "sw2", "sw3")}
+    await sync("CHG-1001", "netbox", "ada", netbox)
+
+    netbox["sw1"]["mtu"] = 9000
+    waiting = await sync("CHG-1002", "netbox", "ada", netbox, require_approval="always")
+    await pipeline.decide("plan.approved", waiting)
+    await pipeline.drain(waiting)
+
+    cmdb = {"sw1": {"note": "spare"}}
+    await sync("CHG-1003", "cmdb", "bob", cmdb)
+
+    del netbox["sw3"]
+    await sync("CHG-1004", "netbox", "eve", netbox, allow_deletes=True)
+
+    sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAUTHORISED_401))
+    await sync("CHG-1005", "cmdb", "bob", cmdb | {"sw4": {"note": "new"}})
+
+    def delete_sw2() -> None:
+        del sandbox.store.branches[pipeline.branch].nodes[lab.find("sw2").id]
+
+    netbox["sw2"]["mtu"] = 9000
+    sandbox.faults.add(FaultRule(), before=delete_sw2)
+    await sync("CHG-1006", "netbox", "ada", netbox)

@@ -1,0 +1,87 @@
+"""The queries and tables in ``docs/reference/sql.md`` work with only the reader role."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from typing import Any
+from unittest.mock import ANY
+
+import asyncpg
+import pytest
+
+from scripts.paths import ROOT
+
+PAGE = (ROOT / "docs/reference/sql.md").read_text(encoding="utf-8")
+QUERIES = dict(re.findall(r"^### ([^\n]+\?)\n.*?```sql\n(.*?)```", PAGE, re.MULTILINE | re.DOTALL))
+DAILY = "What was applied and what failed on each of the last 30 days?"
+TOTALS = "How many operations has each source applied, and how many failed?"
+
+ANSWERS: dict[str, list[tuple[Any, ...]]] = {
+    "Which writes may or may not have taken effect?": [("cmdb", "create", "LabHost", "sw4", True, ANY, ANY)],
+    "What did change CHG-1002 change?": [("LabHost", "sw1", "mtu", "1500", "9000")],
+    "Who changed the MTU of sw1, why, and who approved it?": [
+        (ANY, None, "1500", "ada", "CHG-1001", None),
+        (ANY, "1500", "9000", "ada", "CHG-1002", ANY),
+    ],
+    "What were the values of sw1 before change CHG-1002?": [("mtu", "1500"), ("name", '"sw1"'), ("note", '"uplink"')],
+    "Which objects were deleted, and by whom?": [(ANY, "LabHost", "sw3", "eve", "CHG-1004")],
+    "Which runs changed or deleted objects without an approval?": [(ANY, "netbox", "eve", "CHG-1004", 0, 1, ANY)],
+    "On which attributes do sources disagree?": [("LabHost", "sw1", "note", "netbox", '"uplink"', "cmdb", '"spare"')],
+    "How far are the tables behind the log?": [(ANY, ANY, 0)],
+}
+"""The rows that each query returns in the scenario. ``jsonb`` is text, and ``ANY`` stands for what varies."""
+
+
+def test_all_ten_questions_are_checked() -> None:
+    assert QUERIES.keys() == {TOTALS, DAILY, *ANSWERS}
+    assert len(QUERIES) == 10
+
+
+async def test_totals_count_only_proven_failures(reader: asyncpg.Connection) -> None:
+    assert QUERIES[TOTALS] == "select source, sum(applied), sum(failed) from ledger.run group by 1\n"
+    assert sorted(map(tuple, await reader.fetch(QUERIES[TOTALS]))) == [("cmdb", 0, 0), ("netbox", 5, 1)]
+
+
+async def test_daily_counts_include_rejected_writes(reader: asyncpg.Connection) -> None:
+    applied, failed = Counter[str](), Counter[str]()
+    for row in await reader.fetch(QUERIES[DAILY]):  # The scenario can span midnight.
+        applied[row["source"]] += row["applied"]
+        failed[row["source"]] += row["failed"]
+
+    assert applied == {"cmdb": 0, "netbox": 5}
+    assert failed == {"cmdb": 1, "netbox": 1}
+
+
+async def test_approver_is_named(reader: asyncpg.Connection) -> None:
+    rows = await reader.fetch(QUERIES["Who changed the MTU of sw1, why, and who approved it?"])
+
+    assert rows[-1]["approved_by"].startswith("grace-")
+
+
+@pytest.mark.parametrize("question", ANSWERS)
+async def test_query_answers_its_question(reader: asyncpg.Connection, question: str) -> None:
+    assert [tuple(row) for row in await reader.fetch(QUERIES[question])] == ANSWERS[question]
+
+
+async def test_documented_columns_are_the_real_ones(reader: asyncpg.Connection) -> None:
+    # The projections are the tables that the projector fills, and the views on them.
+    rows = await reader.fetch("""
+        select c.relname, a.attname, replace(format_type(a.atttypid, null), 'timestamp with time zone', 'timestamptz')
+        from pg_class c join pg_attribute a on a.attrelid = c.oid and a.attnum > 0 and not a.attisdropped
+        where c.relnamespace = 'ledger'::regnamespace
+          and (c.relkind = 'v' or c.relkind = 'r' and has_table_privilege('ledger_projector', c.oid, 'insert'))
+          and c.relname not in ('document_cursor', 'projection_document')
+    """)
+
+    assert _list_documented_columns() == set(map(tuple, rows))
+
+
+def _list_documented_columns() -> set[tuple[str, str, str]]:
+    """Return the table, name and type of each column."""
+    columns = set()
+    for table, section in re.findall(r"^### `ledger\.(\w+)`\n([^#]*)", PAGE, re.MULTILINE):
+        columns.add((table, "binding_id", "bigint"))
+        for names, type_name in re.findall(r"^\| (`[^|]+`) \| `([^`]+)` \|", section, re.MULTILINE):
+            columns.update((table, name, type_name) for name in re.findall(r"\w+", names))
+    return columns
