@@ -97,10 +97,10 @@ MUTANTS = (
     ),
     Mutant(
         "an unconfirmed delete keeps its claims",
-        "ledger/projections/ownership/fold.py",
-        "if operation.operation_id in self.run.successes:",
+        "ledger/projections/progress.py",
+        "if is_applied:",
         "if True:",
-        "tests/audit/test_deleted_objects.py::test_lost_delete_is_in_doubt_until_it_is_confirmed",
+        "tests/projections/test_ownership.py::test_delete_drops_claims_once_confirmed_even_on_links_that_lost",
     ),
     Mutant(
         "a cascade stops at an object that the plan may not delete",
@@ -146,8 +146,8 @@ MUTANTS = (
     ),
     Mutant(
         "a claim waits for its operation",
-        "ledger/projections/ownership/progress.py",
-        "if change.node in self.pending and change.node not in self.written:",
+        "ledger/projections/progress.py",
+        "if target in self._pending_fields and target not in self._last_success:",
         "if False:",
         "tests/projections/test_ownership.py::test_claim_waits_for_its_operation",
     ),

@@ -1,215 +1,151 @@
-"""The ownership projection: its rules, its store and its rebuild."""
+"""The ownership table: when claims take effect, how they pass between sources, and their earlier versions."""
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import AsyncIterator, Sequence
-from dataclasses import dataclass
-from typing import Any
-
 import pytest
 
-from ledger.app import ownership as projector
-from ledger.core.errors import TamperingError
-from ledger.events.catalog import OwnershipTransferred, PolicyChanged, new_event
+from ledger.core.errors import TamperingError, UnavailableError
+from ledger.events.catalog import OwnershipTransferred, PolicyChanged
 from ledger.events.policy import Precedence
 from ledger.ownership import Conflict, ObjectOwnership
-from ledger.plan.claims import Claim, ClaimChange
-from ledger.plan.model import PlannedOperation
+from ledger.plan.claims import ClaimChange
+from ledger.projections.claims import StoredOwnership
 from ledger.store.ledger import Ledger
-from ledger.store.projection_rebuild import rebuild
-from ledger.store.projections import ProjectionStore
-from tests.support.ledgers.audit_scenario import TAG, changed_tag, make_covered_plan, tag
-from tests.support.ledgers.events import BRANCH, URL
-from tests.support.ledgers.recorded_runs import RecordedPlan, Recorder, recorder
-from tests.support.ledgers.store import connection_to
-from tests.support.plans.operations import create, many, one, step, update
-
-RED = "node-red"
-B_FIRST = new_event(
-    "policy.changed", PolicyChanged(precedence=Precedence(sources=["b"])), url=URL, branch=BRANCH, key=1
-)
+from tests.projections.tags import BLUE, RED, Tags, claim, delete_tags
+from tests.support.ledgers.audit_scenario import TAG, changed_tag, tag
+from tests.support.plans.operations import create, many, one, step
 
 
-def claim(name: str, *, node: str = "", forced: Sequence[str] = (), links: Any = None, **values: Any) -> ClaimChange:
-    asserted = Claim(identity={"name": name}, values=values, links=links or {})
-    return ClaimChange(kind=TAG, node=node or f"node-{name}", claim=asserted, forced=list(forced))
+async def transfer(tags: Tags, source: str, to: str | None) -> None:
+    body = OwnershipTransferred(source=source, to=to, actor="ada", reason="retired")
+    event = tags.recording.build_event("ownership.transferred", body, key=source)
+    await tags.ledger.append_control(tags.binding_id, [event])
 
 
-@dataclass
-class Scenario:
-    recording: Recorder
-    store: ProjectionStore
-    reader: Ledger
-    runs: int = 0
-
-    async def run(
-        self, source: str, *operations: PlannedOperation, stop_at: int | None = None, **options: Any
-    ) -> RecordedPlan:
-        self.runs += 1
-        plan = make_covered_plan(f"run-{self.runs}", source, operations, **options)
-        await self.recording.commit(plan)
-        await self.recording.started(plan)
-        for ordinal in range(len(operations))[:stop_at]:
-            await self.recording.outcome(plan, ordinal, "applied")
-        await self.recording.ended(plan, "run.applied" if stop_at is None else "run.stopped")
-        return plan
-
-    async def resume(self, plan: RecordedPlan, first: int) -> None:
-        await self.recording.resumed(plan, first)
-        for ordinal in range(first, len(plan.operations)):
-            await self.recording.outcome(plan, ordinal, "applied")
-        await self.recording.ended(plan, "run.applied", n=1)
-
-    async def transfer(self, source: str, to: str | None) -> None:
-        body = OwnershipTransferred(source=source, to=to, actor="ada", reason="retired")
-        event = new_event("ownership.transferred", body, url=URL, branch=BRANCH, key=source)
-        await self.recording.ledger.append_control(1, [event])
-
-    async def read(self) -> dict[str, ObjectOwnership]:
-        """Return the objects, which must be the same before and after the tail is projected."""
-        before = await self.reader.read_ownership(1)
-        await self.store.catch_up_ownership()
-        assert await self.reader.read_ownership(1) == before
-        disputed = {node: owned for node, owned in before.objects.items() if any(owned.iter_conflicts())}
-        assert (await self.reader.read_conflicts(1)).objects == disputed
-        return dict(before.objects)
-
-
-@pytest.fixture
-async def scenario(private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Scenario]:
-    monkeypatch.setattr("ledger.projections.ownership.progress.BATCH_SIZE", 2)
-    monkeypatch.setattr("ledger.store.ownership._EVENTS_PER_TRANSACTION", 2)
-    monkeypatch.setattr("ledger.store.ownership.PAGE_SIZE", 2)
-    monkeypatch.setattr("ledger.store.plans.PAGE_SIZE", 2)
-    async with (
-        recorder(private_dsns) as recording,
-        await ProjectionStore.open(private_dsns["projector"], allow_unsafe_fsync=True) as store,
-        await Ledger.open(private_dsns["reader"], connections=1, allow_unsafe_fsync=True) as reader,
-    ):
-        yield Scenario(recording, store, reader)
-
-
-async def test_field_passes_to_next_claimant_and_last_one_leaves_orphan(scenario: Scenario) -> None:
+async def test_field_passes_to_next_claimant_and_last_one_leaves_orphan(tags: Tags) -> None:
     red = tag("red", color="1")
-    await scenario.run("a", red, claims=[claim("red", node=red.operation_id, color="1")])
-    await scenario.run("b", claims=[claim("red", color="2")])
-    assert list((await scenario.read())[RED].iter_conflicts()) == [Conflict("color", "a", "1", "b", "2")]
-    await scenario.run("a", claims=[ClaimChange(kind=TAG, node=RED)])
-    assert not (await scenario.reader.read_conflicts(1)).objects
-    assert (await scenario.read())[RED].owners == {"color": "b"}
-    await scenario.run("b", claims=[ClaimChange(kind=TAG, node=RED)])
-    assert await scenario.read() == {RED: ObjectOwnership(kind=TAG, created_by="a", orphan_of="b")}
+    await tags.run("a", red, claims=[claim("red", node=red.operation_id, color="1")])
+    await tags.run("b", claims=[claim("red", color="2")])
+    assert list((await tags.read_owned())[RED].iter_conflicts()) == [Conflict("color", "a", "1", "b", "2")]
+    await tags.run("a", claims=[ClaimChange(kind=TAG, node=RED)])
+    assert not (await tags.ledger.read_conflicts(tags.binding_id)).objects
+    assert (await tags.read_owned())[RED].owners == {"color": "b"}
+    await tags.run("b", claims=[ClaimChange(kind=TAG, node=RED)])
+    assert await tags.read_owned() == {RED: ObjectOwnership(kind=TAG, created_by="a", orphan_of="b")}
 
 
-async def test_claim_waits_for_its_operation(scenario: Scenario) -> None:
+async def test_claim_waits_for_its_operation(tags: Tags) -> None:
     claims = [claim("red", color="1"), claim("blue", color="1", forced=["color"])]
-    plan = await scenario.run(
+    plan = await tags.run(
         "a", changed_tag("red", color="1"), observed={"red": {"color": "0"}}, claims=claims, stop_at=0
     )
-    assert list(await scenario.read()) == ["node-blue"]
-    await scenario.run("b", claims=[claim("blue", color="2", forced=["color"])])
-    await scenario.resume(plan, 0)  # This must not force blue again.
-    assert {node: owned.owners["color"] for node, owned in (await scenario.read()).items()} == {
+    assert list(await tags.read_owned()) == ["node-blue"]
+    await tags.run("b", claims=[claim("blue", color="2", forced=["color"])])
+    await tags.resume(plan, 0)  # This must not force blue again.
+    assert {node: owned.owners["color"] for node, owned in (await tags.read_owned()).items()} == {
         RED: "a",
         "node-blue": "b",
     }
 
 
-async def test_fields_wait_for_steps_and_new_peers(scenario: Scenario) -> None:
+async def test_fields_wait_for_steps_and_new_peers(tags: Tags) -> None:
     red, green = tag("red", color="1"), tag("green").model_copy(update={"tier": 2})
     claims = [
         claim("red", node=red.operation_id, color="1", size=2),
         claim("blue", links={"parent": green.operation_id}),
     ]
-    plan = await scenario.run("a", red, step(red, {"size": 2}), green, claims=claims, stop_at=1)
-    objects = await scenario.read()
+    plan = await tags.run("a", red, step(red, {"size": 2}), green, claims=claims, stop_at=1)
+    objects = await tags.read_owned()
     assert (objects[RED].owners, objects["node-blue"].owners) == ({"color": "a"}, {})
-    await scenario.resume(plan, 1)
-    objects = await scenario.read()
+    await tags.resume(plan, 1)
+    objects = await tags.read_owned()
     assert objects[RED].claims["a"].values == {"color": "1", "size": 2}
     assert objects["node-blue"].claims["a"].links == {"parent": "node-green"}
 
 
-async def test_plan_without_claims_owns_what_it_writes(scenario: Scenario) -> None:
+async def test_plan_without_claims_owns_what_it_writes(tags: Tags) -> None:
     links = one("parent", TAG, name="blue"), many("related", TAG, {"name": "blue"}, {"name": "unknown"})
-    await scenario.run(
-        "a", create(TAG, {"name": "red"}, {"name": "red", "color": "1", "size": 1}, *links), unchanged=["blue"]
-    )
-    await scenario.run("b", changed_tag("red", color="2", size=None), observed={"red": {"color": "1", "size": 1}})
-    await scenario.run("a")
-    objects = await scenario.read()
+    await tags.run("a", tag("blue"))
+    await tags.run("a", create(TAG, {"name": "red"}, {"name": "red", "color": "1", "size": 1}, *links))
+    await tags.run("b", changed_tag("red", color="2", size=None), observed={"red": {"color": "1", "size": 1}})
+    await tags.run("a")
+
+    objects = await tags.read_owned()
     assert objects[RED].owners == {"name": "a", "color": "b", "size": "a", "parent": "a"}
-    assert objects[RED].claims["a"].peers == {"related": ["node-blue"]}
-    assert objects["node-blue"] == ObjectOwnership(kind=TAG, claims={"a": Claim(identity={"name": "blue"})})
-    assert list((await scenario.reader.read_ownership(1, [RED, "other"], [TAG])).objects) == [RED]
-    assert not (await scenario.reader.read_ownership(1, kinds=["Other"])).objects
+    assert objects[RED].claims["a"].peers == {"related": [BLUE]}
+    assert list((await tags.ledger.read_ownership(tags.binding_id, [RED, "other"], [TAG])).objects) == [RED]
+    assert not (await tags.ledger.read_ownership(tags.binding_id, kinds=["Other"])).objects
 
 
 @pytest.mark.rules("G9")
-async def test_precedence_transfer_and_release_survive_rebuild(
-    scenario: Scenario, private_dsns: dict[str, str]
-) -> None:
-    await scenario.run("a", tag("red", color="1"), tag("blue"), tag("green"))
-    await scenario.recording.writer.append(scenario.recording.lease, [B_FIRST])
-    await scenario.run("b", claims=[claim("red", color="2")])
-    await scenario.transfer("a", "c")
-    objects = await scenario.read()
+async def test_precedence_transfer_and_release_move_fields(tags: Tags) -> None:
+    await tags.run("a", tag("red", color="1"), tag("blue"), tag("green"))
+    policy = tags.recording.build_event("policy.changed", PolicyChanged(precedence=Precedence(sources=["b"])), key=1)
+    await tags.recording.writer.append(tags.recording.lease, [policy])
+    await tags.run("b", claims=[claim("red", color="2")])
+    await transfer(tags, "a", "c")
+    objects = await tags.read_owned()
     assert objects[RED].owners == {"name": "c", "color": "b"}
     assert [owned.created_by for owned in objects.values()] == ["c"] * 3
-    await scenario.transfer("b", None)
-    assert (await scenario.read())[RED].owners == {"name": "c", "color": "c"}
-    *_, result = await rebuild(private_dsns["projector"], allow_unsafe_fsync=True)
-    assert (result.projection, result.equal) == ("ownership/1", True)
+
+    await transfer(tags, "b", None)
+    assert (await tags.read_owned())[RED].owners == {"name": "c", "color": "c"}
 
 
-async def test_node_is_found_by_every_identity(scenario: Scenario) -> None:
-    rename = update(TAG, {"name": "pink"}, {"name": "pink"}, destination_id="node-pink")
-    await scenario.run("a", rename, observed={"pink": {"name": "red"}}, claims=[claim("pink")])
-    await scenario.run("b", tag("red"), claims=[claim("rose", node="node-pink")])
-    assert await scenario.reader.find_nodes(1, TAG, {"name": "red"}) == ["node-pink", RED]
-    assert await scenario.reader.find_nodes(1, TAG, {"name": "rose"}) == ["node-pink"]
+async def test_delete_drops_claims_once_confirmed_even_on_links_that_lost(tags: Tags) -> None:
+    await tags.run("a", claims=[claim("red", links={"parent": "node-green"}), claim("blue"), claim("green")])
+    await tags.run("b", claims=[claim("red", links={"parent": BLUE})])
+    plan = await tags.run("a", delete_tags("blue"), claims=[ClaimChange(kind=TAG, node=BLUE)], last="unknown")
+    assert (await tags.read_owned())[BLUE].claimants == ["a"]
+
+    await tags.resume(plan, 0, attempt=2)
+    objects = await tags.read_owned()
+    assert BLUE not in objects
+    assert (objects[RED].claims["a"].links, objects[RED].claims["b"].links) == ({"parent": "node-green"}, {})
 
 
-async def test_repeats_count_consecutive_runs_that_changed_the_field(scenario: Scenario) -> None:
-    async def rewrite() -> tuple[int, int]:
-        await scenario.run("a", changed_tag("red", color="1"), observed={"red": {"color": "0"}})
-        fields = (await scenario.reader.read_writes(1))[RED].fields
-        return fields["color"].repeats, fields["name"].repeats
+async def test_ownership_before_and_after_a_run_survives_later_runs(tags: Tags) -> None:
+    await tags.run("a", claims=[claim("red", color="1"), claim("blue"), claim("green")])
+    claims = [claim("red", color="2", forced=["color"]), claim("pink")]
+    plan = await tags.run("b", delete_tags("blue"), claims=claims)
+    await tags.run("a", claims=[claim("red", color="3", forced=["color"])])
 
-    assert [await rewrite() for _ in range(3)] == [(1, 1), (2, 1), (3, 1)]
-    await scenario.run("a", tag("blue"))
-    assert await rewrite() == (1, 1)
+    before, after, changed = await tags.ledger.read_run_ownership(tags.binding_id, plan.run_id, ["node-green"])
+    assert changed == {RED, BLUE, "node-pink"}
+    assert (list(before), list(after)) == ([BLUE, "node-green", RED], ["node-green", "node-pink", RED])
+    assert (before[RED].get_value("color"), after[RED].get_value("color")) == ("1", "2")
 
 
-async def test_read_refolds_nothing_and_refuses_foreign_cursor(
-    scenario: Scenario, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
+async def test_views_show_present_claims_and_owners(tags: Tags) -> None:
+    await tags.run("a", claims=[claim("red", color="0")])
+    await tags.run("a", claims=[claim("red", color="1", links={"parent": BLUE})])
+    await tags.run("b", claims=[claim("red", color="2")])
+    claims = await tags.select("source, values ->> 'color', owned_fields", "claim", "source")
+    assert claims == [("a", "1", ["color", "parent"]), ("b", "2", [])]
+    owners = await tags.select("field, source, value", "field_owner", "field")
+    assert owners == [("color", "a", '"1"'), ("parent", "a", f'"{BLUE}"')]
+
+
+async def test_claimed_numbers_keep_their_exact_form(tags: Tags) -> None:
+    await tags.run("a", claims=[claim("red", sizes=[1e22, -0.0, 1.0])])
+    assert repr((await tags.read_owned())[RED].get_value("sizes")) == "[1e+22, -0.0, 1.0]"
+
+
+async def test_read_only_login_does_not_decide_on_tables_that_are_behind(
+    tags: Tags, ledger_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await scenario.run("a", tag("red"))
-    await scenario.read()
-    monkeypatch.delattr("ledger.store.ownership.fold_event")
-    assert list(await scenario.read()) == [RED]
-    async with connection_to(private_dsns["projector"]) as connection:
-        await connection.execute("update ledger.document_cursor set position = position + 9")
-    with pytest.raises(TamperingError):
-        await scenario.reader.read_ownership(1)
+    monkeypatch.setattr("ledger.store.ownership.PROJECTOR_TIMEOUT", 0)
+    await tags.run("a", tag("red"))
+    async with await Ledger.open(ledger_dsns["reader"], allow_unsafe_fsync=True) as reader:
+        with pytest.raises(UnavailableError):
+            await reader.wait_for_ownership(tags.binding_id)
+        await tags.ledger.wait_for_ownership(tags.binding_id)
+        await reader.wait_for_ownership(tags.binding_id)
+        assert list((await reader.read_ownership(tags.binding_id)).objects) == [RED]
 
 
-async def test_service_projects_at_start_and_after_appends(monkeypatch: pytest.MonkeyPatch) -> None:
-    updates: asyncio.Queue[str] = asyncio.Queue()
-
-    async def record_update(dsn: str, *, with_runs: bool) -> bool:
-        assert with_runs
-        await updates.put(dsn)
-        return True
-
-    monkeypatch.setattr(projector, "update_ownership", record_update)
-    monkeypatch.setattr(projector, "_MIN_INTERVAL", 0)
-    component, stop = projector.OwnershipProjector(), asyncio.Event()
-    running = asyncio.create_task(component.run_until("dsn", stop))
-    await updates.get()
-    component.notice([B_FIRST])
-    await updates.get()
-    stop.set()
-    await running
-    assert updates.empty()
+def test_edited_row_is_reported_without_its_values() -> None:
+    stored = StoredOwnership([{"node_id": RED, "document": '{"kind": "Tag", "claims": "hunter2"}'}])
+    with pytest.raises(TamperingError) as raised:
+        stored[RED]
+    assert "hunter2" not in str(raised.value)

@@ -47,6 +47,7 @@ def make_covered_plan(
     *,
     unchanged: Sequence[str] = (),
     claims: Sequence[ClaimChange] | None = None,
+    partial_updates: bool = False,
 ) -> RecordedPlan:
     """Build a plan with the coverage that the planner would write.
 
@@ -74,6 +75,8 @@ def make_covered_plan(
         "destination_binding": {"url": URL, "branch": BRANCH},
         "coverage": summarise_coverage(coverage).model_dump(),
     }
+    if partial_updates:
+        document["partial_updates"] = True
     claim_lines = tuple(change.line() for change in sorted(claims or (), key=lambda change: change.node))
     if claims is not None:
         document["claims"] = {"digest": hashlib.sha256(b"".join(claim_lines)).hexdigest(), "count": len(claims)}

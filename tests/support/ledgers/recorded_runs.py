@@ -130,10 +130,11 @@ class Recorder:
     writer: WriterStore
     binding_id: int
     lease: Lease
+    binding: DestinationBinding = BINDING
 
     async def commit(self, plan: RecordedPlan, *, store: bool = True, policy: Policy | None = None) -> None:
         """Commit a plan, and store it as the writer does once it is verified."""
-        commit = make_commit(plan)
+        commit = make_commit(plan).model_copy(update={"binding": self.binding})
         await self.ledger.submit_commit(
             self.binding_id, commit if policy is None else commit.model_copy(update={"policy": policy})
         )
@@ -228,15 +229,15 @@ class Recorder:
             "unknown": OperationUnknown(error="ReadTimeout", message="no answer", sent=True, next_action="resume"),
             "rejected": OperationUnknown(error="Invalid", message="no", sent=True, rejected=True, next_action="plan"),
         }
-        event = _build_outcome(plan, ordinal, f"operation.{outcome}", bodies[outcome], attempt)
+        event = _build_outcome(self.binding, plan, ordinal, f"operation.{outcome}", bodies[outcome], attempt)
         return await self.writer.append(self.lease, [event])
 
     async def crashed(self, plan: RecordedPlan, ordinal: int, *, n: str | int, keep_command_open: bool) -> AppendResult:
         """Record a writer crash during an operation, as the next writer would."""
         unknown = OperationUnknown(error=WRITER_DIED, message="gone", sent=True, next_action="resume")
         events = [
-            _build_outcome(plan, ordinal, "operation.unknown", unknown, 1),
-            new_event("run.interrupted", _ENDED, url=URL, branch=BRANCH, key=n, run_id=plan.run_id),
+            _build_outcome(self.binding, plan, ordinal, "operation.unknown", unknown, 1),
+            self.build_event("run.interrupted", _ENDED, key=n, run_id=plan.run_id),
         ]
         closed = [] if keep_command_open else await self._list_commands_to_close("run.interrupted", plan.run_id)
         return await self.writer.append(self.lease, events, close_commands=closed)
@@ -251,10 +252,14 @@ class Recorder:
 
     async def event(self, kind: str, body: Body, run_id: str, *, n: str | int) -> AppendResult:
         """Append an event of a run. A terminal event closes the run's commands."""
-        event = new_event(kind, body, url=URL, branch=BRANCH, key=n, run_id=run_id)
+        event = self.build_event(kind, body, key=n, run_id=run_id)
         return await self.writer.append(
             self.lease, [event], close_commands=await self._list_commands_to_close(kind, run_id)
         )
+
+    def build_event(self, kind: str, body: Body, *, key: str | int, run_id: str | None = None) -> NewEvent:
+        """Build an event of this binding."""
+        return new_event(kind, body, url=self.binding.url, branch=self.binding.branch, key=key, run_id=run_id)
 
     async def _list_commands_to_close(self, kind: str, run_id: str) -> list[tuple[int, CommandState]]:
         if kind not in TERMINAL_KINDS:
@@ -279,11 +284,13 @@ _ENDED = RunEnded(
 )
 
 
-def _build_outcome(plan: RecordedPlan, ordinal: int, kind: str, body: Body, attempt: int) -> NewEvent:
+def _build_outcome(
+    binding: DestinationBinding, plan: RecordedPlan, ordinal: int, kind: str, body: Body, attempt: int
+) -> NewEvent:
     return new_outcome(
         body,
-        url=URL,
-        branch=BRANCH,
+        url=binding.url,
+        branch=binding.branch,
         run_id=plan.run_id,
         operation_id=plan.operations[ordinal].operation_id,
         ordinal=ordinal,
@@ -292,15 +299,15 @@ def _build_outcome(plan: RecordedPlan, ordinal: int, kind: str, body: Body, atte
 
 
 @asynccontextmanager
-async def recorder(dsns: Mapping[str, str]) -> AsyncIterator[Recorder]:
-    """Claim the test binding and yield a recorder for it."""
+async def recorder(dsns: Mapping[str, str], binding: DestinationBinding = BINDING) -> AsyncIterator[Recorder]:
+    """Claim a binding and yield a recorder for it."""
     async with (
         await Ledger.open(dsns["writer"], allow_unsafe_fsync=True) as ledger,
         await WriterStore.open(dsns["writer"], allow_unsafe_fsync=True) as writer,
     ):
-        binding_id = await ledger.register_binding(BINDING)
+        binding_id = await ledger.register_binding(binding)
         lease = await writer.claim(binding_id, owner="tests", ttl=86_400, settle=0, host="host")
-        yield Recorder(ledger, writer, binding_id, lease)
+        yield Recorder(ledger, writer, binding_id, lease, binding)
 
 
 def build_dsns(server: PostgresServer, database: str) -> dict[str, str]:

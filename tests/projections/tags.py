@@ -1,0 +1,87 @@
+"""Runs on tags, recorded without a planner or a writer. The node id of the tag ``red`` is ``node-red``."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from ledger.ownership import ObjectOwnership
+from ledger.plan.claims import Claim, ClaimChange
+from ledger.plan.model import PlannedOperation, RemovedObject
+from ledger.store.ledger import Ledger
+from tests.support.ledgers.audit_scenario import TAG, make_covered_plan
+from tests.support.ledgers.recorded_runs import RecordedPlan, Recorder
+from tests.support.plans.operations import executed_delete
+
+RED, BLUE = "node-red", "node-blue"
+
+
+def claim(name: str, *, node: str = "", forced: Sequence[str] = (), links: Any = None, **values: Any) -> ClaimChange:
+    asserted = Claim(identity={"name": name}, values=values, links=links or {})
+    return ClaimChange(kind=TAG, node=node or f"node-{name}", claim=asserted, forced=list(forced))
+
+
+def delete_tags(*names: str) -> PlannedOperation:
+    """Return the executed delete of the first tag, whose cascade has the others."""
+    cascade = [
+        RemovedObject(id=f"node-{name}", kind=TAG, identity={"name": name}, values={"name": name}, links={}, secrets=[])
+        for name in names
+    ]
+    return executed_delete(*cascade)
+
+
+@dataclass
+class Tags:
+    recording: Recorder
+    runs: int = 0
+
+    @property
+    def ledger(self) -> Ledger:
+        return self.recording.ledger
+
+    @property
+    def binding_id(self) -> int:
+        return self.recording.binding_id
+
+    async def start(self, source: str, *operations: PlannedOperation, **options: Any) -> RecordedPlan:
+        self.runs += 1
+        plan = make_covered_plan(f"tags-{self.runs}", source, operations, **options)
+        await self.recording.commit(plan)
+        await self.recording.started(plan)
+        return plan
+
+    async def run(
+        self,
+        source: str,
+        *operations: PlannedOperation,
+        stop_at: int | None = None,
+        last: str = "applied",
+        **options: Any,
+    ) -> RecordedPlan:
+        """Record a run that stops before the ordinal ``stop_at``, or whose last operation has the outcome ``last``."""
+        plan = await self.start(source, *operations, **options)
+        for ordinal in range(len(operations))[:stop_at]:
+            await self.recording.outcome(plan, ordinal, last if ordinal == len(operations) - 1 else "applied")
+        is_complete = stop_at is None and last in ("applied", "skipped")
+        await self.recording.ended(plan, "run.applied" if is_complete else "run.stopped")
+        return plan
+
+    async def resume(self, plan: RecordedPlan, first: int, **outcome: Any) -> None:
+        await self.recording.resumed(plan, first)
+        for ordinal in range(first, len(plan.operations)):
+            await self.recording.outcome(plan, ordinal, "applied", **outcome)
+        await self.recording.ended(plan, "run.applied", n=1)
+
+    async def read_owned(self) -> dict[str, ObjectOwnership]:
+        """Return the ownership of all objects, after checking that exactly the disputed ones are conflicts."""
+        objects = dict((await self.ledger.read_ownership(self.binding_id)).objects)
+        disputed = {node: owned for node, owned in objects.items() if any(owned.iter_conflicts())}
+        assert (await self.ledger.read_conflicts(self.binding_id)).objects == disputed
+        return objects
+
+    async def select(self, columns: str, table: str, order: str, where: str = "true") -> list[tuple[Any, ...]]:
+        await self.ledger.update_projections(self.binding_id)
+        query = f"select {columns} from ledger.{table} where binding_id = $1 and {where} order by {order}"
+        rows = await self.ledger._session.run(lambda db: db.fetch(query, self.binding_id), action="read a table")
+        return [tuple(row) for row in rows]
