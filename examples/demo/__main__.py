@@ -20,8 +20,6 @@ from examples.demo.environment import (
     start_installation,
 )
 from ledger.app import Application, ApplyLedgerError, Policy, audit
-from ledger.app.history import blame as load_blame
-from ledger.app.history import history as load_history
 from ledger.app.inputs import ConfigSource
 from ledger.app.plans import Plan
 from ledger.app.submit import decide_plan
@@ -105,10 +103,11 @@ async def apply_with_approval(app: Application, plan: Plan, sandbox: Sandbox) ->
     require(deleted == plan.counts["remove"], f"the deletes of run {run.run_id} differ from its plan.")
     print_line(f"Approved by grace: {run.applied:,} writes, including {deleted} deletes", "green")
 
-    [history] = await load_history(app, "IpamASN", {"asn": 65013})
-    last = history.assertions[-1].provenance
-    require(last["action"] == "delete" and last["approval"], "history does not show the approved delete.")
-    print_line("History of IpamASN 65013: deleted by {actor}, approved by {approval[by]}".format_map(last))
+    [history] = await app.history("IpamASN", "65013")
+    last = history.entries[0]
+    approver = last.approval and last.approval.actor
+    require(last.action == "delete" and approver, "history does not show the approved delete.")
+    print_line(f"History of IpamASN 65013: deleted by {last.actor}, approved by {approver}")
 
 
 async def add_library(app: Application) -> None:
@@ -142,15 +141,14 @@ async def resolve_conflicts(app: Application, sandbox: Sandbox) -> None:
 
 async def blame(app: Application) -> None:
     print_step("8. Blame: who set the slug of the Juniper MX480, and why?")
-    juniper = {"peer_kind": "OrganizationManufacturer", "identity": {"name": "Juniper"}}
-    fields = await load_blame(app, "DcimDeviceType", {"manufacturer": juniper, "name": "MX480"})
-    slug = next(field for field in fields if field.name == "slug")
-    first = min(slug.earlier, key=lambda write: write.provenance["position"], default=None)
-    writes = [write for write in (slug.last, first) if write]
-    require([write.provenance["actor"] for write in writes] == ["grace", "ada"], "blame names the wrong actors.")
-    for label, write in zip(("now", "first"), writes, strict=True):
-        origin = "event {position:<5} {actor:<6} {reason}".format_map(write.provenance)
-        print_line(f"{label:<7} {write.fields['slug']:<14} {origin}")
+    [blamed] = await app.blame("DcimDeviceType", "Juniper / MX480")
+    [history] = await app.history("DcimDeviceType", "Juniper / MX480")
+    last, first = blamed.get_field("slug").last_change, history.entries[-1]
+    entries = [entry for entry in (last, first) if entry]
+    require([entry.actor for entry in entries] == ["grace", "ada"], "blame names the wrong actors.")
+    for label, entry in zip(("now", "first"), entries, strict=True):
+        origin = f"event {entry.position:<5} {entry.actor:<6} {entry.reason}"
+        print_line(f"{label:<7} {entry.changes['slug'].new:<14} {origin}")
 
 
 async def apply_modified_plan(app: Application, plan: Plan, sandbox: Sandbox) -> None:

@@ -1,34 +1,48 @@
 """Conflicts between sources, and values that were changed outside the ledger."""
 
 from __future__ import annotations
-
-import asyncio
-from collections import Counter, defaultdict
+from collections import Counter
+from collections import defaultdict
 from collections.abc import Mapping
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
-from typing import Any, Literal
-
-from pydantic import Field
-
+from dataclasses import replace
 from ledger.app.context import Context
-from ledger.app.destinations import Target, read_destination, resolve_run_destination
-from ledger.app.lookup import require_kind, select_binding, select_bindings
-from ledger.app.ownership import get_projected_ledger
-from ledger.app.settings import DestinationSettings, Settings
-from ledger.core.errors import ConfigurationError, UnavailableError
-from ledger.core.models import Position, View
+from ledger.app.destinations import Target
+from ledger.app.destinations import read_destination
+from ledger.app.destinations import resolve_run_destination
+from ledger.app.lookup import require_kind
+from ledger.app.lookup import select_binding
+from ledger.app.lookup import select_bindings
+from ledger.app.settings import DestinationSettings
+from ledger.app.settings import Settings
+from ledger.core.errors import ConfigurationError
+from ledger.core.errors import UnavailableError
+from ledger.core.models import Position
+from ledger.core.models import View
 from ledger.core.schema import DestinationSchema
-from ledger.infrahub.nodes import NodeLookup, get_pointers, is_readable, iter_batches, list_peers
-from ledger.infrahub.objects import NodeReader, ObservedObject
+from ledger.infrahub.nodes import NodeLookup
+from ledger.infrahub.nodes import get_pointers
+from ledger.infrahub.nodes import is_readable
+from ledger.infrahub.nodes import iter_batches
+from ledger.infrahub.nodes import list_peers
+from ledger.infrahub.objects import NodeReader
+from ledger.infrahub.objects import ObservedObject
 from ledger.ownership import ObjectOwnership
+from ledger.ownership.model import Conflict
 from ledger.plan import read_saved_plan
-from ledger.plan.canonical import canonical_json_text, same_bytes
+from ledger.plan.canonical import same_bytes
 from ledger.plan.describe import format_object
-from ledger.projections.ownership.documents import LastWrite, ObjectWrites
+from ledger.store.history import FieldWrite
+from ledger.store.history import Node
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
+from pathlib import Path
+from pydantic import Field
+from typing import Any
+from typing import Literal
+import asyncio
 
 MIN_REPEATS = 3
 """Two equal writes are normal: the second one reverts a manual edit."""
@@ -45,6 +59,7 @@ class NodeView(View):
     branch: str
     node_id: str
     kind: str
+    name: str
     identity: dict[str, Any]
 
 
@@ -83,7 +98,7 @@ async def find_conflicts(
     context: Context, *, url: str | None = None, branch: str | None = None, resolved: bool = False
 ) -> list[ConflictView]:
     """Return the open conflicts and, with ``resolved``, those that the recorded precedence decides."""
-    ledger = await get_projected_ledger(context)
+    ledger = await context.get_existing_ledger()
     conflicts = []
     for row in await select_bindings(ledger, url, branch):
         conflicts += await list_conflicts(ledger, row, resolved=resolved)
@@ -95,7 +110,7 @@ async def check_drift(context: Context, target: Target = Target(), *, kind: str 
 
     Raises the same errors as :meth:`DriftChecker.check`.
     """
-    ledger = await get_projected_ledger(context)
+    ledger = await context.get_existing_ledger()
     row = await select_binding(ledger, target.url, target.branch)
     destination = await _find_destination(context, ledger, row, target)
     return await DriftChecker(context.settings).check(ledger, row, kind, destination)
@@ -134,7 +149,8 @@ class DriftChecker:
             schema = await reader.schema()
             require_kind(kind, schema.kinds, scope="the destination's schema")
             position = await _require_idle(ledger, row, since=None)
-            found = await find_drift(ledger, row, await ledger.read_writes(row.id), reader, schema, kind)
+            await ledger.wait_for_ownership(row.id)
+            found = await find_drift(ledger, row.id, reader, schema, kind)
             await _require_idle(ledger, row, since=position)
         return found
 
@@ -142,85 +158,79 @@ class DriftChecker:
 async def _require_idle(ledger: Ledger, row: BindingRow, *, since: int | None) -> int:
     """Return the head position, unless an operation is in flight or was applied after position ``since``."""
     row = await ledger.get_binding(row.binding) or row
-    outcomes = await ledger.list_recent_outcomes(row.id, scan_limit=1 if since is None else row.head_position - since)
-    applied = next((item for item in outcomes if item.kind == "operation.applied"), None)
-    if last := row.in_flight or applied:
+    if row.in_flight:
+        run_id: str | None = row.in_flight.run_id
+    else:
+        # At the start, a log that ends with a write means that its run is between two operations.
+        run_id = await ledger.find_last_writing_run(row.id, row.head_position - 1 if since is None else since)
+    if run_id:
         raise UnavailableError(
-            f"Cannot check for drift while run {last.run_id} writes to {row.binding}.",
-            next_action=f"try again when it has ended (`apply-ledger runs show {last.run_id}`)",
+            f"Cannot check for drift while run {run_id} writes to {row.binding}.",
+            next_action=f"try again when it has ended (`apply-ledger runs show {run_id}`)",
         )
     return row.head_position
 
 
 async def list_conflicts(ledger: Ledger, row: BindingRow, *, resolved: bool = False) -> list[ConflictView]:
-    """Return the open conflicts by kind, identity and field. ``resolved`` adds those that precedence decides."""
+    """Return the open conflicts by kind, name and field. ``resolved`` adds those that precedence decides."""
     ownership = await ledger.read_conflicts(row.id)
-    found = [
-        (node_id, owned, conflict, status)
-        for node_id, owned in ownership.objects.items()
-        for conflict in owned.iter_conflicts()
-        if (status := conflict.get_status(owned.kind, ownership.precedence)) == "open" or resolved
-    ]
-    if not found:
-        return []
-    nodes = {node_id for node_id, *_ in found} | {
-        claim.links[conflict.field]
-        for _, owned, conflict, _ in found
-        for claim in owned.claims.values()
-        if conflict.field in claim.links
-    }
-    names = await name_nodes(ledger, row.id, nodes)
+    node_ids = set(ownership.objects)
+    for owned in ownership.objects.values():
+        for claim in owned.claims.values():
+            node_ids.update(claim.links.values())
+    nodes = await _read_nodes(ledger, row.id, node_ids)
+
     views = []
-    for node_id, owned, conflict, status in found:
-        values = [conflict.owner_value, conflict.value]
-        if conflict.field in owned.claims[conflict.owner].links:
-            values = [names.get(str(peer), peer) for peer in values]
-        views.append(
-            ConflictView(
-                url=row.url,
-                branch=row.branch,
-                node_id=node_id,
-                kind=owned.kind,
-                identity=names[node_id]["identity"] if node_id in names else {"id": node_id},
-                field=conflict.field,
-                owner=conflict.owner,
-                owner_value=values[0],
-                source=conflict.source,
-                value=values[1],
-                status=status,
-            )
-        )
-    return sorted(views, key=lambda view: (view.kind, canonical_json_text(view.identity)))
+    for node_id, owned in ownership.objects.items():
+        for conflict in owned.iter_conflicts():
+            status = conflict.get_status(owned.kind, ownership.precedence)
+            if status == "open" or resolved:
+                values = _describe_values(conflict, owned, nodes)
+                sources = {"field": conflict.field, "owner": conflict.owner, "source": conflict.source}
+                views.append(ConflictView.model_validate(dict(nodes[node_id], **sources, **values, status=status)))
+    return sorted(views, key=_by_name)
 
 
-async def name_nodes(ledger: Ledger, binding_id: int, node_ids: set[str]) -> dict[str, dict[str, Any]]:
-    """Return a reference with the current identity of each node that a source maps."""
-    objects = (await ledger.read_ownership(binding_id, node_ids)).objects
-    return {
-        node_id: {"identity": identities[-1], "peer_kind": owned.kind}
-        for node_id, owned in objects.items()
-        if (identities := owned.list_identities())
-    }
+def _describe_values(conflict: Conflict, owned: ObjectOwnership, nodes: Mapping[str, Node]) -> dict[str, Any]:
+    """Return both values of a conflict. A claim has a peer's node id, for which a reader needs a name."""
+    values = {"owner_value": conflict.owner_value, "value": conflict.value}
+    if conflict.field in owned.claims[conflict.owner].links:
+        for side, peer_id in values.items():
+            if peer := nodes.get(str(peer_id)):
+                values[side] = _to_reference(peer)
+    return values
+
+
+async def _read_nodes(ledger: Ledger, binding_id: int, node_ids: set[str]) -> dict[str, Node]:
+    return {node.key: node for node in await ledger.list_nodes([binding_id], node_ids)}
+
+
+def _to_reference(node: Node) -> dict[str, Any]:
+    return {"identity": node.identity, "peer_kind": node.kind}
+
+
+def _by_name(view: NodeView) -> tuple[str, str, str]:
+    return view.kind, view.name, view.node_id
 
 
 async def list_not_converging(ledger: Ledger, row: BindingRow) -> list[WriteView]:
     """Return the fields to which the last :data:`MIN_REPEATS` or more runs of a source wrote the same value."""
-    objects = await ledger.read_repeated_writes(row.id, MIN_REPEATS)
-    views = [describe_write(row, node_id, item, name) for node_id, item in objects.items() for name in item.fields]
-    return sorted(views, key=lambda view: (view.kind, canonical_json_text(view.identity)))
+    await ledger.catch_up(row.id)
+    writes = await ledger.list_repeated_writes(row.id, MIN_REPEATS)
+    nodes = await _read_nodes(ledger, row.id, {write.node_id for write in writes if write.node_id})
+    return sorted((_describe_write(nodes[str(write.node_id)], write) for write in writes), key=_by_name)
 
 
-def describe_write(row: BindingRow, node_id: str, writes: ObjectWrites, field: str) -> WriteView:
-    """Return the last write of one field."""
-    write = writes.fields[field]
+def _describe_write(node: Node, write: FieldWrite) -> WriteView:
     return WriteView(
-        url=row.url,
-        branch=row.branch,
-        node_id=node_id,
-        kind=writes.kind,
-        identity=writes.identity,
-        field=field,
-        written=write.value,
+        url=node.url,
+        branch=node.branch,
+        node_id=node.key,
+        kind=node.kind,
+        name=node.name,
+        identity=node.identity,
+        field=write.field,
+        written=write.new,
         source=write.source,
         run_id=write.run_id,
         position=write.position,
@@ -230,29 +240,34 @@ def describe_write(row: BindingRow, node_id: str, writes: ObjectWrites, field: s
 
 async def check_convergence(ledger: Ledger, binding_id: int, run_dir: Path) -> list[str]:
     """Return a warning for each kind and field that a saved plan would rewrite once too often."""
-    objects = await ledger.read_repeated_writes(binding_id, MIN_REPEATS - 1)
-    return await asyncio.to_thread(_build_warnings, objects, run_dir) if objects else []
+    writes = await ledger.list_repeated_writes(binding_id, MIN_REPEATS - 1)
+    return await asyncio.to_thread(_build_warnings, writes, run_dir) if writes else []
 
 
-def _build_warnings(objects: Mapping[str, ObjectWrites], run_dir: Path) -> list[str]:
+def _build_warnings(writes: Sequence[FieldWrite], run_dir: Path) -> list[str]:
     plan = read_saved_plan(run_dir)
+    repeated = {(write.node_id, write.field): write for write in writes if write.source == plan.manifest.source}
     counts: Counter[str] = Counter()
     examples: dict[str, tuple[str, int]] = {}
     for operation in plan.operations:
-        writes, values = objects.get(operation.destination_id or ""), operation.field_values
+        values = operation.field_values
         # An update lists its key even if it does not write it.
         values = {name: value for name, value in values.items() if name not in operation.identity} or values
-        for name, write in writes.fields.items() if writes else ():
-            if write.source == plan.manifest.source and name in values and same_bytes(values[name], write.value):
+        for name, value in values.items():
+            write = repeated.get((operation.destination_id, name))
+            if write and same_bytes(value, write.new):
                 path = f"{operation.kind}.{name}"
                 counts[path] += 1
                 examples.setdefault(path, (format_object(operation.kind, operation.identity), write.repeats))
-    return [
-        f"{path} is not converging on {example}{f' and {counts[path] - 1:,} more' if counts[path] > 1 else ''}: the"
-        f" last {repeats} runs already wrote this value. Something changes it back, or Infrahub stores it in another"
-        " form. Compare the values with `apply-ledger drift`."
-        for path, (example, repeats) in sorted(examples.items())
-    ]
+    warnings = []
+    for path, (example, repeats) in sorted(examples.items()):
+        others = f" and {counts[path] - 1:,} more" if counts[path] > 1 else ""
+        warnings.append(
+            f"{path} is not converging on {example}{others}: the last {repeats} runs already wrote this value."
+            " Something changes it back, or Infrahub stores it in another form. Compare the values with"
+            " `apply-ledger drift`."
+        )
+    return warnings
 
 
 _End = tuple[str, str]
@@ -301,69 +316,89 @@ class _Links:
                 self.peers[peer_id, reverse].pop(end[0], None)
 
 
+@dataclass(frozen=True, slots=True)
+class _WrittenObject:
+    """An object that has not been deleted, and the last confirmed write of each field that can be compared."""
+
+    node: Node
+    fields: dict[str, FieldWrite]
+
+
 async def find_drift(
-    ledger: Ledger,
-    row: BindingRow,
-    writes: Mapping[str, ObjectWrites],
-    reader: NodeReader,
-    schema: DestinationSchema,
-    kind: str | None = None,
+    ledger: Ledger, binding_id: int, reader: NodeReader, schema: DestinationSchema, kind: str | None = None
 ) -> list[DriftView]:
-    """Return the changed values, deleted objects and fields that do not converge, by kind and identity.
-
-    ``writes`` must have all objects even if only one ``kind`` is read, because links are written from either end.
-    """
+    """Return the changed values, deleted objects and fields that do not converge, by kind and name."""
+    # Read the writes of all kinds even if only one is compared, because a link can be written from either end.
+    objects = await _read_written_objects(ledger, binding_id, schema)
     lookup = NodeLookup(reader, schema)
-    objects = await asyncio.to_thread(_select_comparable, writes, schema)
     links = await _replay_links(objects, lookup, schema)
-    comparison = _Comparison(row, lookup, links, await ledger.read_repeated_writes(row.id, MIN_REPEATS))
+    repeated = {(write.node_id, write.field) for write in await ledger.list_repeated_writes(binding_id, MIN_REPEATS)}
+    comparison = _Comparison(lookup, links, repeated)
+
     kinds = schema.kinds if kind is None else schema.concrete_kinds(kind)
-    selected = sorted((item.kind, node_id) for node_id, item in objects.items() if item.kind in kinds)
+    selected = sorted((item for item in objects if item.node.kind in kinds), key=lambda item: item.node.kind)
     found: list[DriftView] = []
-    for batch in iter_batches((node_id for _, node_id in selected), _BATCH_SIZE):
-        ownership = await ledger.read_ownership(row.id, batch)
-        found += await comparison.compare({node_id: objects[node_id] for node_id in batch}, ownership.objects)
-    names = await name_nodes(ledger, row.id, {view.node_id for view in found})
-    named = [
-        view.model_copy(update={"identity": names[view.node_id]["identity"]}) if view.node_id in names else view
-        for view in found
-    ]
-    return sorted(named, key=lambda view: (view.kind, canonical_json_text(view.identity)))
+    for batch in iter_batches(selected, _BATCH_SIZE):
+        ownership = await ledger.read_ownership(binding_id, [item.node.key for item in batch])
+        found += await comparison.compare(batch, ownership.objects)
+    return sorted(found, key=_by_name)
 
 
-def _select_comparable(writes: Mapping[str, ObjectWrites], schema: DestinationSchema) -> dict[str, ObjectWrites]:
-    """Leave out passwords (G12), what the schema no longer has, and null relationships that were never sent."""
-    objects = {}
-    for node_id, item in writes.items():
-        if kind := schema.node(item.kind):
-            fields = {
-                name: write
-                for name, write in item.fields.items()
-                if is_readable(kind, name) and (name in kind.relationships) == (write.peers is not None)
-            }
-            if fields:
-                objects[node_id] = item.model_copy(update={"fields": fields})
+async def _read_written_objects(ledger: Ledger, binding_id: int, schema: DestinationSchema) -> list[_WrittenObject]:
+    objects = []
+    for node_ids in iter_batches(sorted(await ledger.list_written_node_ids(binding_id)), _BATCH_SIZE):
+        last_writes = _select_last_writes(await ledger.list_latest_writes(binding_id, node_ids))
+        for node in await ledger.list_nodes([binding_id], node_ids):
+            writes = last_writes.get(node.node_id, {})
+            fields = {name: write for name, write in writes.items() if _is_comparable(schema, node, write)}
+            if fields and not node.is_deleted:
+                objects.append(_WrittenObject(node, fields))
     return objects
 
 
-def _list_written_peers(write: LastWrite) -> list[tuple[str | None, Any]]:
-    return list(zip(write.peers or (), list_peers(write.value), strict=True))
+def _select_last_writes(writes: Sequence[FieldWrite]) -> dict[str | None, dict[str, FieldWrite]]:
+    """Return the last confirmed write by node id and field, without the peers that have been deleted since."""
+    last: dict[str | None, dict[str, FieldWrite]] = defaultdict(dict)
+    for write in writes:
+        if not write.confirmed:
+            continue
+        fields = last[write.node_id]
+        if write.action != "unlink":
+            fields[write.field] = write
+        elif write.field in fields:
+            # Keep the position, so that this end does not overtake a later write to the other end.
+            fields[write.field] = replace(fields[write.field], new=write.new, peer_ids=write.peer_ids)
+    return last
 
 
-async def _replay_links(objects: Mapping[str, ObjectWrites], lookup: NodeLookup, schema: DestinationSchema) -> _Links:
-    written = [
-        ((node_id, name), item, write)
-        for node_id, item in objects.items()
-        for name, write in item.fields.items()
-        if write.peers is not None
-    ]
-    await lookup.resolve(peer for *_, write in written for known, peer in _list_written_peers(write) if not known)
+def _is_comparable(schema: DestinationSchema, node: Node, write: FieldWrite) -> bool:
+    """Return False for passwords (G12), and for fields that the schema no longer has in the written form."""
+    kind = schema.node(node.kind)
+    if kind is None or not is_readable(kind, write.field):
+        return False
+    return (write.field in kind.relationships) == (write.peer_ids is not None)
+
+
+def _list_written_peers(write: FieldWrite) -> list[tuple[str | None, Any]]:
+    return list(zip(write.peer_ids or (), list_peers(write.new), strict=True))
+
+
+async def _replay_links(objects: Sequence[_WrittenObject], lookup: NodeLookup, schema: DestinationSchema) -> _Links:
+    """Apply the last write of each relationship, in the order of the log."""
+    written: list[tuple[Node, FieldWrite]] = []
+    unknown_peers = []
+    for item in objects:
+        for write in item.fields.values():
+            if write.peer_ids is not None:
+                written.append((item.node, write))
+                unknown_peers += [peer for peer_id, peer in _list_written_peers(write) if peer_id is None]
+    await lookup.resolve(unknown_peers)
 
     def replay() -> _Links:
         links = _Links(schema)
-        for end, item, write in sorted(written, key=lambda entry: entry[2].position):
+        for node, write in sorted(written, key=lambda pair: pair[1].position):
             peers = [(known or lookup.get_peer_ids(peer).pop(), peer) for known, peer in _list_written_peers(write)]
-            links.write(end, {"identity": item.identity, "peer_kind": item.kind}, peers)
+            links.write((node.key, write.field), _to_reference(node), peers)
         return links
 
     return await asyncio.to_thread(replay)
@@ -371,59 +406,68 @@ async def _replay_links(objects: Mapping[str, ObjectWrites], lookup: NodeLookup,
 
 @dataclass(frozen=True, slots=True)
 class _Comparison:
-    """Compares batches of written objects with the destination."""
+    """Compares batches of written objects with the destination. ``repeated`` has the fields that do not converge."""
 
-    row: BindingRow
     lookup: NodeLookup
     links: _Links
-    repeated: Mapping[str, ObjectWrites]
+    repeated: set[tuple[str | None, str]]
 
     async def compare(
-        self, objects: Mapping[str, ObjectWrites], ownership: Mapping[str, ObjectOwnership]
+        self, objects: Sequence[_WrittenObject], ownership: Mapping[str, ObjectOwnership]
     ) -> list[DriftView]:
-        nodes = await self.lookup.read((item.kind, node_id, item.fields) for node_id, item in objects.items())
-        fields = [
-            (node, name)
-            for node in nodes.values()
-            for name, write in objects[node.id].fields.items()
-            if self._is_repeated(node, name)
-            or not (self._has_value(node, name, write) or self._is_adopted(node, name, write, ownership.get(node.id)))
-        ]
+        observed = await self.lookup.read((item.node.kind, item.node.key, item.fields) for item in objects)
         found = []
-        for (node, name), current in zip(fields, await self.lookup.describe(fields), strict=True):
-            entry = dict(describe_write(self.row, node.id, objects[node.id], name))
-            if name not in node.attributes:
-                peers = [*self.links.peers[node.id, name].values(), *self.links.unidentified[node.id, name]]
-                entry["written"] = peers if name in node.many else next(iter(peers), None)
-            entry["status"] = "not_converging" if self._is_repeated(node, name) else "changed"
-            found.append(DriftView(**entry, current=current))
-        for node_id, item in objects.items():
-            # Once no source maps an object, deleting it is what its recorded delete asks for.
-            if node_id not in nodes and (owned := ownership.get(node_id)) and owned.claimants:
-                _, last = max((write.position, name) for name, write in item.fields.items())
-                entry = dict(describe_write(self.row, node_id, item, last), field=None, written=None)
-                found.append(DriftView(**entry, status="deleted", current=None))
+        drifted: list[tuple[Node, FieldWrite]] = []
+        for item in objects:
+            current, owned = observed.get(item.node.key), ownership.get(item.node.key)
+            if current is not None:
+                drifted += [
+                    (item.node, write) for write in item.fields.values() if self._differs(current, write, owned)
+                ]
+            elif owned and owned.claimants:
+                # Once no source maps an object, deleting it is what its recorded delete asks for.
+                found.append(_describe_deletion(item))
+        values = await self.lookup.describe([(observed[node.key], write.field) for node, write in drifted])
+        for (node, write), value in zip(drifted, values, strict=True):
+            found.append(self._describe_change(node, write, observed[node.key], value))
         return found
 
-    def _is_repeated(self, node: ObservedObject, name: str) -> bool:
-        return node.id in self.repeated and name in self.repeated[node.id].fields
+    def _describe_change(self, node: Node, write: FieldWrite, current: ObservedObject, value: Any) -> DriftView:
+        end = node.key, write.field
+        entry = dict(_describe_write(node, write))
+        if write.field not in current.attributes:
+            peers = [*self.links.peers[end].values(), *self.links.unidentified[end]]
+            entry["written"] = peers if write.field in current.many else next(iter(peers), None)
+        return DriftView(**entry, status="not_converging" if end in self.repeated else "changed", current=value)
 
-    def _has_value(self, node: ObservedObject, name: str, write: LastWrite) -> bool:
-        if name in node.attributes:
-            return self.lookup.matches(node, name, write.value)
-        return self.links.matches((node.id, name), {peer.id for peer in get_pointers(node, name)})
-
-    def _is_adopted(self, node: ObservedObject, name: str, write: LastWrite, owned: ObjectOwnership | None) -> bool:
-        """Return whether the sources have followed a manual edit, so that no run will ever write it."""
-        if owned is None:
+    def _differs(self, node: ObservedObject, write: FieldWrite, owned: ObjectOwnership | None) -> bool:
+        if (node.id, write.field) in self.repeated:
+            return True
+        if self._has_value(node, write):
             return False
+        return owned is None or not self._is_adopted(node, write, owned)
+
+    def _has_value(self, node: ObservedObject, write: FieldWrite) -> bool:
+        if write.field in node.attributes:
+            return self.lookup.matches(node, write.field, write.new)
+        return self.links.matches((node.id, write.field), {peer.id for peer in get_pointers(node, write.field)})
+
+    def _is_adopted(self, node: ObservedObject, write: FieldWrite, owned: ObjectOwnership) -> bool:
+        """Return whether the sources have followed a manual edit, so that no run will ever write it."""
+        name = write.field
         if name in node.many:
             claimed = {peer for claim in owned.claims.values() for peer in claim.peers.get(name, ())}
             return bool(claimed) and claimed == {peer.id for peer in node.many[name]}
         if name not in owned.owners:
             return False
-        value = owned.claims[owned.owners[name]].get(name)
+        value = owned.get_owned_value(name).value
         if name in node.attributes:
             return self.lookup.matches(node, name, value)
         # A claim that only repeats the write may have been overtaken from the other end.
-        return [value] != write.peers and self.lookup.matches(node, name, {"destination_id": value})
+        return [value] != write.peer_ids and self.lookup.matches(node, name, {"destination_id": value})
+
+
+def _describe_deletion(item: _WrittenObject) -> DriftView:
+    last_write = max(item.fields.values(), key=lambda write: write.position)
+    entry = dict(_describe_write(item.node, last_write), field=None, written=None)
+    return DriftView(**entry, status="deleted", current=None)

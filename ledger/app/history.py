@@ -5,23 +5,20 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Sequence
 from dataclasses import dataclass
-from functools import partial
 from typing import Any
 
 from ledger.app.context import Context
 from ledger.app.lookup import find_run_binding, parse_run_id, select_binding, select_bindings
-from ledger.app.ownership import get_projected_ledger
-from ledger.audit.history.lookup import require_known_kind
-from ledger.audit.history.objects import AttributeBlame, ObjectHistory, require_histories
-from ledger.audit.history.state import ObjectState, StateChange, list_state_changes, list_states
-from ledger.audit.history.window import Bound, resolve_lower_bound, resolve_upper_bound
+from ledger.audit.bounds import Bound, resolve_lower_bound, resolve_upper_bound
+from ledger.audit.history import Blame, History, get_blame, get_history, list_positions
+from ledger.audit.lookup import Identity, Selector, find_nodes, parse_selector, require_known_kind
+from ledger.audit.state import ObjectState, StateChange, get_state, list_state_changes, list_states
 from ledger.events.catalog import StoredEvent
-from ledger.plan.canonical import object_key
+from ledger.store.history import Node
+from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
-
-Identity = Mapping[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,8 +28,7 @@ class EventFilter:
     Attributes:
         run: A run id.
         operation_id: An operation id.
-        kind: The kind of the object that ``identities`` names.
-        identities: Select the outcomes of one object, as in :func:`history`.
+        selector: The object whose outcomes to replay.
         after: An exclusive position.
         start: The first position or time.
         end: The last position or time.
@@ -40,8 +36,7 @@ class EventFilter:
 
     run: str | None = None
     operation_id: str | None = None
-    kind: str | None = None
-    identities: Sequence[Identity] = ()
+    selector: Selector | None = None
     after: int = 0
     start: Bound | None = None
     end: Bound | None = None
@@ -76,6 +71,43 @@ class ChangeRecord:
         return {"url": self.url, "branch": self.branch, "from": self.start, "to": self.end, **self.change.to_dict()}
 
 
+async def history(
+    context: Context, *terms: str | Identity, url: str | None = None, branch: str | None = None
+) -> list[History]:
+    """Return every attempt to write an object, with one history for each binding and node.
+
+    ``terms`` are an optional kind, followed by a present or former name, an identity or a node id: ``"sw1"``,
+    ``"DcimDeviceType", "Juniper / MX80"`` or ``"IpamASN", {"asn": 65013}``. If several nodes have had the name, the one
+    that has it now comes first.
+
+    Raises:
+        UsageError: The terms have none of these forms.
+        NotFoundError: No object matches, or unrelated objects do.
+    """
+    selector = parse_selector(terms)
+    ledger = await context.get_existing_ledger()
+    rows = await select_bindings(ledger, url, branch)
+    return [await get_history(ledger, node) for node in await _find_nodes(ledger, rows, selector)]
+
+
+async def blame(
+    context: Context, *terms: str | Identity, url: str | None = None, branch: str | None = None, at: Bound | None = None
+) -> list[Blame]:
+    """Return the value, owner and last change of each field of an object, now or ``at`` a position or time.
+
+    The terms, the order and the errors are those of :func:`history`.
+    """
+    selector = parse_selector(terms)
+    ledger = await context.get_existing_ledger()
+    rows = await select_bindings(ledger, url, branch)
+    rows_by_id = {row.id: row for row in rows}
+    blames = []
+    for node in await _find_nodes(ledger, rows, selector):
+        position = await resolve_upper_bound(ledger, rows_by_id[node.binding_id], at)
+        blames.append(await get_blame(ledger, node, at=position))
+    return blames
+
+
 async def replay(
     context: Context, where: EventFilter | None = None, *, url: str | None = None, branch: str | None = None
 ) -> AsyncGenerator[StoredEvent, None]:
@@ -90,12 +122,12 @@ async def replay(
     if run_id is not None:
         await find_run_binding(ledger, run_id)
     rows = await select_bindings(ledger, url, branch)
-    histories = await require_histories(ledger, rows, where.kind, where.identities) if where.identities else []
+    nodes = await _find_nodes(ledger, rows, where.selector) if where.selector else []
     for row in rows:
         lower = max(where.after, await resolve_lower_bound(ledger, row, where.start))
         upper = await resolve_upper_bound(ledger, row, where.end)
-        if where.identities:
-            positions = _list_outcome_positions(histories, row)
+        if where.selector:
+            positions = await _list_outcome_positions(ledger, row, nodes)
             ranges = [(position - 1, position) for position in positions if lower < position <= upper]
         else:
             ranges = [(lower, upper)] if lower < upper else []
@@ -105,14 +137,6 @@ async def replay(
                     yield event
 
 
-def _list_outcome_positions(histories: Sequence[ObjectHistory], row: BindingRow) -> list[int]:
-    positions = []
-    for entry in histories:
-        if (entry.url, entry.branch) == (row.url, row.branch):
-            positions += [write.outcome.position for write in entry.assertions]
-    return sorted(positions)
-
-
 async def state(
     context: Context,
     *,
@@ -120,27 +144,27 @@ async def state(
     branch: str | None = None,
     at: Bound | None = None,
     kind: str | None = None,
-    identities: Sequence[Identity] = (),
+    selector: Selector | None = None,
 ) -> AsyncGenerator[StateRecord, None]:
-    """Yield the recorded state of each object at a position or time, by default the latest.
+    """Yield the recorded state of each object, or of the selected one, at a position or time, by default the latest.
 
-    ``identities`` selects one object, as in :func:`history`.
+    Raises:
+        NotFoundError: The kind or the object is not in the ledger.
     """
     ledger = await context.get_existing_ledger()
     rows = await select_bindings(ledger, url, branch)
-    histories = await require_histories(ledger, rows, kind, identities) if identities else []
-    selected = {entry.node.id or object_key(entry.kind, entry.identity) for entry in histories}
-    is_empty = True
+    await _catch_up(ledger, rows)
+    await require_known_kind(ledger, [row.id for row in rows], kind)
+    nodes = await _find_nodes(ledger, rows, selector) if selector else []
     for row in rows:
-        position = await resolve_upper_bound(ledger, row, at)
-        with context.reporter.progress("events") as show:
-            states = await list_states(ledger, row, until=position, kind=kind, progress=partial(show, "replaying"))
+        position = await _resolve_projected_position(ledger, row, at)
+        if selector:
+            states = [await get_state(ledger, node, position) for node in nodes if node.binding_id == row.id]
+        else:
+            states = await list_states(ledger, row.id, position, kind=kind)
         for item in states:
-            is_empty = False
-            if not selected or (item.node_id or item.object_key) in selected:
+            if item.exists:
                 yield StateRecord(row.url, row.branch, position, item)
-    if is_empty and kind is not None:
-        await require_known_kind(ledger, rows, kind)
 
 
 async def diff(
@@ -152,47 +176,39 @@ async def diff(
     branch: str | None = None,
     kind: str | None = None,
 ) -> AsyncGenerator[ChangeRecord, None]:
-    """Yield the objects of one binding whose recorded state differs between two positions or times."""
+    """Yield the objects of one binding whose recorded state differs between two positions or times.
+
+    Raises:
+        NotFoundError: The kind is not in the ledger.
+    """
     ledger = await context.get_existing_ledger()
     row = await select_binding(ledger, url, branch)
-    first = await resolve_upper_bound(ledger, row, start)
-    second = await resolve_upper_bound(ledger, row, end)
-    with context.reporter.progress("events") as show:
-        changes = await list_state_changes(
-            ledger, row, first=first, second=second, kind=kind, progress=partial(show, "replaying")
-        )
-    if not changes and kind is not None:
-        await require_known_kind(ledger, [row], kind)
-    for change in changes:
+    await _catch_up(ledger, [row])
+    await require_known_kind(ledger, [row.id], kind)
+    first = await _resolve_projected_position(ledger, row, start)
+    second = await _resolve_projected_position(ledger, row, end)
+    for change in await list_state_changes(ledger, row.id, first, second, kind=kind):
         yield ChangeRecord(row.url, row.branch, first, second, change)
 
 
-async def history(
-    context: Context,
-    kind: str | None,
-    identity: Identity,
-    *alternatives: Identity,
-    url: str | None = None,
-    branch: str | None = None,
-) -> list[ObjectHistory]:
-    """Return every attempt to write an object, with one history per binding and node.
-
-    Any identity that a node has had finds it, and so does ``{"id": node_id}``, which needs no kind. If several
-    nodes have had the identity, the one that has it now comes first.
-    ``alternatives`` are other readings of the identity, such as ``{"vid": 10}`` for ``{"vid": "10"}``.
-
-    Raises:
-        NotFoundError: The ledger has no write of this object.
-    """
-    ledger = await get_projected_ledger(context)
-    rows = await select_bindings(ledger, url, branch)
-    return await require_histories(ledger, rows, kind, [identity, *alternatives])
+async def _catch_up(ledger: Ledger, rows: Sequence[BindingRow]) -> None:
+    for row in rows:
+        await ledger.catch_up(row.id)
 
 
-async def blame(
-    context: Context, kind: str | None, identity: Identity, *, url: str | None = None, branch: str | None = None
-) -> list[AttributeBlame]:
-    """Return the write that last set each attribute of an object in one binding."""
-    row = await select_binding(await context.get_existing_ledger(), url, branch)
-    histories = await history(context, kind, identity, url=row.url, branch=row.branch)
-    return histories[0].blame_attributes()
+async def _find_nodes(ledger: Ledger, rows: Sequence[BindingRow], selector: Selector) -> list[Node]:
+    await _catch_up(ledger, rows)
+    return await find_nodes(ledger, [row.id for row in rows], selector)
+
+
+async def _resolve_projected_position(ledger: Ledger, row: BindingRow, bound: Bound | None) -> int:
+    """Resolve a bound, but not beyond the tables, so that a state never names a position that it does not include."""
+    return min(await resolve_upper_bound(ledger, row, bound), await ledger.get_projected_position(row.id))
+
+
+async def _list_outcome_positions(ledger: Ledger, row: BindingRow, nodes: Sequence[Node]) -> list[int]:
+    positions: set[int] = set()
+    for node in nodes:
+        if node.binding_id == row.id:
+            positions.update(await list_positions(ledger, node))
+    return sorted(positions)

@@ -48,8 +48,6 @@ from producers.sources import require_source
 _DOCUMENT_OPTIONS = ("on_conflict", "force_conflicts", "concurrent_load", "full_extract", "use_cache")
 """The options that apply to a document. The others are about rows and mappings."""
 
-_RECENT_EVENTS = 1_000
-"""Number of events that are searched for a run that wrote during planning."""
 
 
 async def create_plan(context: Context, source: Source, options: PlanOptions = PlanOptions()) -> Plan:
@@ -268,5 +266,4 @@ async def _find_concurrent_run(context: Context, binding: DestinationBinding, po
         return None
     if row.in_flight is not None and row.has_live_lease:
         return row.in_flight.run_id
-    outcomes = await ledger.list_recent_outcomes(row.id, scan_limit=min(row.head_position - position, _RECENT_EVENTS))
-    return outcomes[0].run_id if outcomes else None
+    return await ledger.find_last_writing_run(row.id, position)

@@ -19,6 +19,7 @@ from ledger.store.ledger import Ledger
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.planner.run import PlannedRun, open_run
 from producers.revert.changes import StoredRun
+from producers.revert.ownership import OwnershipHistory
 from producers.revert.planning import make_revert_plan
 
 
@@ -57,7 +58,6 @@ async def save_revert_plan(
     artifact = await ledger.get_artifact(binding_id, run_id)
     # Take the revision first, so that resuming the run makes this plan stale.
     revision = await ledger.get_source_revision(binding_id, artifact.source) if artifact else None
-    ownership = await ledger.read_ownership(binding_id)
     history = await _read_ended_run(ledger, binding_id, run_id)
     if artifact is None or not history.started:
         raise UsageError(
@@ -72,7 +72,10 @@ async def save_revert_plan(
         outcomes={**dict.fromkeys(history.in_doubt), **history.node_ids},
         derive_id=lambda operation_id: derive_client_id(binding, run_id=run_id, operation_id=operation_id),
     )
-    state = LedgerState(position=ownership.position, revision=revision)
+    ownership = await OwnershipHistory.load(
+        ledger, binding_id, artifact.source, run_id, list(history.node_ids.values())
+    )
+    state = LedgerState(position=ownership.now.position, revision=revision)
     request = replace(request, options=PlanOptions(continue_on_error=True), ledger=state)
     with open_run(artifact.source, request) as run:
         run.details["configuration"] = configuration

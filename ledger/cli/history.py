@@ -2,44 +2,51 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Annotated, Any
+import shlex
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from datetime import datetime
+from typing import Annotated, Any, TypeVar
 
 import typer
 
+from ledger.app import history as queries
+from ledger.app.context import Context
 from ledger.app.destinations import Target
 from ledger.app.drift import check_drift, find_conflicts
-from ledger.app.history import history as load_history
-from ledger.audit.history.lookup import parse_object
-from ledger.audit.history.objects import ObjectHistory
+from ledger.audit.bounds import parse_bound
+from ledger.audit.history import Blame, Change, Entry, FieldBlame, History
+from ledger.audit.lookup import AmbiguousNameError
 from ledger.cli.invocation import call_app
 from ledger.cli.options import BranchOption, MovedConfigOption, OutputOption, UrlOption
-from ledger.cli.output import (
-    OutputFormat,
-    format_timestamp,
-    print_line,
-    stderr,
-    write_document,
-    write_records,
-    write_rows,
-)
+from ledger.cli.output import OutputFormat, print_line, stderr, write_document, write_records, write_rows
 from ledger.cli.ownership import write_conflicts, write_drift
 from ledger.core.exit_codes import ExitCode
+from ledger.core.text import escape_text
 from ledger.plan.describe import format_object, format_value
+from ledger.store.history import Node
 
-KindArgument = Annotated[
-    str, typer.Argument(metavar="KIND", help="The object's kind, such as BuiltinTag, or its node id.")
+Result = TypeVar("Result", History, Blame)
+
+ObjectArgument = Annotated[
+    list[str],
+    typer.Argument(
+        metavar="[KIND] NAME",
+        help='A present or former name, such as sw1 or "Juniper / MX80", a node id, or FIELD=VALUE pairs.',
+    ),
 ]
-IdentityArgument = Annotated[
-    list[str] | None,
-    typer.Argument(metavar="FIELD=VALUE", help="Any identity it has had, as FIELD=VALUE pairs or one JSON object."),
+AtOption = Annotated[
+    str | None, typer.Option("--at", metavar="WHEN", help="Show the object as of an event position or a time.")
 ]
 
+MAX_CANDIDATES = 10
 HISTORY_COLUMNS = ("position", "recorded_at", "outcome", "action", "source", "actor", "run_id", "reason", "changes")
-BLAME_COLUMNS = ("attribute", "value", "owner", "position", "recorded_at", "source", "actor", "run_id", "reason")
+BLAME_COLUMNS = ("field", "value", "owner", "position", "recorded_at", "source", "actor", "run_id", "reason")
+OPTIONAL_COLUMNS = ("in_doubt", "approver")
+"""Columns that are shown only if a row has a value."""
 SPARE = ("position", "source", "run_id", "action")
 """Columns to drop on a narrow terminal. Actor, time and reason are always shown."""
-FOLDED = ("attribute", "value", "changes", "reason", "in_doubt")
+FOLDED = ("field", "value", "changes", "reason", "in_doubt")
 
 
 def register(app: typer.Typer) -> None:
@@ -52,64 +59,43 @@ def register(app: typer.Typer) -> None:
 
 def history(
     context: typer.Context,
-    kind: KindArgument,
-    identity: IdentityArgument = None,
+    terms: ObjectArgument,
     url: UrlOption = None,
     branch: BranchOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
-    """Show every attempt to write one object, oldest first.
+    """Show every attempt to write one object.
 
     Old and new values come from the stored plans. The destination is not contacted.
     """
-    entries = _load_histories(context, [kind, *(identity or ())], url, branch)
-    if output is OutputFormat.JSON:
-        write_document([entry.to_dict() for entry in entries])
-    elif output is OutputFormat.NDJSON:
-        records = (entry.describe_object() | write for entry in entries for write in entry.to_dict()["assertions"])
-        write_records(records, stream="history")
+    histories = _look_up(context, "history", lambda app: queries.history(app, *terms, url=url, branch=branch))
+    if output is OutputFormat.TABLE:
+        for item in histories:
+            _print_history(item)
     else:
-        for entry in entries:
-            _print_object(
-                entry, [_build_history_row(write) for write in entry.to_dict()["assertions"]], HISTORY_COLUMNS
-            )
+        _write_json(histories, output, stream="history", items="entries")
     return ExitCode.DONE
 
 
 def blame(
     context: typer.Context,
-    kind: KindArgument,
-    identity: IdentityArgument = None,
+    terms: ObjectArgument,
+    at: AtOption = None,
     url: UrlOption = None,
     branch: BranchOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
-    """Show who last set each attribute of one object, when and why, and which source owns it.
+    """Show who last set each field of one object, when and why, and which source owns it.
 
-    An attribute is in doubt if a later write has an unknown outcome. `--output json` includes all earlier values.
+    A field is in doubt if a later write has an unknown outcome.
     """
-    entries = _load_histories(context, [kind, *(identity or ())], url, branch)
-    if output is OutputFormat.JSON:
-        write_document([entry.blame() for entry in entries])
-    elif output is OutputFormat.NDJSON:
-        blames = [(entry.describe_object(), entry.blame()) for entry in entries]
-        records = (
-            name | item | {"deleted": found["deleted"]} for name, found in blames for item in found["attributes"]
-        )
-        write_records(records, stream="blame")
+    bound = None if at is None else parse_bound(at, option="--at", upper=True)
+    blames = _look_up(context, "blame", lambda app: queries.blame(app, *terms, url=url, branch=branch, at=bound))
+    if output is OutputFormat.TABLE:
+        for item in blames:
+            _print_blame(item)
     else:
-        for entry in entries:
-            document = entry.blame()
-            rows = [_build_blame_row(attribute) for attribute in document["attributes"]]
-            in_doubt = any(row["in_doubt"] for row in rows)
-            rows += _build_unwritten_rows(entry, written={row["name"] for row in rows})
-            _print_object(entry, rows, (*BLAME_COLUMNS, "in_doubt") if in_doubt else BLAME_COLUMNS)
-            for delete in () if document["deleted"] else document["deletes_recorded"]:
-                print_line(
-                    f"Run {delete['run_id']} of source {delete['source']} planned to delete this object"
-                    f" (event {delete['position']:,}). That delete was recorded but not executed.",
-                    "yellow",
-                )
+        _write_json(blames, output, stream="blame", items="fields")
     return ExitCode.DONE
 
 
@@ -146,80 +132,128 @@ def drift(
     return ExitCode.DONE
 
 
-def _load_histories(
-    context: typer.Context, arguments: list[str], url: str | None, branch: str | None
-) -> list[ObjectHistory]:
-    kind, identities = parse_object(arguments)
-    entries = call_app(context, lambda app: load_history(app, kind, *identities, url=url, branch=branch))
-    if len({(entry.url, entry.branch) for entry in entries}) < len(entries):
-        stderr.print("Several objects have had this identity; the latest is first. Pass a node id to select one.")
-    return entries
+def _look_up(context: typer.Context, command: str, query: Callable[[Context], Awaitable[list[Result]]]) -> list[Result]:
+    try:
+        results = call_app(context, query)
+    except AmbiguousNameError as error:
+        _print_candidates(command, error.candidates)
+        raise
+    if len({item.node.binding_id for item in results}) < len(results):
+        stderr.print("Several objects have had this name; the latest is first. Pass a node id to select one.")
+    return results
 
 
-def _print_object(entry: ObjectHistory, rows: Sequence[Mapping[str, Any]], columns: Sequence[str]) -> None:
-    heading = f"{format_object(entry.kind, entry.identity)} on {entry.url} [{entry.branch}]"
-    node_id = entry.node.id
-    print_line(heading if node_id is None else f"{heading}, node id {node_id}")
-    for identity in entry.node.identities[:-1]:
-        print_line(f"also known as {format_object(entry.kind, identity)}", "dim")
-    approvals = {row["run_id"]: row["approval"] for row in rows if row.get("approval")}
-    if approvals:
-        rows = [{**row, "approver": (row.get("approval") or {}).get("by")} for row in rows]
-        columns = (*columns, "approver")
-    write_rows(rows, form=OutputFormat.TABLE, stream="history", columns=columns, spare=SPARE, folded=FOLDED)
-    if not entry.assertions:
+def _print_candidates(command: str, candidates: Sequence[Node]) -> None:
+    """Print a command for each candidate. It has the node id if the kind and the name would not select the object."""
+    counts = Counter((node.kind, node.name) for node in candidates)
+    for node in candidates[:MAX_CANDIDATES]:
+        if counts[node.kind, node.name] == 1 and not node.name.startswith(("-", "{")):
+            line = f"apply-ledger {command} {shlex.join([node.kind, node.name])}"
+        else:
+            line = f"apply-ledger {command} {shlex.quote(node.key)}  # {node.name} ({node.kind}) on {node.branch}"
+        stderr.print(escape_text(line), markup=False, soft_wrap=True)
+    if len(candidates) > MAX_CANDIDATES:
+        stderr.print("and more", style="dim")
+
+
+def _write_json(results: Sequence[Result], output: OutputFormat, *, stream: str, items: str) -> None:
+    """Write one document, or one NDJSON record for each element of the list ``items``, together with its node."""
+    documents = [result.model_dump(mode="json") for result in results]
+    if output is OutputFormat.JSON:
+        write_document(documents)
+        return
+    records = []
+    for document in documents:
+        records += [{"node": document["node"], **item} for item in document[items]]
+    write_records(records, stream=stream)
+
+
+def _print_history(item: History) -> None:
+    _print_heading(item.node)
+    for name in item.former_names:
+        print_line(f"also known as {name}", "dim")
+    entries = item.entries[::-1]
+    _print_table([_describe_entry(entry) | {"changes": _format_changes(entry)} for entry in entries], HISTORY_COLUMNS)
+    effective = [entry for entry in entries if entry.outcome in ("applied", "unknown")]
+    if not entries:
         print_line("No run has had to write this object.")
-    if delete := entry.find_delete():
-        print_line(_format_delete(delete.provenance), "red")
-        if delete.approval:
-            approvals[delete.outcome.run_id] = delete.provenance["approval"]
-    for run_id, grant in approvals.items():
-        print_line(f"Run {run_id} was approved by {grant['by']} at {format_timestamp(grant['at'])}: {grant['reason']}")
-    for change in entry.node.successions:
+    elif effective and effective[-1].action == "delete":
+        _print_deletion(effective[-1])
+    _print_approvals(entries)
+
+
+def _print_blame(item: Blame) -> None:
+    _print_heading(item.node)
+    _print_table([_describe_field(field) for field in item.fields], BLAME_COLUMNS)
+    if item.deletion:
+        _print_deletion(item.deletion)
+    elif delete := item.recorded_delete:
         print_line(
-            f"This object took an identity of node {change['before']} in run {change['run_id']}"
-            f" (event {change['position']:,}). That node was renamed or deleted.",
+            f"Run {delete.run_id} of source {delete.source} planned to delete this object"
+            f" (event {delete.position:,}). That delete was recorded but not executed.",
             "yellow",
         )
+    entries = [*(field.last_change for field in item.fields), item.deletion]
+    _print_approvals([entry for entry in entries if entry])
 
 
-def _format_delete(delete: Mapping[str, Any]) -> str:
-    verb = "was" if delete["outcome"] == "applied" else "may have been"
-    cause = f" with {format_object(root['kind'], root['identity'])}" if (root := delete["cascade_of"]) else ""
-    return (
-        f"This object {verb} deleted{cause} by {delete['actor']} at {format_timestamp(delete['recorded_at'])},"
-        f" in run {delete['run_id']} of source {delete['source']} (event {delete['position']:,})."
+def _print_heading(node: Node) -> None:
+    heading = f"{format_object(node.kind, node.identity)} on {node.url} [{node.branch}]"
+    print_line(heading if node.node_id is None else f"{heading}, node id {node.node_id}")
+
+
+def _print_table(rows: Sequence[Mapping[str, Any]], columns: Sequence[str]) -> None:
+    optional = [name for name in OPTIONAL_COLUMNS if any(row.get(name) for row in rows)]
+    write_rows(
+        rows, form=OutputFormat.TABLE, stream="history", columns=[*columns, *optional], spare=SPARE, folded=FOLDED
     )
 
 
-def _build_history_row(write: Mapping[str, Any]) -> dict[str, Any]:
-    changes = ", ".join(_format_change(name, change) for name, change in write["fields"].items())
-    return {**write, "recorded_at": format_timestamp(write["recorded_at"]), "changes": changes or write["error"]}
+def _print_deletion(delete: Entry) -> None:
+    verb = "was" if delete.outcome == "applied" else "may have been"
+    cause = f" with {delete.cause.kind} '{delete.cause.name}'" if delete.cause else ""
+    print_line(
+        f"This object {verb} deleted{cause} by {delete.actor} at {_format_time(delete.recorded_at)},"
+        f" in run {delete.run_id} of source {delete.source} (event {delete.position:,}).",
+        "red",
+    )
 
 
-def _build_blame_row(attribute: Mapping[str, Any]) -> dict[str, Any]:
-    unconfirmed = ", ".join(f"{write['position']:,}: {format_value(write['value'])}" for write in attribute["in_doubt"])
+def _print_approvals(entries: Sequence[Entry]) -> None:
+    approvals = {entry.run_id: entry.approval for entry in entries if entry.approval}
+    for run_id, approval in approvals.items():
+        print_line(f"Run {run_id} was approved by {approval.actor} at {_format_time(approval.at)}: {approval.reason}")
+
+
+def _describe_entry(entry: Entry) -> dict[str, Any]:
     return {
-        **attribute,
-        "attribute": attribute["name"],
-        "value": format_value(attribute["value"]),
-        "recorded_at": format_timestamp(attribute.get("recorded_at")),
-        "in_doubt": unconfirmed or None,
+        **dict(entry),
+        "recorded_at": _format_time(entry.recorded_at),
+        "outcome": "rejected" if entry.rejected else entry.outcome,
+        "approver": entry.approval.actor if entry.approval else None,
     }
 
 
-def _build_unwritten_rows(entry: ObjectHistory, written: set[str]) -> list[dict[str, Any]]:
-    """Return a row for each field that has an owner although no operation on this object wrote it."""
-    return [
-        {"attribute": name, "value": "(not written)", "owner": owner}
-        for name, owner in entry.owners.items()
-        if name not in written
-    ]
+def _describe_field(field: FieldBlame) -> dict[str, Any]:
+    doubts = [f"{entry.position:,}: {format_value(entry.changes[field.field].new)}" for entry in field.in_doubt]
+    row = {"field": field.field, "value": "(not written)", "owner": field.owner, "in_doubt": ", ".join(doubts) or None}
+    if field.last_change:
+        row |= _describe_entry(field.last_change) | {"value": format_value(field.value)}
+    return row
 
 
-def _format_change(name: str, change: Mapping[str, Any]) -> str:
-    value = format_value(change["value"])
-    if "before" not in change:
-        return f"{name}: {value}"
-    before = format_value(change["before"])
-    return f"{name}: {value} (unchanged)" if before == value else f"{name}: {before} → {value}"
+def _format_changes(entry: Entry) -> str | None:
+    return ", ".join(_format_change(name, change) for name, change in entry.changes.items()) or entry.error
+
+
+def _format_change(name: str, change: Change) -> str:
+    new = format_value(change.new)
+    if not change.is_old_known:
+        return f"{name}: {new}"
+    if change.old == change.new:
+        return f"{name}: {new} (unchanged)"
+    return f"{name}: {format_value(change.old)} → {new}"
+
+
+def _format_time(time: datetime) -> str:
+    return f"{time:%Y-%m-%dT%H:%M:%SZ}"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
+from dataclasses import replace
 from typing import Annotated, Any, TypeVar
 
 import typer
@@ -11,8 +12,8 @@ import typer
 from ledger.app import history
 from ledger.app.context import Context
 from ledger.app.history import ChangeRecord, EventFilter, StateRecord
-from ledger.audit.history.lookup import parse_identity
-from ledger.audit.history.window import Bound, parse_bound
+from ledger.audit.bounds import Bound, parse_bound
+from ledger.audit.lookup import parse_selector
 from ledger.audit.records import event_to_dict
 from ledger.cli.invocation import call_app
 from ledger.cli.options import BranchOption, OutputOption, UrlOption, allow_only, require_with
@@ -27,7 +28,7 @@ from ledger.cli.output import (
 )
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import escape_text
-from ledger.plan.describe import escape_name
+from ledger.plan.describe import escape_name, format_name
 
 T = TypeVar("T")
 DEFAULT_TABLE_ROWS = 50
@@ -43,8 +44,8 @@ _COLUMNS = {
         "writer_epoch",
         "details",
     ),
-    "state": ("kind", "identity", "position", "recorded_at", "run_id", "in_doubt", "fields"),
-    "state-diff": ("change", "kind", "identity", "position", "recorded_at", "run_id", "fields"),
+    "state": ("name", "kind", "position", "recorded_at", "run_id", "in_doubt", "fields"),
+    "state-diff": ("change", "name", "kind", "position", "recorded_at", "run_id", "fields"),
 }
 _ORIGIN_KEYS = ("source", "actor", "reason")
 
@@ -53,7 +54,7 @@ OperationOption = Annotated[str | None, typer.Option("--operation", help="Only t
 KindOption = Annotated[str | None, typer.Option("--kind", help="The object kind, for --state, --diff or --identity.")]
 IdentityOption = Annotated[
     list[str] | None,
-    typer.Option("--identity", metavar="FIELD=VALUE", help="Only this object. A node id needs no --kind."),
+    typer.Option("--identity", metavar="NAME", help="Only this object: its name, node id or a FIELD=VALUE pair."),
 ]
 AfterOption = Annotated[int, typer.Option("--after", min=0, help="Only the events after this position.")]
 FromOption = Annotated[str | None, typer.Option("--from", metavar="WHEN", help="The first event to list.")]
@@ -97,9 +98,7 @@ def replay(
     """
     _check_options(context)
     as_of = _parse_upper_bound(at, "--at")
-    identities = parse_identity(identity) if identity else []
-    if identities and list(identities[0]) != ["id"]:
-        require_with(context, "--identity", "--kind")
+    selector = replace(parse_selector(identity), kind=kind) if identity else None
 
     async def write(app: Context) -> None:
         if diff is not None:
@@ -107,14 +106,13 @@ def replay(
             changes = history.diff(app, first, second, url=url, branch=branch, kind=kind)
             await _write_stream("state-diff", changes, ChangeRecord.to_dict, limit, output)
         elif state:
-            states = history.state(app, url=url, branch=branch, at=as_of, kind=kind, identities=identities)
+            states = history.state(app, url=url, branch=branch, at=as_of, kind=kind, selector=selector)
             await _write_stream("state", states, StateRecord.to_dict, limit, output)
         else:
             where = EventFilter(
                 run=run,
                 operation_id=operation,
-                kind=kind,
-                identities=identities,
+                selector=selector,
                 after=after,
                 start=None if start is None else parse_bound(start, option="--from"),
                 end=_parse_upper_bound(end, "--to"),
@@ -185,7 +183,9 @@ def _build_row(record: Mapping[str, Any]) -> dict[str, Any]:
     row = {**record, "recorded_at": format_timestamp(record["recorded_at"]), "in_doubt": record.get("in_doubt") or None}
     if "body" in record:
         row["details"] = summarize_event(record["kind"], record["body"]) or None
-    elif not record["fields"] and record.get("delete_recorded"):
+        return row
+    row["name"] = format_name(record["identity"], kind=record["kind"])
+    if not record["fields"] and record["delete_recorded"]:
         row["fields"] = "delete recorded, not executed"
     return row
 

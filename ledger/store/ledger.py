@@ -8,13 +8,14 @@ from ledger.store.approvals import ApprovalQueries
 from ledger.store.checkpoints import CheckpointQueries
 from ledger.store.connection import Timeouts
 from ledger.store.database import Session
+from ledger.store.history import HistoryQueries
 from ledger.store.inbox import InboxQueries
 from ledger.store.intake import IntakeQueries
 from ledger.store.metrics import MetricQueries
-from ledger.store.objects import ObjectHistoryQueries
 from ledger.store.ownership import OwnershipQueries
 from ledger.store.ownership_documents import DocumentQueries
 from ledger.store.relay import RelayQueries
+from ledger.store.sources import SourceQueries
 from ledger.store.syncs import SyncQueries
 from ledger.store.tokens import TokenQueries
 
@@ -31,7 +32,8 @@ class Ledger(
     InboxQueries,
     SyncQueries,
     ApprovalQueries,
-    ObjectHistoryQueries,
+    SourceQueries,
+    HistoryQueries,
     CheckpointQueries,
     DocumentQueries,
     OwnershipQueries,

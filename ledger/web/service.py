@@ -11,7 +11,6 @@ from fastapi import Depends, Request
 
 from ledger.app.context import Context
 from ledger.app.drift import DriftChecker
-from ledger.app.queries.objects import ObjectReader
 from ledger.app.reviews import Reviews
 from ledger.app.schedules import SyncStatus, list_syncs
 from ledger.app.settings import Settings
@@ -54,11 +53,6 @@ class WebService:
     reviews: Reviews
     drift: DriftChecker
     commands: Context | None
-
-    @property
-    def objects(self) -> ObjectReader:
-        """The reader for object search, history and blame."""
-        return ObjectReader(self.ledger, self.get_binding_row)
 
     async def get_binding_row(self, binding_id: int) -> BindingRow:
         """Return a binding, or raise ``NotFoundError``."""

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
-from functools import partial
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema
-from ledger.infrahub.cascades import Link, is_reference, iter_links
+from ledger.infrahub.cascades import Link, iter_links
 from ledger.infrahub.nodes import is_readable
 from ledger.infrahub.objects import PeerPointer
 from ledger.plan.canonical import same_bytes
@@ -18,186 +17,256 @@ from ledger.plan.validation.normal_form import normal_form
 from producers.planner.declared import DeclaredObject
 from producers.planner.extract.mapping import NAMESPACE_FIELD
 from producers.planner.extract.records import Node
-from producers.revert.changes import RunChanges
+from producers.revert.changes import ChangedLinks, RunChanges
 from producers.revert.ownership import OwnershipHistory
 
 
 class Inverse:
-    """Builds the ``objects`` to write and the ``conflicts``. Set ``nodes`` to the observed :meth:`list_fields` first.
+    """Builds the objects that a revert writes, and the conflicts that it leaves out.
 
     Attributes:
-        added, dropped: Both ends of the links that the run changed.
+        nodes: What the destination has now, by node id. A node that is missing has been deleted.
         templates: The object templates that the run used, with their components.
+        objects: The result: the values and peers to write.
+        conflicts: The result: the fields that have changed since the run, or that another source holds.
     """
 
-    def __init__(self, changes: RunChanges, history: OwnershipHistory, schema: DestinationSchema) -> None:
-        self.nodes: Mapping[str, Node] = {}
-        self.templates: list[RemovedObject] = []
+    def __init__(
+        self,
+        changes: RunChanges,
+        links: ChangedLinks,
+        history: OwnershipHistory,
+        schema: DestinationSchema,
+        nodes: Mapping[str, Node],
+        templates: Sequence[RemovedObject],
+    ) -> None:
+        self.changes = changes
+        self.links = links
+        self.history = history
+        self.nodes = nodes
+        self.templates = templates
         self.objects: dict[PeerPointer, DeclaredObject] = {}
         self.conflicts: dict[PeerPointer, list[FieldConflict]] = defaultdict(list)
-        self._changes = changes
-        self._history = history
         self._schema = schema
-        self._is_reference = partial(is_reference, schema)
-        self.added, self.dropped = self._list_ends(changes.added), self._list_ends(changes.dropped)
-        self._moves: dict[PeerPointer, dict[str, set[Link]]] = defaultdict(lambda: defaultdict(set))
-        for link in self.added | self.dropped:
-            if self._is_reference(link) or self._is_single(link):
-                self._moves[link.holder][link.field].add(link)
 
-    def list_fields(self) -> dict[str, set[str]]:
-        """Return the fields to read, by kind."""
-        changes, fields = self._changes, defaultdict[str, set[str]](set)
-        for node in {*changes.names, *changes.removed, *self._moves, *self._history.list_changed()}:
-            if kind := self._schema.node(node.kind):
-                values = changes.removed[node].values if node in changes.removed else changes.written.get(node, ())
-                fields[node.kind].update(name for name in (*values, *self._moves[node]) if is_readable(kind, name))
-        return fields
+    def get_identity(self, node: PeerPointer) -> dict[str, Any]:
+        """Return the key that a node has or had, or else its id."""
+        identity = self.nodes[node.id].identity if node.id in self.nodes else self.changes.names.get(node)
+        return identity or {NODE_ID: node.id}
+
+    # Objects that the run created
 
     def find_edits(self, item: RemovedObject) -> list[str]:
         """Return the fields of an object that differ from how the run created it, and record them as conflicts."""
         node = PeerPointer(item.kind, item.id)
-        written, links, moves = self._changes.written[node], set(iter_links(item)), self._moves[node]
-        linked = self._schema.find_suppliable_fields(item.kind, moves.keys() & {TEMPLATE_FIELD, PROFILES_FIELD})
-        edits = {name: item.values[name] for name in self._list_uncopied(item)}
-        edits |= {
-            name: self.nodes[item.id].values[name] for name in written if not self._has(node, name, written[name])
-        }
-        edits |= dict.fromkeys(item.secrets, "set")
-        gained = [link for link in links - self.added if link.field not in {*linked, NAMESPACE_FIELD}]
-        # An end that is a reference of the peer too is cleared by a revert that stops before its deletes.
-        lost = [
-            link
-            for ends in moves.values()
-            for link in ends - links
-            if link.peer.id in self.nodes and not any(map(self._is_reference, self._list_ends([link]) - {link}))
-        ]
-        for link in filter(self._is_reference, gained + lost):
-            edits[link.field] = self.describe(link, [other.peer for other in links if other.field == link.field])
+        edits = {name: item.values[name] for name in self._list_added_values(item)}
+        for name, written in self.changes.written[node].items():
+            if not self._has(node, name, written):
+                edits[name] = self.nodes[item.id].values[name]
+        edits |= dict.fromkeys(item.secrets, "set")  # No run writes a password.
+
+        current = set(iter_links(item))
+        for link in [*self._list_gained_links(node, current), *self._list_lost_links(node, current)]:
+            if self.links.is_reference(link):
+                peers = [other.peer for other in current if other.field == link.field]
+                edits[link.field] = self._describe_peers(link, peers)
+
         for name in sorted(edits):
             self._add_conflict(node, name, None, edits[name])
         return sorted(edits)
 
     def is_copy(self, node_id: str, created: Mapping[str, RemovedObject]) -> bool:
-        """Return whether the server made one of the ``created`` objects from a template, and it is unchanged."""
+        """Return whether Infrahub made one of the ``created`` objects from a template, and it is unchanged."""
         item = created[node_id]
-        templates = [template for template in self.templates if template.kind == f"Template{item.kind}"]
-        if not templates or node_id in self._history.now.objects or self._list_uncopied(item):
+        templates = self._list_templates(item.kind)
+        if not templates or node_id in self.history.now.objects or self._list_added_values(item):
             return False
-        copied = {end.id for template in templates for link in iter_links(template) for end in (link.holder, link.peer)}
-        references = filter(self._is_reference, set(iter_links(item)) - self.added)
-        return all(link.peer.id in created or link.peer.id in copied for link in references)
+        copied_ids = set()
+        for template in templates:
+            for link in iter_links(template):
+                copied_ids.update((link.holder.id, link.peer.id))
+        references = filter(self.links.is_reference, set(iter_links(item)) - self.links.added)
+        return all(link.peer.id in created or link.peer.id in copied_ids for link in references)
 
-    def _list_uncopied(self, item: RemovedObject) -> list[str]:
+    def _list_templates(self, kind: str) -> list[RemovedObject]:
+        return [template for template in self.templates if template.kind == f"Template{kind}"]
+
+    def _list_added_values(self, item: RemovedObject) -> list[str]:
         """Return the attributes of a new object that have neither been written by the run nor come from a template."""
-        names = item.values.keys() - self._changes.written[PeerPointer(item.kind, item.id)].keys()
+        attributes = self._schema.kinds[item.kind].attributes
+        unwritten = item.values.keys() - self.changes.written[PeerPointer(item.kind, item.id)].keys()
         # Infrahub copies the defaults of a template as if they were values.
-        names = {name for name in names if item.values[name] != self._schema.kinds[item.kind].attributes[name].default}
-        sources = [{}, *(template.values for template in self.templates if template.kind == f"Template{item.kind}")]
-        return min(([name for name in names if item.values[name] != values.get(name)] for values in sources), key=len)
+        added = [name for name in unwritten if item.values[name] != attributes[name].default]
+        # A component does not record its template, so take the one that explains most.
+        candidates = [added]
+        for template in self._list_templates(item.kind):
+            candidates.append([name for name in added if item.values[name] != template.values.get(name)])
+        return min(candidates, key=len)
+
+    def _list_gained_links(self, node: PeerPointer, current: set[Link]) -> list[Link]:
+        """Return the links of a new object that came neither from the run nor from Infrahub itself."""
+        suppliers = self.links.by_holder[node].keys() & {TEMPLATE_FIELD, PROFILES_FIELD}
+        supplied = {*self._schema.find_suppliable_fields(node.kind, suppliers), NAMESPACE_FIELD}
+        return [link for link in current - self.links.added if link.field not in supplied]
+
+    def _list_lost_links(self, node: PeerPointer, current: set[Link]) -> list[Link]:
+        """Return the links that the run gave to a new object, and that someone has removed although the peer exists."""
+        lost = []
+        for ends in self.links.by_holder[node].values():
+            for link in ends - current:
+                # An earlier revert that stopped before its deletes has cleared the peer's reference. That is no edit.
+                other_ends = self.links.list_ends([link]) - {link}
+                if link.peer.id in self.nodes and not any(self.links.is_reference(end) for end in other_ends):
+                    lost.append(link)
+        return lost
+
+    # Values
 
     def restore_values(self) -> None:
-        """State the deleted objects, and the previous values of updated ones."""
-        changes = self._changes
+        """Declare the deleted objects, and the previous values of updated ones."""
+        changes = self.changes
         for node, item in changes.removed.items():
-            changes.names[node] = item.identity
-            if (kind := self._schema.node(node.kind)) is None:
-                changes.notes[node].append("its kind is no longer in the schema")
-            elif node.id not in self.nodes:
-                self._state(node).values = {name: item.values[name] for name in item.values if is_readable(kind, name)}
-                changes.notes[node] += [f"the password {name} was not stored" for name in item.secrets]
-                changes.notes[node] += [
-                    f"{name} is no longer in the schema"
-                    for name in (*item.values, *item.links)
-                    if not is_readable(kind, name)
-                ]
+            self._restore_object(node, item)
         for node in changes.names.keys() - changes.created - changes.removed.keys():
             if node.id not in self.nodes:
                 changes.notes[node].append("it has been deleted since the run")
                 continue
             for name, written in sorted(changes.written[node].items()):
-                if self._has(node, name, [value := changes.previous[node, name]]):
-                    continue
-                holder = self._history.find_holder(node, name, value)
-                if holder or not self._has(node, name, written):
-                    self._add_conflict(node, name, value, self.nodes[node.id].values[name], holder)
-                else:
-                    self._state(node).values[name] = value
+                self._restore_value(node, name, written)
 
-    def restore_links(self, kept: Iterable[PeerPointer]) -> None:
-        """State the previous peers. The ``kept`` objects of the run keep their own references."""
-        moves = [
-            links
-            for node, fields in sorted(self._moves.items())
-            if node in self.objects or (node.id in self.nodes and node not in self._changes.created)
-            for _, links in sorted(fields.items())
-        ]
-        own = (link for node in kept for links in self._moves[node].values() for link in links & self._changes.added)
-        fixed = self._list_ends(
-            [*filter(self._is_reference, own), *(link for links in moves for link in self._check(links))]
-        )
-        while stuck := [links for links in moves if links & fixed and links - fixed and self._is_single(min(links))]:
-            for links in stuck:
-                self._add_link_conflict(links)
-                fixed |= self._list_ends(links)
-        for links in moves:
-            end = min(links)
-            peers = self._undo(end, links - fixed)
-            if peers != self._get_peers(end) and any(map(self._is_reference, links)):
-                self._state(end.holder).peers[end.field] = tuple(sorted(peer.id for peer in peers))
+    def _restore_object(self, node: PeerPointer, item: RemovedObject) -> None:
+        self.changes.names[node] = item.identity
+        notes, kind = self.changes.notes[node], self._schema.node(node.kind)
+        if kind is None:
+            notes.append("its kind is no longer in the schema")
+        elif node.id not in self.nodes:  # Otherwise an earlier revert has created it again.
+            self._declare(node).values = {name: item.values[name] for name in item.values if is_readable(kind, name)}
+            notes += [f"the password {name} was not stored" for name in item.secrets]
+            gone = [name for name in (*item.values, *item.links) if not is_readable(kind, name)]
+            notes += [f"{name} is no longer in the schema" for name in gone]
 
-    def describe(self, end: Link, peers: Iterable[PeerPointer]) -> Any:
-        """Return peers as the value of a relationship in the coverage report."""
-        named = [{"peer_kind": peer.kind, "identity": self.get_identity(peer)} for peer in sorted(peers)]
-        return next(iter(named), None) if self._is_single(end) else named
-
-    def get_identity(self, node: PeerPointer) -> dict[str, Any]:
-        """Return the key that a node has or had, or else its id."""
-        identity = self.nodes[node.id].identity if node.id in self.nodes else self._changes.names.get(node)
-        return identity or {NODE_ID: node.id}
-
-    def _check(self, links: set[Link]) -> set[Link]:
-        """Return those changed links of one relationship that cannot be undone, and record why."""
-        end, history = min(links), self._history
-        current, previous = self._get_peers(end), {link.peer for link in links & self.dropped}
-        fixed = {
-            link for link in links & self.dropped if link.peer.id not in self.nodes and link.peer not in self.objects
-        }
-        if fixed:
-            self._changes.notes[end.holder].append(f"a previous peer in {end.field} has been deleted since the run")
-        holders = {
-            link: source
-            for link in links & self.added
-            if link.peer in current
-            for node, name, peer in sorted(self._list_ends([link]))
-            if not (previous and name in history.get(node).owners)
-            for source in history.get(node).list_linking_sources(name, peer.id)
-            if source != history.source
-        }
-        holder, is_changed = min(holders.values(), default=None), False
-        if self._is_single(end) and current != previous:
-            holder = holder or history.find_holder(end.holder, end.field, min(previous).id if previous else None)
-            is_changed = current != {link.peer for link in links & self.added if link.peer.id in self.nodes}
-            fixed = links if fixed or holder or is_changed else fixed
-        if holder or is_changed:
-            self._add_link_conflict(links, holder)
-        return fixed | holders.keys()
-
-    def _undo(self, end: Link, links: set[Link]) -> set[PeerPointer]:
-        return self._get_peers(end) - {link.peer for link in links} | {link.peer for link in links & self.dropped}
-
-    def _get_peers(self, end: Link) -> set[PeerPointer]:
-        return set(self.nodes[end.holder.id].get_pointers(end.field)) if end.holder.id in self.nodes else set()
+    def _restore_value(self, node: PeerPointer, name: str, written: list[Any]) -> None:
+        previous = self.changes.previous[node, name]
+        if self._has(node, name, [previous]):
+            return
+        holder = self.history.find_holder(node, name, previous)
+        if holder or not self._has(node, name, written):
+            self._add_conflict(node, name, previous, self.nodes[node.id].values[name], holder)
+        else:
+            self._declare(node).values[name] = previous
 
     def _has(self, node: PeerPointer, name: str, values: list[Any]) -> bool:
         """Return whether an attribute has one of some values. A default or a profile's value satisfies None."""
-        record, attribute = self.nodes[node.id], self._schema.kinds[node.kind].attributes[name]
-        forms = (normal_form(attribute, value, kind=node.kind) for value in values)
-        return (None in values and name in record.inherited) or any(
-            same_bytes(form, record.values[name]) for form in forms
-        )
+        record = self.nodes[node.id]
+        if None in values and name in record.inherited:
+            return True
+        attribute = self._schema.kinds[node.kind].attributes[name]
+        return any(same_bytes(normal_form(attribute, value, kind=node.kind), record.values[name]) for value in values)
 
-    def _state(self, node: PeerPointer) -> DeclaredObject:
+    # Links. A "relationship" is the set of changed ends that one holder has in one field, so any of them, such as the
+    # smallest, tells the holder and the field.
+
+    def restore_links(self, kept: Iterable[PeerPointer]) -> None:
+        """Declare the previous peers. Call it after :meth:`restore_values`, which tells which objects will exist.
+
+        ``kept`` has the objects that the run created and that cannot be deleted. They keep their own references.
+        """
+        relationships = self._list_relationships()
+        frozen = self.links.list_ends(self._list_own_references(kept))
+        for relationship in relationships:
+            frozen |= self.links.list_ends(self._find_frozen_links(relationship))
+        frozen = self._spread_frozen_links(relationships, frozen)
+
+        for relationship in relationships:
+            end = min(relationship)
+            peers = self._undo(end, relationship - frozen)
+            # Only references are written. Infrahub changes the other end by itself.
+            if peers != self._get_peers(end) and any(self.links.is_reference(link) for link in relationship):
+                self._declare(end.holder).peers[end.field] = tuple(sorted(peer.id for peer in peers))
+
+    def _list_relationships(self) -> list[set[Link]]:
+        """Return the changed relationships of the objects that the revert creates again or may update."""
+        relationships = []
+        for node, fields in sorted(self.links.by_holder.items()):
+            existed_before = node.id in self.nodes and node not in self.changes.created
+            if node in self.objects or existed_before:
+                relationships += [fields[name] for name in sorted(fields)]
+        return relationships
+
+    def _list_own_references(self, nodes: Iterable[PeerPointer]) -> list[Link]:
+        """Return the references that the run wrote on these nodes themselves."""
+        references: list[Link] = []
+        for node in nodes:
+            for relationship in self.links.by_holder[node].values():
+                references += filter(self.links.is_reference, relationship & self.changes.added)
+        return references
+
+    def _find_frozen_links(self, relationship: set[Link]) -> set[Link]:
+        """Return the links of one relationship that must stay as they are, and record why."""
+        end = min(relationship)
+        added, dropped = relationship & self.links.added, relationship & self.links.dropped
+        current, previous = self._get_peers(end), {link.peer for link in dropped}
+
+        frozen = {link for link in dropped if link.peer.id not in self.nodes and link.peer not in self.objects}
+        if frozen:
+            self.changes.notes[end.holder].append(f"a previous peer in {end.field} has been deleted since the run")
+
+        holders = self._find_link_holders([link for link in added if link.peer in current], bool(previous))
+        holder = min(holders.values(), default=None)
+        is_edited = False
+        if self.links.is_single(end) and current != previous:
+            # A single peer is replaced as a whole, like the value of an attribute.
+            previous_id = min(previous).id if previous else None
+            holder = holder or self.history.find_holder(end.holder, end.field, previous_id)
+            is_edited = current != {link.peer for link in added if link.peer.id in self.nodes}
+            if frozen or holder or is_edited:
+                frozen = relationship
+        if holder or is_edited:
+            self._add_link_conflict(relationship, holder)
+        return frozen | holders.keys()
+
+    def _find_link_holders(self, links: Sequence[Link], is_replacement: bool) -> dict[Link, str]:
+        """Return, for each link that another source claims at either end, one such source."""
+        holders = {}
+        for link in links:
+            sources: set[str] = set()
+            for node, name, peer in self.links.list_ends([link]):
+                owned = self.history.get(node)
+                # Whether the peer of an owned field may be replaced depends on its owner, not on who else claims it.
+                if not (is_replacement and name in owned.owners):
+                    sources.update(owned.list_linking_sources(name, peer.id))
+            sources.discard(self.history.source)
+            if sources:
+                holders[link] = min(sources)
+        return holders
+
+    def _spread_frozen_links(self, relationships: Sequence[set[Link]], frozen: set[Link]) -> set[Link]:
+        """Return ``frozen`` and all that follows from it.
+
+        A relationship of cardinality one cannot be undone in part. Freezing the rest of it affects the other ends of
+        those links, so repeat until nothing is left.
+        """
+        singles = [relationship for relationship in relationships if self.links.is_single(min(relationship))]
+        while True:
+            partly_frozen = [links for links in singles if links & frozen and links - frozen]
+            if not partly_frozen:
+                return frozen
+            for relationship in partly_frozen:
+                self._add_link_conflict(relationship)
+                frozen = frozen | self.links.list_ends(relationship)
+
+    def _undo(self, end: Link, links: set[Link]) -> set[PeerPointer]:
+        """Return the peers that a relationship has once the changes to ``links`` are undone."""
+        untouched = self._get_peers(end) - {link.peer for link in links}
+        return untouched | {link.peer for link in links & self.links.dropped}
+
+    def _get_peers(self, end: Link) -> set[PeerPointer]:
+        holder = self.nodes.get(end.holder.id)
+        return set() if holder is None else set(holder.get_pointers(end.field))
+
+    # Results
+
+    def _declare(self, node: PeerPointer) -> DeclaredObject:
         return self.objects.setdefault(node, DeclaredObject(node.kind, node.id, f"revert of node {node.id}"))
 
     def _add_conflict(self, node: PeerPointer, name: str, value: Any, current: Any, holder: str | None = None) -> None:
@@ -205,20 +274,16 @@ class Inverse:
             FieldConflict(field=name, value=value, owner=holder or "", owner_value=current, status="changed")
         )
 
-    def _add_link_conflict(self, links: set[Link], holder: str | None = None) -> None:
-        end = min(links)
-        previous = {link.peer for link in links & self.dropped} if self._is_single(end) else self._undo(end, links)
-        self._add_conflict(
-            end.holder, end.field, self.describe(end, previous), self.describe(end, self._get_peers(end)), holder
-        )
+    def _add_link_conflict(self, relationship: set[Link], holder: str | None = None) -> None:
+        end = min(relationship)
+        if self.links.is_single(end):
+            previous = {link.peer for link in relationship & self.links.dropped}
+        else:
+            previous = self._undo(end, relationship)
+        wanted, current = self._describe_peers(end, previous), self._describe_peers(end, self._get_peers(end))
+        self._add_conflict(end.holder, end.field, wanted, current, holder)
 
-    def _list_ends(self, links: Iterable[Link]) -> set[Link]:
-        """Return both ends of the links that the schema still has."""
-        ends: set[Link] = set()
-        for link in links:
-            if (kind := self._schema.node(link.holder.kind)) and link.field in kind.relationships:
-                ends.update(link.list_ends(self._schema))
-        return ends
-
-    def _is_single(self, link: Link) -> bool:
-        return self._schema.kinds[link.holder.kind].relationships[link.field].cardinality == "one"
+    def _describe_peers(self, end: Link, peers: Iterable[PeerPointer]) -> Any:
+        """Return peers as the value of a relationship in the coverage report."""
+        references = [{"peer_kind": peer.kind, "identity": self.get_identity(peer)} for peer in sorted(peers)]
+        return next(iter(references), None) if self.links.is_single(end) else references

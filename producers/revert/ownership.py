@@ -1,124 +1,204 @@
-"""Ownership before and after a run, and the claims that restore it."""
+"""Ownership before a run, after it and now, and the claims that undo the run's part of the difference."""
 
 from __future__ import annotations
-
 from collections.abc import Callable
-from itertools import pairwise
-from typing import Any
-
+from collections.abc import Collection
+from collections.abc import Mapping
+from dataclasses import replace
 from ledger.infrahub.objects import PeerPointer
-from ledger.ownership import ObjectOwnership, Ownership
+from ledger.ownership import ObjectOwnership
+from ledger.ownership import Ownership
 from ledger.plan.canonical import same_bytes
-from ledger.plan.claims import Claim, ClaimChange, Restoration
-from ledger.projections.ownership.documents import OBJECTS, Documents, MemoryStore, load_documents
-from ledger.projections.ownership.fold import fold_event
-from ledger.projections.ownership.progress import RUN_END_KINDS, Log
+from ledger.plan.claims import Claim
+from ledger.plan.claims import ClaimChange
+from ledger.plan.claims import Restoration
+from ledger.store.ledger import Ledger
+from ledger.store.ownership import RunOwnership
+from typing import Any
+from typing import NamedTuple
+from typing import Self
+
+GetName = Callable[[str], str | None]
+"""Given a node id, returns the node's name in the claims of the new plan, or None if it will not exist."""
+
+
+class _Versions(NamedTuple):
+    """The ownership of one object at three times."""
+
+    before: ObjectOwnership
+    after: ObjectOwnership
+    now: ObjectOwnership
 
 
 class OwnershipHistory:
-    """The ownership ``before`` a run of ``source``, ``after`` it and ``now``."""
+    """The ownership around a run of ``source``, for only the objects that its revert concerns.
 
-    def __init__(self, source: str, now: Ownership) -> None:
+    Attributes:
+        now: The present ownership of the nodes that were passed to :meth:`fetch`.
+    """
+
+    def __init__(self, ledger: Ledger, binding_id: int, source: str, run: RunOwnership, restored: Ownership) -> None:
         self.source = source
-        self.now = now
-        self.before = self.after = Documents(OBJECTS, {})
-        self._new_ids = {old: node_id for node_id, state in now.objects.items() for old in state.former_ids}
+        self.now = restored
+        self._ledger = ledger
+        self._binding_id = binding_id
+        self._run = run
+        self._new_ids = {old_id: node_id for node_id, owned in restored.objects.items() for old_id in owned.former_ids}
 
-    async def load(self, log: Log, binding_id: int, run_id: str) -> None:
-        """Fold the log up to the end of a run, because the projection has only the present."""
-        kinds = RUN_END_KINDS | {"run.started", "run.resumed"}
-        steps = [event async for event in log.iter_events(binding_id, run_id=run_id) if event.kind in kinds]
-        ends = [end.position for start, end in pairwise(steps) if start.kind not in RUN_END_KINDS]
-        store = MemoryStore()
-        async for event in log.iter_events(binding_id, until=ends[-1]):
-            if event.position == ends[0]:
-                self.before = await load_documents(store, OBJECTS)
-            await fold_event(log, binding_id, event, store)
-        self.after = await load_documents(store, OBJECTS)
+    @classmethod
+    async def load(cls, ledger: Ledger, binding_id: int, source: str, run_id: str, written: Collection[str]) -> Self:
+        """Read the ownership before and after a run. ``written`` has the ids of the nodes that it wrote."""
+        await ledger.wait_for_ownership(binding_id)
+        restored = await ledger.read_ownership(binding_id, await ledger.list_restored_node_ids(binding_id))
+        run = await ledger.read_run_ownership(binding_id, run_id, written)
+        return cls(ledger, binding_id, source, run, restored)
+
+    async def fetch(self, node_ids: Collection[str]) -> None:
+        """Add the present ownership of some nodes to ``now``."""
+        found = await self._ledger.read_ownership(self._binding_id, node_ids)
+        # Keep the first position, so that the plan never claims to be newer than a part of what it has read.
+        self.now = replace(self.now, objects={**self.now.objects, **found.objects})
+
+    async def fetch_users(self, node_ids: Collection[str]) -> None:
+        """Add the present ownership of the nodes whose claims link to some nodes."""
+        await self.fetch(await self._ledger.list_linking_node_ids(self._binding_id, node_ids))
+
+    def get(self, node: PeerPointer) -> ObjectOwnership:
+        """Return the present ownership of a node that has been fetched."""
+        return self.now.objects.get(node.id) or ObjectOwnership(kind=node.kind)
 
     def get_current_id(self, node_id: str) -> str:
         """Return the id of a node, or that of the node with which a revert has replaced it."""
         return self._new_ids.get(node_id, node_id)
 
-    def get(self, node: PeerPointer) -> ObjectOwnership:
-        """Return the present ownership of a node."""
-        return self.now.objects.get(node.id) or ObjectOwnership(kind=node.kind)
+    def was_known(self, node_id: str) -> bool:
+        """Return whether the ledger knew, before the run, a node that the run wrote."""
+        return node_id in self._run.before
 
     def list_changed(self) -> set[PeerPointer]:
         """Return the nodes whose ownership the run changed."""
-        ids = {node_id for node_id, _ in self.before.texts.items() ^ self.after.texts.items()}
-        return {PeerPointer((self.after.get(key) or self.before[key]).kind, self.get_current_id(key)) for key in ids}
+        changed = set()
+        for node_id in self._run.changed:
+            owned = self._run.after.get(node_id) or self._run.before[node_id]
+            changed.add(PeerPointer(owned.kind, self.get_current_id(node_id)))
+        return changed
 
     def find_holder(self, node: PeerPointer, name: str, value: Any) -> str | None:
         """Return the source whose claim keeps a revert from writing a value or a peer's id, if there is one."""
-        state = self.get(node)
-        if state.decide_write(self.source, name, value, self.now.precedence).may_write:
+        owned = self.get(node)
+        if owned.decide_write(self.source, name, value, self.now.precedence).may_write:
             return None
-        if value is not None and self._list_owners(node).get(name) == self.source:
+        if value is not None and self._list_previous_owners(node).get(name) == self.source:
+            return None  # The run gave the field away, and the revert takes it back.
+        others = [source for source, claim in owned.claims.items() if source != self.source and name in claim.fields]
+        owner = owned.owners[name]
+        return owner if owner in others else others[0]
+
+    def build_change(self, node: PeerPointer, get_name: GetName) -> ClaimChange | None:
+        """Return the change of claim that undoes the run's, or None if nothing would differ."""
+        name = get_name(node.id)
+        if name is None:
             return None
-        others = [source for source, claim in state.claims.items() if source != self.source and name in claim.fields]
-        return state.owners[name] if state.owners[name] in others else others[0]
-
-    def build_change(self, node: PeerPointer, get_name: Callable[[str], str | None]) -> ClaimChange | None:
-        """Return the change that undoes the run's, or None if nothing would differ.
-
-        ``get_name`` returns the name of a node in the plan's claims, or None if it will not exist.
-        """
-        name, (before, after, now) = get_name(node.id), self._get_states(node)
-        old, new, current = (self._dump_claim(state, get_name) for state in (before, after, now))
-        merged = {part: _merge(old[part], new[part], current[part]) for part in ("rows", "values", "links")}
-        merged["peers"] = _merge_peers(old["peers"], new["peers"], current["peers"])
-        is_undone = current["identity"] == new["identity"] and (old["identity"] or not merged["values"])
-        merged["identity"] = (old if is_undone else current)["identity"]
-        restore = Restoration(owners=self._list_owners(node), orphan_of=before.orphan_of)
+        before, after, now = self._get_versions(node)
+        owners = self._list_previous_owners(node)
+        restore = Restoration(owners=owners, orphan_of=before.orphan_of)
+        restored = self._translate_claim(before, get_name)
         if name != node.id:
+            # The plan creates the object again. It gets its old claim and its origin back.
             origin = {"created_by": before.created_by, "former_ids": [*before.former_ids, node.id]}
-            merged, restore = old, restore.model_copy(update=origin)
-        if name is None or (
-            name == node.id and same_bytes(merged, dict(now.claims.get(self.source, Claim()))) and not restore.owners
-        ):
-            return None
-        claim = Claim(**merged) if any(merged.values()) else None
-        forced = sorted(field for field in (claim or Claim()).fields if restore.owners.get(field) == self.source)
+            restore = restore.model_copy(update=origin)
+        else:
+            later = self._translate_claim(after, get_name), self._translate_claim(now, get_name)
+            restored = _merge_claims(restored, *later)
+            if not owners and same_bytes(dict(restored), dict(now.claims.get(self.source, Claim()))):
+                return None
+
+        claim = restored if any(dict(restored).values()) else None
+        forced = sorted(field for field in restored.fields if owners.get(field) == self.source)
         contested = now.find_contested(self.source, claim) | {field: now.get_owned_value(field) for field in forced}
         return ClaimChange(kind=node.kind, node=name, claim=claim, forced=forced, contested=contested, restore=restore)
 
-    def _get_states(self, node: PeerPointer) -> list[ObjectOwnership]:
-        now, empty = self.get(node), ObjectOwnership(kind=node.kind)
-        ids = [node.id, *reversed(now.former_ids)]
-        return [*(next(filter(None, map(side.get, ids)), empty) for side in (self.before, self.after)), now]
+    def _get_versions(self, node: PeerPointer) -> _Versions:
+        now = self.get(node)
+        # The run knew an object that a revert has created again under an earlier id.
+        node_ids = [node.id, *reversed(now.former_ids)]
 
-    def _list_owners(self, node: PeerPointer) -> dict[str, str]:
+        def find(objects: Mapping[str, ObjectOwnership]) -> ObjectOwnership:
+            for node_id in node_ids:
+                if node_id in objects:
+                    return objects[node_id]
+            return ObjectOwnership(kind=node.kind)
+
+        return _Versions(find(self._run.before), find(self._run.after), now)
+
+    def _list_previous_owners(self, node: PeerPointer) -> dict[str, str]:
         """Return the previous owner of each field that the run took or gave away, and that is still as it left it."""
-        before, after, now = self._get_states(node)
-        return {
-            name: owner
-            for name, owner in before.owners.items()
-            if (holder := after.owners.get(name)) and holder != owner and holder == now.owners.get(name)
-            if same_bytes(after.claims[holder].get(name), now.claims[holder].get(name))
-            if holder == self.source
-            or (owner == self.source and not self.now.precedence.outranks(holder, owner, node.kind, name))
-        }
+        before, after, now = self._get_versions(node)
+        previous_owners = {}
+        for name, previous in before.owners.items():
+            holder = after.owners.get(name)
+            if holder is None or holder == previous or holder != now.owners.get(name):
+                continue
+            if not same_bytes(after.claims[holder].get(name), now.claims[holder].get(name)):
+                continue
+            # A source can always give a field back, but it cannot take one from a source that outranks it.
+            can_take_back = previous == self.source and not self.now.precedence.outranks(
+                holder, previous, node.kind, name
+            )
+            if holder == self.source or can_take_back:
+                previous_owners[name] = previous
+        return previous_owners
 
-    def _dump_claim(self, state: ObjectOwnership, get_name: Callable[[str], str | None]) -> dict[str, Any]:
-        claim = state.claims.get(self.source, Claim())
-        links = {key: name for key, peer in claim.links.items() if (name := get_name(self.get_current_id(peer)))}
-        peers = {
-            key: sorted(filter(None, map(get_name, map(self.get_current_id, ids)))) for key, ids in claim.peers.items()
-        }
-        return claim.model_dump() | {"links": links, "peers": peers}
+    def _translate_claim(self, owned: ObjectOwnership, get_name: GetName) -> Claim:
+        """Return the source's claim with its peers named as in the new plan, without those that will not exist."""
+        claim = owned.claims.get(self.source, Claim())
+        links = {}
+        for field, peer_id in claim.links.items():
+            if name := get_name(self.get_current_id(peer_id)):
+                links[field] = name
+        peers = {}
+        for field, peer_ids in claim.peers.items():
+            names = [get_name(self.get_current_id(peer_id)) for peer_id in peer_ids]
+            peers[field] = sorted(name for name in names if name)
+        return claim.model_copy(update={"links": links, "peers": peers})
+
+
+def _merge_claims(before: Claim, after: Claim, now: Claim) -> Claim:
+    """Return ``now`` without the changes from ``before`` to ``after``, apart from those that were changed again."""
+    values = _merge(before.values, after.values, now.values)
+    identity = now.identity
+    # A source that began to map the object with this run keeps mapping it if later runs have added values.
+    if now.identity == after.identity and (before.identity or not values):
+        identity = before.identity
+    return Claim(
+        identity=identity,
+        rows=_merge(before.rows, after.rows, now.rows),
+        values=values,
+        links=_merge(before.links, after.links, now.links),
+        peers=_merge_peers(before.peers, after.peers, now.peers),
+    )
 
 
 def _merge(before: dict[str, Any], after: dict[str, Any], now: dict[str, Any]) -> dict[str, Any]:
     """Return ``now``, with the earlier value of each key that is still as the run left it."""
-    merged = {key: (before if same_bytes(now.get(key), after.get(key)) else now).get(key) for key in before | now}
-    return {key: value for key, value in merged.items() if value is not None}
+    merged = {}
+    for key in before | now:
+        is_untouched = same_bytes(now.get(key), after.get(key))
+        value = before.get(key) if is_untouched else now.get(key)
+        if value is not None:
+            merged[key] = value
+    return merged
 
 
-def _merge_peers(*claims: dict[str, list[str]]) -> dict[str, list[str]]:
-    """Merge peer lists as :func:`_merge` does, peer by peer."""
-    before, after, now = ({(name, peer) for name, ids in peers.items() for peer in ids} for peers in claims)
-    merged: dict[str, list[str]] = {}
-    for name, peer in sorted(now - (after - before) | (before - after)):
-        merged.setdefault(name, []).append(peer)
+def _merge_peers(
+    before: dict[str, list[str]], after: dict[str, list[str]], now: dict[str, list[str]]
+) -> dict[str, list[str]]:
+    """Return ``now`` without the peers that the run added, and with those that it dropped."""
+    merged = {}
+    for name in sorted(before.keys() | now.keys()):
+        old, new = set(before.get(name, ())), set(after.get(name, ()))
+        added, dropped = new - old, old - new
+        peers = (set(now.get(name, ())) - added) | dropped
+        if peers:
+            merged[name] = sorted(peers)
     return merged

@@ -1,189 +1,274 @@
-"""Planning of a revert, with the planner that documents use."""
+"""Planning of a revert, with the planner that documents use.
+
+``changes`` reads what the run did, ``inverse`` decides which of it can be undone, and ``ownership`` restores the claims.
+This module reads the destination, orders the deletes around the writes, and reports what is left out.
+"""
 
 from __future__ import annotations
-
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Mapping
 from dataclasses import replace
-from functools import cached_property
-
+from ledger.core.schema import DestinationSchema
 from ledger.core.schema import TEMPLATE_FIELD
-from ledger.infrahub.cascades import DeleteGraph, read_graph
+from ledger.infrahub.cascades import DeleteGraph
+from ledger.infrahub.cascades import read_graph
+from ledger.infrahub.nodes import is_readable
 from ledger.infrahub.objects import PeerPointer
 from ledger.ownership import Ownership
-from ledger.plan.canonical import canonical_json_text, canonical_operation_id
-from ledger.plan.claims import Claim, ClaimChange
-from ledger.plan.coverage import DELETE_BLOCKED, CoverageLine, FieldConflict, MappingEntry, Providers
+from ledger.plan.canonical import canonical_operation_id
+from ledger.plan.claims import Claim
+from ledger.plan.claims import ClaimChange
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.coverage import DELETE_BLOCKED
+from ledger.plan.coverage import FieldConflict
+from ledger.plan.coverage import MappingEntry
+from ledger.plan.coverage import Providers
 from ledger.plan.describe import format_object
+from ledger.plan.describe import is_reference
 from ledger.plan.errors import DestinationIdentityCollisionError
+from ledger.plan.model import NODE_ID
+from ledger.plan.model import RemovedObject
+from ledger.plan.model import collect_removed
 from producers.planner.claim_index import ClaimIndex
 from producers.planner.declared_planner import DeclaredPlanner
 from producers.planner.deletes import schedule_deletes
-from producers.planner.model import ComputedPlan, Row
-from producers.planner.run import PlannedRun, Run
-from producers.revert.changes import ChangeReader, RunChanges, StoredRun
+from producers.planner.model import ComputedPlan
+from producers.planner.model import End
+from producers.planner.model import Row
+from producers.planner.run import PlannedRun
+from producers.planner.run import Run
+from producers.revert.changes import ChangeReader
+from producers.revert.changes import ChangedLinks
+from producers.revert.changes import RunChanges
+from producers.revert.changes import StoredRun
 from producers.revert.inverse import Inverse
 from producers.revert.ownership import OwnershipHistory
+from typing import Any
 
 _PROVIDERS = Providers(source="revert", destination="infrahub")
+_DELETE_ORIGIN = "created by the run"
 
 
-async def make_revert_plan(run: Run, stored: StoredRun, ownership: Ownership) -> PlannedRun:
+async def make_revert_plan(run: Run, stored: StoredRun, history: OwnershipHistory) -> PlannedRun:
     """Save the plan that undoes ``stored``. The options of ``run`` must have ``continue_on_error`` and no ownership."""
-    schema, manifest, history = (
-        await run.request.reader.schema(),
-        stored.manifest,
-        OwnershipHistory(run.name, ownership),
-    )
-    await history.load(stored.ledger, stored.binding_id, manifest.run_id)
-    changes = await ChangeReader(stored, history, run.request.reader, schema).read()
-    inverse = Inverse(changes, history, schema)
-    planner = await DeclaredPlanner.observe(run, inverse.list_fields(), provider=_PROVIDERS.source)
-    inverse.nodes = planner.context.destination.nodes
-    graph = await read_graph(run.request.reader, schema, [node for node in changes.created if node.id in inverse.nodes])
-    templates = {link.peer for link in changes.added if link.field == TEMPLATE_FIELD}
-    inverse.templates = list((await read_graph(run.request.reader, schema, templates)).objects.values())
-    computed = await _Revert(planner, inverse, changes, history, graph).compute()
+    reader, manifest = run.request.reader, stored.manifest
+    schema = await reader.schema()
+    changes = await ChangeReader(stored, history, reader, schema).read()
+    links = ChangedLinks(changes, schema)
+
+    fields = _list_fields_to_read(changes, links, history, schema)
+    planner = await DeclaredPlanner.observe(run, fields, provider=_PROVIDERS.source)
+    nodes = planner.context.destination.nodes
+    created = await read_graph(reader, schema, [node for node in changes.created if node.id in nodes])
+    templates = await read_graph(reader, schema, {link.peer for link in changes.added if link.field == TEMPLATE_FIELD})
+    await _fetch_ownership(history, changes, created)
+
+    inverse = Inverse(changes, links, history, schema, nodes, list(templates.objects.values()))
+    computed = await _Revert(planner, inverse, created).compute()
     run.details["reverts"] = manifest.run_id
     return await planner.save(
         computed, config_version=manifest.config_version, lineage=manifest.lineage, reverts=manifest.run_id
     )
 
 
-class _Revert:
-    """The computation of one revert. ``graph`` has the objects that the run created."""
+def _list_fields_to_read(
+    changes: RunChanges, links: ChangedLinks, history: OwnershipHistory, schema: DestinationSchema
+) -> dict[str, set[str]]:
+    """Return the fields that the run changed, by kind. A kind without any is read to learn which nodes exist."""
+    fields: dict[str, set[str]] = defaultdict(set)
+    for node in {*changes.names, *changes.removed, *links.by_holder, *history.list_changed()}:
+        kind = schema.node(node.kind)
+        if kind is None:
+            continue
+        attributes = changes.removed[node].values if node in changes.removed else changes.written[node]
+        names = [*attributes, *links.by_holder[node]]
+        fields[node.kind].update(name for name in names if is_readable(kind, name))
+    return fields
 
-    def __init__(
-        self,
-        planner: DeclaredPlanner,
-        inverse: Inverse,
-        changes: RunChanges,
-        history: OwnershipHistory,
-        graph: DeleteGraph,
-    ) -> None:
+
+async def _fetch_ownership(history: OwnershipHistory, changes: RunChanges, created: DeleteGraph) -> None:
+    """Read the present claims on all that the revert may write or delete, but not on the rest of the inventory."""
+    await history.fetch({*changes.list_node_ids(), *created.objects, *(node.id for node in history.list_changed())})
+    # Another source can use an object by only listing it as a peer.
+    await history.fetch_users(created.objects.keys())
+
+
+class _Revert:
+    """The computation of one revert. ``graph`` has the objects that the run created, and their cascades."""
+
+    def __init__(self, planner: DeclaredPlanner, inverse: Inverse, graph: DeleteGraph) -> None:
         self._planner = planner
         self._inverse = inverse
-        self._changes = changes
-        self._history = history
+        self._changes = inverse.changes
+        self._history = inverse.history
         self._graph = graph
-        self._owners = ClaimIndex(history.source, history.now, planner.context.mapping, planner.context.destination)
-        self._rows: dict[str, Row] = {}
-        self._created = {node.id: node for node in changes.created if node.id in graph.objects}
+        context = planner.context
+        self._claims = ClaimIndex(self._history.source, self._history.now, context.mapping, context.destination)
+        self._created = {node.id: node for node in self._changes.created if node.id in graph.objects}
         self._edits = {node_id: inverse.find_edits(graph.objects[node_id]) for node_id in self._created}
+        self._rows: dict[str, Row] = {}  # The planner's row for each declared object, by its old node id.
 
     async def compute(self) -> ComputedPlan:
-        inverse, unlinked = self._inverse, self._graph.copy()
-        unlinked.remove_links(link for link in inverse.added if link.holder.id not in self._created)
-        _, blocked = schedule_deletes(unlinked, self._created, self._explain_kept)
+        inverse = self._inverse
+        blocked = self._find_blocked_deletes()
         inverse.restore_values()
-        inverse.restore_links(self._created[node_id] for node_id in blocked)
-        roots = dict.fromkeys(sorted(self._created.keys() - blocked), "created by the run")
-        # What can go first does, because a restored object may need its key or its place at a peer.
-        replaced = {
-            (node.id, name) for node, item in inverse.objects.items() for name in item.peers if self._needs_keys
-        }
-        graph = self._graph.copy()
-        optional = (link for link in graph.find_references(roots) if graph.get_relationship(link).optional)
-        graph.remove_links(link for link in optional if (link.holder.id, link.field) in replaced)
-        _, late = schedule_deletes(graph, roots, self._explain_kept)
-        last = {node_id: roots.pop(node_id) for node_id in sorted(late)}
-        await self._planner.delete_first(roots, lambda _, item: self._explain_kept(item.id), replaced)
+        inverse.restore_links(kept=[self._created[node_id] for node_id in blocked])
+
+        replaced = self._list_replaced_relationships()
+        first, last = self._split_deletes(self._created.keys() - blocked, replaced)
+        await self._planner.delete_first(first, self._keep_member, replaced)
         objects = [inverse.objects[node] for node in sorted(inverse.objects)]
-        computed = await self._planner.compute(objects, last, lambda _, item: self._explain_kept(item.id))
+        computed = await self._planner.compute(objects, last, self._keep_member)
+
         self._rows = {item.id: row for item, row in zip(objects, computed.matches.rows, strict=True)}
-        claims = list(self._iter_claims(computed))
-        return self._report(replace(computed, claims=claims), blocked)
+        computed = replace(computed, claims=self._restore_claims(computed))
+        return self._report(computed, blocked)
 
-    def _get_name(self, object_id: str) -> str:
-        """Return the name of an object in claims: its node id, or the id of the operation that creates it."""
-        row = self._rows.get(object_id)
-        if row is None or object_id in self._planner.context.destination.nodes:
-            return object_id
-        return canonical_operation_id("create", row.kind, row.ref.identity)
+    # Deletes
 
-    @cached_property
-    def _needs_keys(self) -> bool:
-        """Whether the revert sets a part of any key or uniqueness constraint."""
-        kinds = self._graph.schema.kinds
-        return any(
-            path.field in item.values or path.field in item.peers
-            for item in self._inverse.objects.values()
-            for key in (kinds[item.kind].human_friendly_id, *kinds[item.kind].uniqueness_constraints)
-            for path in key
-        )
+    def _find_blocked_deletes(self) -> dict[str, str]:
+        """Return why each created object must stay, if it must."""
+        # The references that the run added to older objects block nothing, because the revert removes them.
+        graph = self._graph.copy()
+        graph.remove_links(link for link in self._inverse.links.added if link.holder.id not in self._created)
+        _, blocked = schedule_deletes(graph, self._created, self._explain_kept)
+        return blocked
+
+    def _list_replaced_relationships(self) -> set[End]:
+        """Return the relationships that an early delete may empty before the revert writes them.
+
+        An empty field is a visible intermediate state, so accept it only if a write may need a deleted object's key.
+        """
+        objects = self._inverse.objects
+        if not any(self._sets_key(node) for node in objects):
+            return set()
+        return {(node.id, name) for node, item in objects.items() for name in item.peers}
+
+    def _sets_key(self, node: PeerPointer) -> bool:
+        """Return whether the revert writes a part of an object's key or of a uniqueness constraint."""
+        item, kind = self._inverse.objects[node], self._graph.schema.kinds[node.kind]
+        key_fields = {path.field for key in (kind.human_friendly_id, *kind.uniqueness_constraints) for path in key}
+        return not key_fields.isdisjoint([*item.values, *item.peers])
+
+    def _split_deletes(self, node_ids: set[str], replaced: set[End]) -> tuple[dict[str, str], dict[str, str]]:
+        """Return the deletes that precede the writes and those that follow them, each with its origin.
+
+        What can go first does, because a restored object may need its key or its place at a peer.
+        """
+        graph = self._graph.copy()
+        for link in graph.find_references(node_ids):
+            if graph.get_relationship(link).optional and (link.holder.id, link.field) in replaced:
+                graph.remove_links([link])
+        _, still_needed = schedule_deletes(graph, node_ids, self._explain_kept)
+        first = dict.fromkeys(sorted(node_ids - still_needed.keys()), _DELETE_ORIGIN)
+        last = dict.fromkeys(sorted(still_needed), _DELETE_ORIGIN)
+        return first, last
+
+    def _keep_member(self, _root: str, member: RemovedObject) -> str | None:
+        return self._explain_kept(member.id)
 
     def _explain_kept(self, node_id: str) -> str | None:
+        """Return why an object in the graph must not be deleted, or None."""
         if node_id not in self._created and not self._inverse.is_copy(node_id, self._graph.objects):
             return "was not created by the run"
-        if others := self._owners.list_other_users(node_id):
+        if others := self._claims.list_other_users(node_id):
             return f"is claimed by {' and '.join(others)}"
-        return f"has changed since the run ({', '.join(edits)})" if (edits := self._edits.get(node_id)) else None
+        if edits := self._edits.get(node_id):
+            return f"has changed since the run ({', '.join(edits)})"
+        return None
 
-    def _iter_claims(self, computed: ComputedPlan) -> Iterator[ClaimChange]:
-        """Yield the restored claims. An object that stays as the run left it keeps its claim."""
-        skipped = {key for key, row in self._rows.items() if computed.problems.is_skipped(row.record)}
-        removed = {node.id for node in self._changes.removed} - self._inverse.nodes.keys()
+    # Claims
+
+    def _get_name(self, node_id: str) -> str:
+        """Return the name of an object in the plan: its node id, or the id of the operation that creates it."""
+        row = self._rows.get(node_id)
+        if row is None or node_id in self._planner.context.destination.nodes:
+            return node_id
+        return canonical_operation_id("create", row.kind, row.ref.identity)
+
+    def _restore_claims(self, computed: ComputedPlan) -> list[ClaimChange]:
+        """Return the restored claims. An object that stays as the run left it keeps its claim."""
+        inverse = self._inverse
+        skipped = {node_id for node_id, row in self._rows.items() if computed.problems.is_skipped(row.record)}
+        deleted = {node.id for node in self._changes.removed} - inverse.nodes.keys()
+        not_recreated = deleted - (self._rows.keys() - skipped)
 
         def get_name(node_id: str) -> str | None:
-            is_gone = node_id in removed and (node_id in skipped or node_id not in self._rows)
-            return None if is_gone else self._get_name(node_id)
+            return None if node_id in not_recreated else self._get_name(node_id)
 
-        for node in sorted({*self._history.list_changed(), *self._inverse.objects} - self._changes.created):
-            exists = node.id in self._inverse.nodes or node in self._inverse.objects
-            if not exists or node.id in skipped or (change := self._history.build_change(node, get_name)) is None:
+        claims = []
+        for node in sorted({*self._history.list_changed(), *inverse.objects} - self._changes.created):
+            will_exist = node.id in inverse.nodes or node in inverse.objects
+            if not will_exist or node.id in skipped:
                 continue
-            claim = change.claim or Claim()
-            if node.id in removed and '{"id":' in canonical_json_text(claim.identity):  # It was named by an old id.
-                claim = claim.model_copy(update={"identity": self._rows[node.id].ref.identity})
+            change = self._history.build_change(node, get_name)
+            if change is None:
+                continue
+            if node.id in deleted and change.claim and _has_node_id(change.claim.identity or {}):
+                # The old ids are gone, so name the object as this plan does.
+                claim = change.claim.model_copy(update={"identity": self._rows[node.id].ref.identity})
                 change = change.model_copy(update={"claim": claim})
-            for name in change.forced:
-                held = change.contested[name]
-                value, theirs = (
-                    self._owners.describe_node(item) if name in claim.links else item
-                    for item in (claim.get(name), held.value)
-                )
-                self._inverse.conflicts[node].append(
-                    FieldConflict(field=name, value=value, owner=held.owner, owner_value=theirs, status="forced")
-                )
-            yield change
+            self._add_forced_conflicts(node, change)
+            claims.append(change)
+        return claims
 
-    def _report(self, computed: ComputedPlan, blocked: dict[str, str]) -> ComputedPlan:
+    def _add_forced_conflicts(self, node: PeerPointer, change: ClaimChange) -> None:
+        """Show the reviewer each field that the revert takes back from another source."""
+        claim = change.claim or Claim()
+        for name in change.forced:
+            held = change.contested[name]
+            value, owner_value = claim.get(name), held.value
+            if name in claim.links:
+                value, owner_value = self._claims.describe_node(value), self._claims.describe_node(owner_value)
+            self._inverse.conflicts[node].append(
+                FieldConflict(field=name, value=value, owner=held.owner, owner_value=owner_value, status="forced")
+            )
+
+    # The report
+
+    def _report(self, computed: ComputedPlan, blocked: Mapping[str, str]) -> ComputedPlan:
         """Add the conflicts, the blocked deletes and what cannot be restored to the coverage and the warnings."""
-        inverse, notes = self._inverse, self._changes.notes
         self._explain_skipped_creates(computed)
-        # The planner's lines of skipped creates advise on a source's rows. The notes replace them.
-        coverage = [line for line in computed.coverage if line.destination_id or line.operation_id]
+        # A line with neither id is a skipped create. It advises on a source's rows, so a note replaces it.
+        lines: dict[str, CoverageLine] = {}
+        for line in computed.coverage:
+            if key := line.destination_id or line.operation_id:
+                lines[key] = line
         warnings = list(computed.warnings)
-        lines = {line.destination_id or line.operation_id or number: line for number, line in enumerate(coverage)}
-        deleted = {item.id for operation in computed.operations for item in operation.cascade or ()}
-        kept = (self._created[node_id] for node_id in blocked)
-        for node in sorted({*inverse.conflicts, *filter(notes.get, notes), *kept}):
-            if node.id in deleted or (node in self._changes.created and node.id not in self._created):
-                continue
-            reasons = [f"{item.field} has changed since the run" for item in inverse.conflicts[node] if item.is_lost]
+
+        for node in self._list_reported_nodes(computed, blocked):
+            conflicts = self._inverse.conflicts[node]
+            notes = "; ".join(dict.fromkeys(self._changes.notes[node]))
+            reasons = [f"{conflict.field} has changed since the run" for conflict in conflicts if conflict.is_lost]
             if node.id in blocked:
                 reasons = [DELETE_BLOCKED + blocked[node.id]]
-            elif note := "; ".join(dict.fromkeys(notes[node])):
-                reasons.append(f"not restorable: {note}")
-                warnings.append(f"{format_object(node.kind, inverse.get_identity(node))}: {reasons[-1]}.")
+            elif notes:
+                reasons.append(f"not restorable: {notes}")
+                warnings.append(f"{format_object(node.kind, self._inverse.get_identity(node))}: {reasons[-1]}.")
             key = self._get_name(node.id)
             line = lines.get(key) or self._cover(node, len(lines))
-            reason = "; ".join(filter(None, [line.reason, *reasons])) or None
-            action = "skip" if line.action == "none" and reason else line.action
-            lines[key] = line.model_copy(
-                update={"action": action, "reason": reason, "conflicts": inverse.conflicts[node]}
-            )
+            lines[key] = _annotate(line, reasons, conflicts)
         return replace(computed, coverage=list(lines.values()), warnings=warnings)
+
+    def _list_reported_nodes(self, computed: ComputedPlan, blocked: Mapping[str, str]) -> list[PeerPointer]:
+        """Return the objects with a conflict, a note or a blocked delete, unless they are gone after the revert."""
+        nodes = {*self._inverse.conflicts, *(self._created[node_id] for node_id in blocked)}
+        nodes.update(node for node, notes in self._changes.notes.items() if notes)
+        already_deleted = {node.id for node in self._changes.created} - self._created.keys()
+        gone = already_deleted.union(collect_removed(computed.operations))
+        return sorted(node for node in nodes if node.id not in gone)
 
     def _explain_skipped_creates(self, computed: ComputedPlan) -> None:
         """Add a note for each object that cannot be created again."""
         for node in self._inverse.objects:
             record = self._rows[node.id].record
+            if node.id in self._inverse.nodes or not computed.problems.is_skipped(record):
+                continue
             errors = computed.problems.get_errors(record)
-            if computed.problems.is_skipped(record) and node.id not in self._inverse.nodes:
-                reasons = [error.message.rstrip(".") for error in errors]
-                if any(error.code == DestinationIdentityCollisionError.code for error in errors):
-                    reasons = ["it conflicts with an object that now has its key"]
-                self._changes.notes[node] += reasons or ["it needs an object that is left out"]
+            reasons = [error.message.rstrip(".") for error in errors]
+            if any(error.code == DestinationIdentityCollisionError.code for error in errors):
+                reasons = ["it conflicts with an object that now has its key"]
+            self._changes.notes[node] += reasons or ["it needs an object that is left out"]
 
     def _cover(self, node: PeerPointer, number: int) -> CoverageLine:
         """Return the line of an object without a write. It has an entry of its own, as its key may be used twice."""
@@ -192,3 +277,17 @@ class _Revert:
         return CoverageLine(
             kind=node.kind, identity=identity, action="none", destination_id=node.id, entry=entry, providers=_PROVIDERS
         )
+
+
+def _annotate(line: CoverageLine, reasons: list[str], conflicts: list[FieldConflict]) -> CoverageLine:
+    """Add reasons and conflicts to a line. An object that has a reason but no write counts as skipped."""
+    if line.reason:
+        reasons = [line.reason, *reasons]
+    action = "skip" if line.action == "none" and reasons else line.action
+    return line.model_copy(update={"action": action, "reason": "; ".join(reasons) or None, "conflicts": conflicts})
+
+
+def _has_node_id(identity: Mapping[str, Any]) -> bool:
+    """Return whether an identity names its object, or a peer in it, by node id."""
+    peers = [value["identity"] for value in identity.values() if is_reference(value)]
+    return NODE_ID in identity or any(_has_node_id(peer) for peer in peers)

@@ -42,6 +42,15 @@ async def row(ledger: Ledger) -> BindingRow:
 
 
 @pytest.fixture
+async def projected(scenario_dsns: dict[str, str], ledger: Ledger) -> Ledger:
+    """Return the shared scenario with current projections, opened with the reader role."""
+    if any((await ledger.get_projection_lags()).values()):
+        async with await Ledger.open(scenario_dsns["writer"], allow_unsafe_fsync=True) as writer:
+            await writer.catch_up()
+    return ledger
+
+
+@pytest.fixture
 async def copy(copy_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
     """Yield the copy of the scenario, opened with the writer role."""
     async with await Ledger.open(copy_dsns["writer"], allow_unsafe_fsync=True) as opened:

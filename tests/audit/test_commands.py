@@ -30,17 +30,24 @@ def test_history_blame_and_replay_show_who_changed_what(cli: CommandLine) -> Non
     branch, red = ("--branch", cli.branch), ("BuiltinTag", "name=red")
 
     [blamed] = run_json(cli, "blame", *red, *branch)
-    [write] = [entry for entry in blamed["attributes"] if entry["name"] == "description"]
-    assert (write["value"], write["before"], write["reason"]) == ("hot", "warm", "summer")
-    assert "summer" in cli.run("blame", *red, *branch).stdout
+    assert [blamed] == run_json(cli, "blame", "red", *branch) == run_json(cli, "blame", blamed["node"]["node_id"])
+    [write] = [field["last_change"] for field in blamed["fields"] if field["field"] == "description"]
+    change = write["changes"]["description"]
+    assert (change["new"], change["old"], write["reason"]) == ("hot", "warm", "summer")
+    assert "summer" in cli.run("blame", "BuiltinTag", "red", *branch).stdout
+    assert '"warm"' in cli.run("blame", "red", "--at", str(write["position"] - 1), *branch).stdout
     assert '"warm" → "hot"' in cli.run("history", *red, *branch).stdout
-    assert cli.run("history", "BuiltinTag", "name=green", *branch).returncode == 1
+    _, *records = cli.run("history", "red", "--output", "ndjson", *branch).stdout.splitlines()
+    assert [json.loads(record)["action"] for record in records] == ["update", "create"]
+    missing = cli.run("history", "rex", *branch)
+    assert (missing.returncode, "Did you mean BuiltinTag 'red'?" in missing.stderr) == (1, True)
 
     before = str(write["position"] - 1)
     [state] = run_json(cli, "replay", "--state", "--at", before, *branch)
     assert state["fields"]["description"] == "warm"
     [change] = run_json(cli, "replay", "--diff", before, "2999-01-01", *branch)
     assert change["fields"] == {"description": {"before": "warm", "after": "hot"}}
+    assert run_json(cli, "replay", "--state", "--at", before, "--identity", "red", *branch) == [state]
     assert "did you mean BuiltinTag?" in cli.run("replay", "--state", "--kind", "BuiltinTags", *branch).stderr
     assert "as of event" in cli.run("replay", "--state", *branch).stderr
 

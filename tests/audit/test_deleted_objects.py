@@ -10,10 +10,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from ledger.audit.history import Blame, History, get_blame, get_history
+from ledger.audit.lookup import find_nodes, parse_selector
+from ledger.audit.state import list_state_changes, list_states
 from rich.console import Console
 
-from ledger.audit.history.objects import ObjectHistory, require_histories
-from ledger.audit.history.state import list_state_changes, list_states
 from ledger.core.schema import parse_schema
 from ledger.events.commit import Policy
 from ledger.infrahub.cascades import read_graph_for_review
@@ -65,18 +66,24 @@ class Scene:
         await self.real.commit(run_id, operations, policy=ALLOW, position=await self.real.head())
         return (await self.real.writer().drain(run_id, actor="ada")).ending
 
-    async def find(self, kind_name: str | None, **identity: str) -> list[ObjectHistory]:
-        return await require_histories(self.real.ledger, await self.real.ledger.list_bindings(), kind_name, [identity])
+    async def find(self, *terms: str) -> list[History]:
+        ledger = self.real.ledger
+        await ledger.catch_up()
+        nodes = await find_nodes(ledger, [await self.real.binding_id()], parse_selector(terms))
+        return [await get_history(ledger, node) for node in nodes]
+
+    async def blame(self, history: History) -> Blame:
+        return await get_blame(self.real.ledger, history.node)
 
     async def read_state(self) -> dict[str, dict[str, Any]]:
         (row,) = await self.real.ledger.list_bindings()
-        states = await list_states(self.real.ledger, row, until=row.head_position)
+        states = await list_states(self.real.ledger, row.id, row.head_position)
         return {state.identity["name"]: state.to_dict() for state in states}
 
     async def diff(self, first: int, second: int) -> dict[str, str]:
         (row,) = await self.real.ledger.list_bindings()
-        changes = await list_state_changes(self.real.ledger, row, first=first, second=second)
-        return {item.object.identity["name"]: item.change for item in changes}
+        changes = await list_state_changes(self.real.ledger, row.id, first, second)
+        return {item.after.node.name: item.change for item in changes}
 
 
 @pytest.fixture(scope="module")
@@ -126,17 +133,22 @@ async def test_review_lists_everything_that_disappears(scene: Scene) -> None:
 async def test_delete_is_in_the_history_of_each_removed_object(scene: Scene) -> None:
     before = await scene.real.head()
     assert await scene.apply("second", scene.delete) == "run.applied"
-    (host,), (port,) = await scene.find("LabHost", name="sw1"), await scene.find("LabPort", name="eth0")
-    assert [item.action for item in (*host.assertions, *port.assertions)] == ["create", "delete"] * 2
-    assert (host.blame()["deleted"]["cascade_of"], host.blame()["deletes_recorded"]) == (None, [])
-    for (manual,) in (await scene.find("LabPort", name="manual"), await scene.find(None, id=scene.ids["manual"])):
-        (entry,) = manual.to_dict()["assertions"]
-        assert (entry["node_id"], entry["cascade_of"]["id"]) == (scene.ids["manual"], scene.ids["sw1"])
-        assert (manual.identity, entry["fields"]["note"]) == ({"name": "manual"}, {"before": "by hand", "value": None})
+    (host,), (port,) = await scene.find("sw1"), await scene.find("LabPort", "eth0")
+    assert [entry.action for entry in (*host.entries, *port.entries)] == ["delete", "create"] * 2
+    blame = await scene.blame(host)
+    assert (blame.deletion, blame.recorded_delete, host.entries[0].cause) == (host.entries[0], None, None)
+    assert blame.get_field("name").value == "sw1", "a deleted object shows its last values"
+    for (manual,) in (await scene.find("manual"), await scene.find(scene.ids["manual"])):
+        (entry,) = manual.entries
+        assert entry.cause is not None
+        assert (manual.node.node_id, entry.cause.node_id) == (scene.ids["manual"], scene.ids["sw1"])
+        assert (entry.changes["note"].old, entry.changes["note"].new) == ("by hand", None)
+    (campus,) = await scene.find("ams")
+    assert (campus.entries[0].action, campus.entries[0].changes["hosts"].new) == ("unlink", [])
     after, removed = await scene.real.head(), ("sw1", "eth0", "manual")
     assert list(await scene.read_state()) == ["ams"]
-    assert await scene.diff(before, after) == dict.fromkeys(removed, "removed")
-    assert await scene.diff(after, before) == dict.fromkeys(removed, "added")
+    assert await scene.diff(before, after) == dict.fromkeys(removed, "removed") | {"ams": "changed"}
+    assert await scene.diff(after, before) == dict.fromkeys(removed, "added") | {"ams": "changed"}
     assert await scene.diff(0, after) == {"ams": "added", "manual": "removed"}
 
 
@@ -144,18 +156,17 @@ async def test_delete_drops_claims_on_removed_nodes_and_on_links_to_them(scene: 
     ledger, binding_id, campus = scene.real.ledger, await scene.real.binding_id(), scene.ids["ams"]
     assert (await ledger.read_ownership(binding_id)).objects[campus].claims[SOURCE].peers
     await scene.apply("second", scene.delete)
-    owned, writes = (await ledger.read_ownership(binding_id)).objects, await ledger.read_writes(binding_id)
-    assert list(owned) == list(writes) == [campus]
-    assert (owned[campus].claims[SOURCE].peers, writes[campus].fields["hosts"].value) == ({}, [])
-    assert await ledger.find_nodes(binding_id, "LabHost", {"name": "sw1"}) == []
+    owned = (await ledger.read_ownership(binding_id)).objects
+    assert (list(owned), owned[campus].claims[SOURCE].peers) == ([campus], {})
 
 
 async def test_object_created_again_is_a_new_node(scene: Scene) -> None:
     assert await scene.apply("second", scene.delete, *CREATES) == "run.applied"
-    for kind_name, name in (("LabHost", "sw1"), ("LabPort", "eth0")):
-        new, old = await scene.find(kind_name, name=name)
-        assert (old.node.id, old.node.is_deleted, old.owners) == (scene.ids[name], True, {})
-        assert ([item.action for item in new.assertions], new.owners["name"]) == (["create"], SOURCE)
+    for name in ("sw1", "eth0"):
+        new, old = await scene.find(name)
+        assert (old.node.node_id, old.node.is_deleted, (await scene.blame(old)).claimed_by) == (scene.ids[name], True, [])
+        assert [entry.action for entry in new.entries] == ["create"]
+        assert (await scene.blame(new)).get_field("name").owner == SOURCE
 
 
 @pytest.mark.rules("G5")
@@ -170,11 +181,12 @@ async def test_lost_delete_is_in_doubt_until_it_is_confirmed(
     assert await scene.apply("second", scene.delete) == "run.interrupted"
     assert "may have been deleted with LabHost 'sw1'" in await command.run("blame", "LabPort", "name=manual")
     assert (await scene.read_state())["eth0"]["in_doubt"][0]["delete"] is True
-    assert (await scene.find("LabPort", name="eth0"))[0].owners
+    assert (await scene.blame(*await scene.find("eth0"))).claimed_by
     await scene.real.resume("second", ALLOW)
     await scene.real.writer().drain("second", actor="ada")
-    (port,) = await scene.find("LabPort", name="eth0")
-    assert ([item.result for item in port.assertions], port.owners) == (["applied", "unknown", "applied"], {})
+    (port,) = await scene.find("eth0")
+    assert [entry.outcome for entry in port.entries] == ["applied", "unknown", "applied"]
+    assert (await scene.blame(port)).claimed_by == []
     assert "Verification passed" in await command.run("verify")
 
 
@@ -186,7 +198,7 @@ async def test_api_dashboard_and_tables_show_the_cascade(scene: Scene, private_d
         client.base_url = "http://127.0.0.1"
         document = (await client.get(BASE + operation)).json()
         assert (document["removes"], document["cascade"]) == (3, scene.delete.record()["cascade"])
-        assert (await client.get(f"{BASE}{manual}/blame")).json()["deleted"]["cascade_of"]["kind"] == "LabHost"
+        assert (await client.get(f"{BASE}{manual}/blame")).json()["deletion"]["cause"]["kind"] == "LabHost"
         page = (await client.get(operation)).text
         assert (manual in page, "not restorable" in page, "not executed" in page) == (True, True, False)
         assert "This object was deleted with" in (await client.get(manual)).text

@@ -6,17 +6,18 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
+from ledger.audit.state import list_state_changes, list_states
 
-from ledger.audit.history.state import list_state_changes, list_states
-from ledger.audit.history.window import parse_bound, resolve_lower_bound, resolve_upper_bound
-from ledger.core.errors import TamperingError, UsageError
+from ledger.audit.bounds import parse_bound, resolve_lower_bound, resolve_upper_bound
+from ledger.core.errors import UsageError
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
-from tests.support.ledgers.tampering import edit
+
+pytestmark = pytest.mark.usefixtures("projected")
 
 
 async def _load_states(ledger: Ledger, row: BindingRow, until: int, **options: Any) -> dict[str, dict[str, Any]]:
-    results = [state.to_dict() for state in await list_states(ledger, row, until=until, **options)]
+    results = [state.to_dict() for state in await list_states(ledger, row.id, until, **options)]
     assert [state["object_key"] for state in results] == sorted(state["object_key"] for state in results)
     return {state["identity"]["name"]: state for state in results}
 
@@ -65,7 +66,7 @@ async def test_diff_works_in_both_directions(ledger: Ledger, row: BindingRow) ->
     updated = await _find_last_position(ledger, row, "run-update")
 
     async def changes(first: int, second: int) -> list[tuple[str, str, dict[str, Any]]]:
-        results = await list_state_changes(ledger, row, first=first, second=second)
+        results = await list_state_changes(ledger, row.id, first, second)
         return [
             (change.to_dict()["change"], change.to_dict()["identity"]["name"], change.to_dict()["fields"])
             for change in results
@@ -107,13 +108,6 @@ def test_invalid_bound_is_usage_error() -> None:
     for text in ("", "yesterday", "-1", "²", "2026-13-01", "9" * 30, *out_of_range):
         with pytest.raises(UsageError, match="--at"):
             parse_bound(text, option="--at")
-
-
-@pytest.mark.rules("G8")
-async def test_missing_plan_is_reported_as_tampering(copy: Ledger, copy_dsns: dict[str, str], row: BindingRow) -> None:
-    await edit(copy_dsns, "delete from ledger.artifact where run_id = 'run-update'")
-    with pytest.raises(TamperingError, match="run-update"):
-        await _load_states(copy, row, row.head_position)
 
 
 def test_upper_bound_includes_its_whole_second() -> None:

@@ -12,7 +12,6 @@ import pytest
 import structlog
 from rich.console import Console
 
-from ledger.audit.history.lookup import parse_identity
 from ledger.cli import output
 from ledger.cli import runs as run_display
 from ledger.cli.output import OutputFormat, print_error, write_rows
@@ -315,21 +314,3 @@ def test_redirected_service_log_is_json(monkeypatch: pytest.MonkeyPatch) -> None
 
 def test_command_log_is_plain_text(monkeypatch: pytest.MonkeyPatch) -> None:
     assert _log_exception(monkeypatch, terminal=False, structured=False).startswith("error: a writer ended\n")
-
-
-def test_pairs_are_parsed_as_text_then_as_json() -> None:
-    assert parse_identity(["name=red"]) == [{"name": "red"}]
-    assert parse_identity(["name=a=b", "vid=7"]) == [{"name": "a=b", "vid": "7"}, {"name": "a=b", "vid": 7}]
-    assert parse_identity(['site={"identity":{"name":"x"},"peer_kind":"Site"}'])[1] == {
-        "site": {"identity": {"name": "x"}, "peer_kind": "Site"}
-    }
-
-
-def test_json_object_is_used_unchanged() -> None:
-    assert parse_identity(['{"name": "red", "vid": 7}']) == [{"name": "red", "vid": 7}]
-
-
-@pytest.mark.parametrize("arguments", [["red"], ["=red"], ["name=a", "name=b"], ["{}"], ["{"], ["[1]"], ["{" * 10_000]])
-def test_invalid_identity_is_a_usage_error(arguments: list[str]) -> None:
-    with pytest.raises(UsageError, match="not a valid identity"):
-        parse_identity(arguments)

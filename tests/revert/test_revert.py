@@ -109,6 +109,28 @@ async def test_links_written_from_the_reverse_end_are_restored(lab: RevertLab) -
     assert await lab.dump() == before
 
 
+@pytest.mark.parametrize("renamed", ["north", "south"])
+async def test_link_is_restored_although_a_peer_was_renamed_and_its_name_taken(lab: RevertLab, renamed: str) -> None:
+    await lab.load("a", host(place="north"))
+    run = await lab.load("a", host(place="south"))
+    old_peer = lab.find("north").id
+    lab.edit(renamed, name="west")
+    lab.pipeline.add("LabCampus", name=renamed)
+
+    assert list_reasons(await lab.revert(run)) == []
+    assert [lab.find(name).id for name in lab.get_peers("h", "place")] == [old_peer]
+
+
+async def test_created_object_stays_if_another_source_only_lists_it(lab: RevertLab) -> None:
+    lab.pipeline.add("LabHost", name="h")
+    run = await lab.load("a", {"Tag": {"red": {}}})
+    await lab.run(upsert("Host", h={"tags": [{"id": lab.find("red").id}]}))
+    lab.edit("h", tags=[])
+    revert = await lab.revert(run)
+    assert operations(revert) == []
+    assert "delete blocked: it is claimed by" in list_reasons(revert)[0]
+
+
 async def test_recreated_object_lists_what_is_lost_and_stays_unclaimed(lab: RevertLab) -> None:
     old = lab.pipeline.add("LabHost", name="h", key="hunter2", place=lab.pipeline.add("LabCampus", name="north"))
     run = await lab.run(destroy("Host"))

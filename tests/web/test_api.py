@@ -163,24 +163,25 @@ async def test_binding_does_not_reveal_the_lease_owner(site: Served) -> None:
 @pytest.mark.rules("G3", "G5", "G6")
 async def test_object_is_found_and_blamed(site: Served) -> None:
     [found] = await _get(site, "/objects", kind=TAG, identity='{"name": "red"}')
-    assert found["object_key"] == object_key(TAG, {"name": "red"}).hex()
+    assert [found] == await _get(site, "/objects", name="RED", limit="1")
+    assert (found["name"], found["key"]) == ("red", "node-red")
     assert await _get(site, "/objects", kind=TAG, identity='{"name": "pink"}') == []
-    attributes = {item["name"]: item for item in (await _get(site, f"{RED}/blame"))["attributes"]}
-    description = attributes["description"]
-    assert (description["run_id"], description["source"]) == ("run-hostile", "netbox")
-    assert [(item["value"], item["actor"]) for item in description["earlier"]] == [("warm", "bob"), ("a", "ada")]
+    last = _get_last_change(await _get(site, f"{RED}/blame"), "description")
+    assert (last["run_id"], last["source"]) == ("run-hostile", "netbox")
+    earlier = _get_last_change(await _get(site, f"{RED}/blame", at=last["position"] - 1), "description")
+    assert (earlier["changes"]["description"]["new"], earlier["actor"]) == ("warm", "bob")
 
 
-async def test_history_omits_an_unknown_value_but_keeps_null(writable: WritableSite) -> None:
-    plan = make_covered_plan("run-null", "netbox", [changed_tag("blue", color="x")], {"blue": {"color": None}})
-    await commit(writable.recording, plan, actor="ada", reason="")
-    await writable.recording.started(plan)
-    await writable.recording.outcome(plan, 0, "applied")
-    await writable.recording.ended(plan, "run.applied")
-    history = await _get(writable.server, f"/bindings/1/objects/{OBJECT_PAGES['blue']}/history")
-    newest, *_, oldest = history["items"]
-    assert newest["fields"]["color"] == {"value": "x", "before": None}
-    assert "before" not in oldest["fields"]["description"]
+def _get_last_change(blame: dict[str, Any], name: str) -> Any:
+    return next(field["last_change"] for field in blame["fields"] if field["field"] == name)
+
+
+async def test_history_is_paged_by_position(site: Served) -> None:
+    whole = await _get(site, f"{RED}/history")
+    first = await _get(site, f"{RED}/history", limit=2)
+    rest = await _get(site, f"{RED}/history", before=first["entries"][-1]["position"])
+    assert (first["has_more"], rest["has_more"]) == (True, False)
+    assert first["entries"] + rest["entries"] == whole["entries"]
 
 
 async def test_running_run_reports_its_progress_and_writer(writable: WritableSite) -> None:
@@ -212,6 +213,7 @@ async def test_running_run_reports_its_progress_and_writer(writable: WritableSit
         ("/runs?cursor=abc", 422),
         (f"/runs?cursor={encode_cursor(['other list'], (datetime.now(UTC), 1, 1))}", 422),
         (f"/bindings/1/inbox?cursor={encode_cursor(['commands', 1], (2**63,))}", 422),
+        ("/objects?kind=X", 422),
         ("/objects?kind=X&identity=[]", 422),
         ('/objects?kind=X&identity={"name":NaN}', 422),
         ('/objects?kind=X&identity={"name":"\\u0000"}', 422),

@@ -11,8 +11,9 @@ import pytest
 
 from ledger.app.settings import DestinationSettings, Settings
 from ledger.app.tokens import Role
-from ledger.audit.history.objects import load_history, require_histories
-from ledger.audit.history.state import list_states
+from ledger.audit.history import get_blame, get_history
+from ledger.audit.lookup import find_nodes, get_node, select_identity
+from ledger.audit.state import list_states
 from ledger.plan.model import PlannedOperation
 from ledger.store.ledger import Ledger
 from tests.support.harness.real_writer import TOKEN, RealWriter
@@ -60,12 +61,12 @@ async def test_swap_and_clear_send_and_record_only_the_changes(real: RealWriter)
         {"id": a, "asset": {"value": "2"}, "parent": None},
     ]
     (row,) = await real.ledger.list_bindings()
-    history = await load_history(real.ledger, row, "LabSite", A)
-    assert history is not None
-    blame = {item["name"]: (item.get("before"), item["value"]) for item in history.blame()["attributes"]}
+    await real.ledger.catch_up(row.id)
+    fields = (await get_blame(real.ledger, await get_node(real.ledger, row.id, a))).fields
+    blame = {item.field: (item.last_change.changes[item.field].old, item.value) for item in fields if item.last_change}
     assert (blame["asset"], blame["parent"]) == ((None, "2"), (parent.value, None))
     assert blame["name"] == (None, "a"), "only the create sent the name"
-    states = {state.node_id: state.fields for state in await list_states(real.ledger, row, until=row.head_position)}
+    states = {state.node.node_id: state.fields for state in await list_states(real.ledger, row.id, row.head_position)}
     assert states[a] == {"name": "a", "asset": "2", "parent": None}
 
 
@@ -96,15 +97,16 @@ async def test_every_identity_finds_the_node(real: RealWriter) -> None:
     (row,) = await real.ledger.list_bindings()
 
     async def find(kind: str | None, **identity: Any) -> list[tuple[str | None, int]]:
-        histories = await require_histories(real.ledger, [row], kind, [identity])
-        return [(history.node.id, len(history.assertions)) for history in histories]
+        await real.ledger.catch_up(row.id)
+        nodes = await find_nodes(real.ledger, [row.id], select_identity(kind, identity))
+        return [(node.node_id, len((await get_history(real.ledger, node)).entries)) for node in nodes]
 
     assert await find(None, id=first) == await find("LabSite", **B) == await find("LabSite", asset="1") == [(first, 3)]
     assert await find("LabSite", **A) == [(second, 1), (first, 3)]
     for site in ("a", "b", SITE_B.value):
         assert await find("LabRack", name="r", site=site) == [(rack_id, 1)]
-    states = await list_states(real.ledger, row, until=row.head_position, kind="LabSite")
-    assert {state.node_id: state.fields for state in states} == {
+    states = await list_states(real.ledger, row.id, row.head_position, kind="LabSite")
+    assert {state.node.node_id: state.fields for state in states} == {
         first: B | {"asset": "1", "code": "X"},
         second: A,
     }

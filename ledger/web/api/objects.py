@@ -9,8 +9,10 @@ from fastapi import APIRouter, Query
 from pydantic import Field
 
 from ledger.app.drift import ConflictView, DriftView, WriteView, list_conflicts, list_not_converging
-from ledger.app.queries.objects import BlameView, ObjectHistoryView, ObjectView
-from ledger.core.errors import UsageError
+from ledger.audit import history, lookup
+from ledger.audit.history import Blame, History
+from ledger.core.errors import NotFoundError, UsageError
+from ledger.store.history import END_OF_LOG, Node
 from ledger.plan.canonical import parse_json
 from ledger.web.auth import CAN_AUDIT, CAN_READ
 from ledger.web.pagination import Page, decode_cursor, encode_cursor
@@ -30,18 +32,40 @@ router = APIRouter(tags=["objects"])
 
 T = TypeVar("T")
 
+MAX_ITEMS = 1000
+
 
 class ObjectQuery(ApiQuery):
-    """The terms of an object search."""
+    """The terms of an object search. Give either ``name`` or ``identity``."""
 
-    kind: KindName | None = None
-    identity: str = Field(
+    name: str | None = Field(
+        default=None,
         max_length=MAX_IDENTITY_LENGTH,
-        description='The identity as a JSON object. A reference has the form {"identity": …, "peer_kind": …}.'
-        ' A node ID has the form {"id": …} and needs no kind.',
+        description="Any part of a present or former name, in any case, or a node ID.",
+        examples=["fra-edge"],
+    )
+    identity: str | None = Field(
+        default=None,
+        max_length=MAX_IDENTITY_LENGTH,
+        description='The identity as a JSON object. A reference has the form {"identity": …, "peer_kind": …}.',
         examples=['{"name":"red"}'],
     )
+    kind: KindName | None = None
     binding: BindingFilter = None
+    limit: int = Field(default=50, ge=1, le=MAX_ITEMS)
+
+
+class HistoryQuery(ApiQuery):
+    """One page of an object's history."""
+
+    before: int | None = Field(default=None, ge=0, le=END_OF_LOG, description="Only the entries before this position.")
+    limit: int = Field(default=50, ge=1, le=MAX_ITEMS)
+
+
+class BlameQuery(ApiQuery):
+    """The time of a blame."""
+
+    at: int | None = Field(default=None, ge=0, le=END_OF_LOG, description="A position. The default is the present.")
 
 
 class ConflictQuery(Pagination):
@@ -57,28 +81,44 @@ class DriftQuery(ApiQuery):
 
 
 @router.get("/objects", dependencies=[CAN_READ])
-async def find_objects(service: Service, query: Annotated[ObjectQuery, Query()]) -> list[ObjectView]:
-    """Return each node that has had this identity. On each destination, the one that has it now comes first."""
-    return await service.objects.find(query.kind, [_parse_identity(query.identity)], query.binding)
+async def find_objects(service: Service, query: Annotated[ObjectQuery, Query()]) -> list[Node]:
+    """Return the objects that have or had a name or an identity, best match first."""
+    if (query.name is None) == (query.identity is None):
+        raise UsageError("A search needs either a name or an identity.", next_action="pass one, such as name=sw1")
+    ledger = service.ledger
+    rows = await ledger.list_bindings() if query.binding is None else [await service.get_binding_row(query.binding)]
+    if query.name is not None:
+        matches = await lookup.search_nodes(
+            ledger, query.name, kind=query.kind, binding_id=query.binding, limit=query.limit
+        )
+        return [match.node for match in matches]
+
+    selector = lookup.select_identity(query.kind, _parse_identity(str(query.identity)))
+    try:
+        nodes = await lookup.find_nodes(ledger, [row.id for row in rows], selector)
+    except lookup.AmbiguousNameError as error:
+        nodes = list(error.candidates)
+    except NotFoundError:
+        nodes = []
+    return nodes[: query.limit]
 
 
-# History and blame omit an unknown value instead of sending null, which is a valid value of an attribute.
-@router.get(
-    "/bindings/{binding_id}/objects/{object_key}/history", dependencies=[CAN_AUDIT], response_model_exclude_unset=True
-)
+@router.get("/bindings/{binding_id}/objects/{object_key}/history", dependencies=[CAN_AUDIT])
 async def get_history(
-    service: Service, binding_id: BindingId, object_key: ObjectKey, query: Annotated[Pagination, Query()]
-) -> ObjectHistoryView:
-    """Return every outcome for the object, newest first. The destination is not contacted."""
-    return await service.objects.get_history(binding_id, object_key, cursor=query.cursor, limit=query.limit)
+    service: Service, binding_id: BindingId, object_key: ObjectKey, query: Annotated[HistoryQuery, Query()]
+) -> History:
+    """Return the attempts to write the object, newest first. The destination is not contacted."""
+    node = await lookup.get_node(service.ledger, binding_id, object_key)
+    return await history.get_history(service.ledger, node, before=query.before, limit=query.limit)
 
 
-@router.get(
-    "/bindings/{binding_id}/objects/{object_key}/blame", dependencies=[CAN_AUDIT], response_model_exclude_unset=True
-)
-async def get_blame(service: Service, binding_id: BindingId, object_key: ObjectKey) -> BlameView:
-    """Return each attribute with the event, run, source and actor that set it, and any later unconfirmed writes."""
-    return await service.objects.get_blame(binding_id, object_key)
+@router.get("/bindings/{binding_id}/objects/{object_key}/blame", dependencies=[CAN_AUDIT])
+async def get_blame(
+    service: Service, binding_id: BindingId, object_key: ObjectKey, query: Annotated[BlameQuery, Query()]
+) -> Blame:
+    """Return each field with its value, its owner, its last change and any later unconfirmed writes."""
+    node = await lookup.get_node(service.ledger, binding_id, object_key)
+    return await history.get_blame(service.ledger, node, at=query.at)
 
 
 @router.get("/bindings/{binding_id}/conflicts", dependencies=[CAN_READ])

@@ -1,1 +1,0 @@
-"""Read models shared by all front ends."""

@@ -1,0 +1,213 @@
+"""The past of one object: every attempt to write it, and the origin of each of its values.
+
+The command line, the Python API, the HTTP API and the dashboard all use these models. They come from the ledger alone,
+so a change that was made directly at the destination does not appear.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Sequence
+from datetime import datetime
+from typing import Any
+
+from pydantic import Field
+
+from ledger.audit.state import get_state, list_attempts_by_name
+from ledger.core.models import Position, View
+from ledger.ownership.model import ObjectOwnership
+from ledger.plan.records import asserted_fields, observed_values
+from ledger.store.history import END_OF_LOG, Action, Attempt, FieldWrite, Node, Outcome
+from ledger.store.ledger import Ledger
+
+
+class Change(View):
+    """What an operation did, or tried to do, to one field."""
+
+    old: Any = Field(description="The value that the plan observed.")
+    new: Any
+    is_old_known: bool = Field(description="False for a create, and for a plan that recorded no previous values.")
+    peer_ids: list[str | None] | None = Field(None, description="The node ID of each peer in `new`, where known.")
+
+
+class Signoff(View):
+    """The approval or the resumption of a run."""
+
+    actor: str
+    reason: str
+    at: datetime
+
+
+class Cause(View):
+    """The object whose delete reached another one."""
+
+    node_id: str | None
+    kind: str
+    name: str
+
+
+class Entry(View):
+    """One attempt to write an object."""
+
+    position: Position
+    recorded_at: datetime
+    outcome: Outcome = Field(description="`failed` is proven to have written nothing, and `unknown` may have written.")
+    rejected: bool = Field(description="Whether the outcome is unknown because Infrahub answered with an error.")
+    action: Action = Field(description="`unlink` means that a peer of the object was deleted.")
+    run_id: str
+    operation_id: str
+    ordinal: int
+    attempt: int
+    source: str
+    actor: str = Field(description="Who committed the run.")
+    reason: str
+    error: str | None
+    message: str | None
+    approval: Signoff | None
+    resumption: Signoff | None = Field(description="The last resume command before this attempt.")
+    cause: Cause | None = Field(description="The deleted object, if the operation is the delete of another one.")
+    changes: dict[str, Change]
+
+
+class History(View):
+    """The attempts to write an object, newest first."""
+
+    node: Node
+    former_names: list[str] = Field(description="The other names that the object has had, oldest first.")
+    entries: list[Entry]
+    has_more: bool = Field(description="Whether there are earlier entries. Pass the last position as `before`.")
+
+
+class FieldBlame(View):
+    """The value of a field and its origin."""
+
+    field: str
+    value: Any = Field(description="The last confirmed value. It is null if there is no `last_change`.")
+    peer_ids: list[str | None] | None = Field(description="The node ID of each peer in `value`, where known.")
+    owner: str | None = Field(description="The source that owns the field. It need not be the last to write it.")
+    last_change: Entry | None = Field(description="Null if no write of the field is confirmed.")
+    in_doubt: list[Entry] = Field(description="The later attempts with an unknown outcome, newest first.")
+
+
+class Blame(View):
+    """The fields of an object, now or at an earlier position. A deleted object has its last values."""
+
+    node: Node
+    fields: list[FieldBlame]
+    claimed_by: list[str] = Field(description="The sources that map the object.")
+    deletion: Entry | None = Field(description="The delete that removed the object or, if `unknown`, may have.")
+    recorded_delete: Entry | None = Field(description="The last delete that was recorded but not executed.")
+
+    def get_field(self, name: str) -> FieldBlame:
+        """Return the blame of one field, or raise ``KeyError``."""
+        return {item.field: item for item in self.fields}[name]
+
+
+async def get_history(ledger: Ledger, node: Node, *, before: int | None = None, limit: int | None = None) -> History:
+    """Return the attempts to write an object: all of them, or the last ``limit`` before a position."""
+    positions = await list_positions(ledger, node, before=before, limit=None if limit is None else limit + 1)
+    names = await ledger.list_node_names(node.binding_id, [node.key])
+    entries = await _load_entries(ledger, node, positions[:limit])
+    return History(
+        node=node,
+        former_names=list(dict.fromkeys(item.name for item in names if item.name != node.name)),
+        entries=list(entries.values()),
+        has_more=len(positions) > len(entries),
+    )
+
+
+async def list_positions(
+    ledger: Ledger, node: Node, *, before: int | None = None, limit: int | None = None
+) -> list[int]:
+    """Return the positions of the entries of :func:`get_history`."""
+    before = END_OF_LOG if before is None else before
+    positions = set(await ledger.list_node_positions(node.binding_id, node.key, before, limit))
+    attempts = await list_attempts_by_name(ledger, node)
+    positions.update(attempt.position for attempt in attempts if attempt.position < before)
+    return sorted(positions, reverse=True)[:limit]
+
+
+async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Blame:
+    """Return the value, the owner and the last change of each field of an object, now or at a position."""
+    at = END_OF_LOG if at is None else at
+    state = await get_state(ledger, node, at)
+    owned = await ledger.read_ownership_at(node.binding_id, at, [node.key])
+    ownership = owned.get(node.key) or ObjectOwnership(kind=node.kind)
+
+    deletion = state.deletion.position if state.deletion else 0
+    recorded_delete = state.recorded_delete or 0
+    written = {write.position for write in (*state.writes.values(), *state.in_doubt)}
+    entries = await _load_entries(ledger, node, {*written, deletion, recorded_delete})
+
+    fields = []
+    for name in sorted({*state.writes, *ownership.owners, *(write.field for write in state.in_doubt)}):
+        last = state.writes.get(name)
+        doubts = [entries[write.position] for write in reversed(state.in_doubt) if write.field == name]
+        fields.append(
+            FieldBlame(
+                field=name,
+                value=last.new if last else None,
+                peer_ids=last.peer_ids if last else None,
+                owner=ownership.owners.get(name),
+                last_change=entries[last.position] if last else None,
+                in_doubt=doubts,
+            )
+        )
+    return Blame(
+        node=node,
+        fields=fields,
+        claimed_by=ownership.claimants,
+        deletion=entries.get(deletion),
+        recorded_delete=entries.get(recorded_delete),
+    )
+
+
+async def _load_entries(ledger: Ledger, node: Node, positions: Collection[int]) -> dict[int, Entry]:
+    """Return the entries at some positions, newest first."""
+    writes: dict[int, list[FieldWrite]] = defaultdict(list)
+    for write in await ledger.list_writes_at(node.binding_id, node.key, positions):
+        writes[write.position].append(write)
+    attempts = await ledger.list_attempts(node.binding_id, positions)
+    return {attempt.position: _build_entry(node, attempt, writes[attempt.position]) for attempt in attempts}
+
+
+def _build_entry(node: Node, attempt: Attempt, writes: Sequence[FieldWrite]) -> Entry:
+    approval = Signoff.model_validate(attempt.approval) if attempt.approval else None
+    resumption = Signoff.model_validate(attempt.resumption) if attempt.resumption else None
+    if approval and resumption and (approval.actor, approval.reason) == (resumption.actor, resumption.reason):
+        resumption = None  # An approval queues its run with a resume command of its own.
+
+    is_other_delete = attempt.action == "delete" and attempt.node_id not in (None, node.node_id)
+    return Entry(
+        position=attempt.position,
+        recorded_at=attempt.recorded_at,
+        outcome=attempt.outcome,
+        rejected=attempt.rejected,
+        action=writes[0].action if writes else attempt.action,
+        run_id=attempt.run_id,
+        operation_id=attempt.operation_id,
+        ordinal=attempt.ordinal,
+        attempt=attempt.attempt,
+        source=attempt.source,
+        actor=attempt.actor,
+        reason=attempt.reason,
+        error=attempt.error,
+        message=attempt.message,
+        approval=approval,
+        resumption=resumption,
+        cause=Cause.model_validate(attempt) if is_other_delete else None,
+        changes={write.field: Change.model_validate(write) for write in writes} or _list_planned_changes(attempt),
+    )
+
+
+def _list_planned_changes(attempt: Attempt) -> dict[str, Change]:
+    """Return what the plan wanted to write, for an outcome that left no rows in ``field_write``."""
+    observed = observed_values(attempt.coverage)
+    planned = asserted_fields(attempt.line or {})
+    if attempt.action == "update" and observed:
+        # An update also lists the fields that only name its object.
+        planned = {name: value for name, value in planned.items() if name in observed}
+    return {
+        name: Change(old=observed.get(name), new=value, is_old_known=name in observed)
+        for name, value in planned.items()
+    }

@@ -1,1 +1,0 @@
-"""Object history, blame and state at a position."""

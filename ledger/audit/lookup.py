@@ -1,0 +1,317 @@
+"""Finding objects by a present or former name, by identity or by node id."""
+
+from __future__ import annotations
+
+import difflib
+import json
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from ledger.core.errors import NotFoundError, UsageError
+from ledger.core.text import with_close_match
+from ledger.plan.canonical import object_key
+from ledger.plan.describe import escape_name, format_name, format_object, is_reference
+from ledger.store.history import NameMatch, Node
+from ledger.store.ledger import Ledger
+
+Identity = Mapping[str, Any]
+
+_MAX_SUGGESTIONS = 3
+_MAX_RENAMED_PEERS = 10
+_MAX_NAMES = 200
+_MAX_IDENTITIES = 5000
+_OBJECT_KEY = re.compile(r"[0-9a-f]{64}")
+_UNSTORABLE = re.compile(r"[\x00\ud800-\udfff]")
+"""The characters that PostgreSQL refuses in a text, and that no name can therefore contain."""
+
+
+class AmbiguousNameError(NotFoundError):
+    """A name matches several unrelated objects. ``candidates`` has them, up to a few hundred."""
+
+    def __init__(self, name: str, candidates: Sequence[Node]) -> None:
+        self.candidates = candidates
+        examples = _format_nodes(candidates[:_MAX_SUGGESTIONS])
+        super().__init__(
+            f"'{name}' matches several objects, such as {examples}.",
+            next_action="give the kind and the whole name, or the node id",
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Selector:
+    """How a user has named one object.
+
+    Attributes:
+        kind: The kind, if it was given.
+        name: A node id, a whole name, or the last parts of a name, such as ``MX80`` for ``Juniper / MX80``.
+        identity: Some or all fields of an identity. ``site`` matches any value in the identity of a peer, and
+            ``site.name`` only its name.
+    """
+
+    kind: str | None = None
+    name: str = ""
+    identity: Identity = field(default_factory=dict)
+
+    def __str__(self) -> str:
+        return escape_name(self.name) if self.name else format_name(self.identity, kind=self.kind or "")
+
+
+def parse_selector(terms: Sequence[str | Identity]) -> Selector:
+    """Parse an optional kind, followed by a name, a node id, an identity or ``FIELD=VALUE`` pairs.
+
+    An identity is a mapping, or the text of a JSON object.
+
+    Raises:
+        UsageError: The terms have none of these forms.
+    """
+    if not terms or any(isinstance(term, str) and (not term or _UNSTORABLE.search(term)) for term in terms):
+        raise _build_usage_error("The name of the object is empty or has an invalid character.")
+    kind = None
+    if len(terms) > 1 and isinstance(terms[0], str) and "=" not in terms[0]:
+        kind, terms = terms[0], terms[1:]
+    first = terms[0]
+    if len(terms) > 1:
+        return Selector(kind, identity=_parse_pairs([str(term) for term in terms]))
+    if not isinstance(first, str):
+        return select_identity(kind, first)
+    if first.lstrip().startswith("{"):
+        return select_identity(kind, _parse_json(first))
+    # A name can contain "=" too, so keep both readings.
+    return Selector(kind, first, _parse_pairs([first]) if "=" in first[1:] else {})
+
+
+def select_identity(kind: str | None, identity: Any) -> Selector:
+    """Return the selector for a decoded identity, or raise ``UsageError``. ``{"id": ...}`` gives a node id."""
+    if not isinstance(identity, Mapping) or not identity:
+        raise _build_usage_error("The identity is not a JSON object with at least one field.")
+    object_key(kind or "", identity)  # This refuses the values that no plan can contain.
+    if list(identity) == ["id"]:
+        return Selector(kind, name=str(identity["id"]))
+    return Selector(kind, identity=identity)
+
+
+def _parse_pairs(pairs: Sequence[str]) -> dict[str, Any]:
+    identity: dict[str, Any] = {}
+    for pair in pairs:
+        path, equals, text = pair.partition("=")
+        if not equals or not path or path in identity:
+            raise _build_usage_error(f"'{escape_name(pair)}' is not a new FIELD=VALUE pair.")
+        value = _parse_json(text)
+        identity[path] = value if is_reference(value) else text
+    return identity
+
+
+def _parse_json(text: str) -> Any:
+    try:
+        return json.loads(text)
+    except (ValueError, RecursionError):
+        return None
+
+
+def _build_usage_error(message: str) -> UsageError:
+    return UsageError(
+        message, next_action='name one object, such as `sw1`, `"Juniper / MX80"` or `DcimDevice name=sw1`'
+    )
+
+
+async def search_nodes(
+    ledger: Ledger, text: str, *, kind: str | None = None, binding_id: int | None = None, limit: int = 20
+) -> list[NameMatch]:
+    """Return the objects that have, or had, every word of ``text`` in a name, or that have it as their node id.
+
+    Case is ignored. Whole names come first, and deleted objects and former names come last among equals.
+    """
+    words = text.split()
+    if not words or _UNSTORABLE.search(text):
+        return []
+    binding_ids = None if binding_id is None else [binding_id]
+    matches = await _match_id(ledger, binding_ids, kind, text.strip())
+    # Read more names than needed, because one object can match with several.
+    matches += await ledger.match_names(binding_ids, kind, name_parts=words, limit=limit * 3)
+    return _keep_first_per_node(matches)[:limit]
+
+
+async def get_node(ledger: Ledger, binding_id: int, key: str) -> Node:
+    """Return the object with a node id, or the one that has or last had an object key, which is given in hex.
+
+    Raises:
+        NotFoundError: The ledger has no such object.
+    """
+    matches = await _match_id(ledger, [binding_id], None, key)
+    if not matches:
+        raise NotFoundError(f"The ledger has no object {escape_name(key)}.", next_action="search for it by name")
+    return matches[0].node
+
+
+async def find_nodes(ledger: Ledger, binding_ids: Sequence[int], selector: Selector) -> list[Node]:
+    """Return every object that has had the selected name. The one that has it now comes first.
+
+    There are several if the name exists on several bindings, or has passed from one object to another.
+
+    Raises:
+        AmbiguousNameError: The selector fits different names.
+        NotFoundError: No object matches. The message suggests a similar kind or name.
+    """
+    kind, name, identity = selector.kind, selector.name, selector.identity
+    matches = await _match_id(ledger, binding_ids, kind, name) if name else []
+    if not matches and identity:
+        matches = await _match_identity(ledger, binding_ids, kind, identity)
+    if not matches and name:
+        matches = await _match_name(ledger, binding_ids, kind, name)
+    if not matches and identity:
+        matches = await _match_through_renamed_peer(ledger, binding_ids, kind, identity)
+    if not matches:
+        raise await _explain_miss(ledger, binding_ids, selector)
+
+    nodes = [match.node for match in _keep_first_per_node(matches)]
+    holders: dict[bytes, set[tuple[int, str]]] = defaultdict(set)
+    for match in matches:
+        holders[object_key(match.node.kind, match.identity)].add((match.node.binding_id, match.node.key))
+    # One object can match with several of its names, so several names alone are no ambiguity.
+    if all(len(group) < len(nodes) for group in holders.values()):
+        raise AmbiguousNameError(str(selector), nodes)
+    return nodes
+
+
+async def require_known_kind(ledger: Ledger, binding_ids: Sequence[int], kind: str | None) -> None:
+    """Raise ``NotFoundError`` if no object has this kind, so that a typo does not look like an empty result."""
+    if kind is None:
+        return
+    kinds = await ledger.list_node_kinds(binding_ids)
+    if kinds and kind not in kinds:
+        raise NotFoundError(
+            f"The ledger has no object of the kind {with_close_match(kind, kinds)}.",
+            next_action="use the kind's name from the destination's schema, or leave it out",
+        )
+
+
+async def _match_id(ledger: Ledger, binding_ids: Sequence[int] | None, kind: str | None, key: str) -> list[NameMatch]:
+    nodes = await ledger.list_nodes(binding_ids, {key, key.lower()})
+    if not nodes and _OBJECT_KEY.fullmatch(key):
+        return await ledger.match_names(binding_ids, kind, key=bytes.fromhex(key), limit=_MAX_NAMES)
+    nodes = [node for node in nodes if kind in (None, node.kind)]
+    # A node can have a different name on each branch, but its id is never ambiguous.
+    return [NameMatch(node=node, name=node.name, identity=nodes[0].identity) for node in nodes]
+
+
+async def _match_name(ledger: Ledger, binding_ids: Sequence[int], kind: str | None, name: str) -> list[NameMatch]:
+    """Return the names that equal ``name``, or else those that do so in another case, or else those that end so."""
+    matches = await ledger.match_names(binding_ids, kind, name_parts=[name], limit=_MAX_NAMES)
+    folded = name.casefold()
+    exact = [match for match in matches if match.name == name]
+    other_case = [match for match in matches if match.name.casefold() == folded]
+    last_parts = [match for match in matches if match.name.casefold().endswith(f" / {folded}")]
+    return exact or other_case or last_parts
+
+
+async def _match_identity(
+    ledger: Ledger, binding_ids: Sequence[int], kind: str | None, identity: Identity
+) -> list[NameMatch]:
+    """Return the names with exactly this identity, or else those that have its fields among others."""
+    if kind is not None:
+        exact = await ledger.match_names(binding_ids, kind, key=object_key(kind, identity), limit=_MAX_NAMES)
+        if exact:
+            return exact
+    texts = [leaf for value in identity.values() for leaf in _iter_leaves(value)]
+    candidates = await ledger.match_names(binding_ids, kind, identity_values=texts, limit=_MAX_IDENTITIES)
+    return [match for match in candidates if _has_fields(match.identity, identity)]
+
+
+async def _match_through_renamed_peer(
+    ledger: Ledger, binding_ids: Sequence[int], kind: str | None, identity: Identity
+) -> list[NameMatch]:
+    """Return the names that match if one peer is given another of its names.
+
+    This finds a child that no plan has mentioned since its parent was renamed.
+    """
+    paths = dict(_flatten(identity))
+    matches = []
+    for path, value in paths.items():
+        peer_field = path.partition(".")[0]
+        for alias in await _list_aliases(ledger, binding_ids, value):
+            for match in await _match_identity(ledger, binding_ids, kind, paths | {path: alias}):
+                if is_reference(match.identity.get(peer_field)):
+                    matches.append(match)
+    return matches
+
+
+async def _list_aliases(ledger: Ledger, binding_ids: Sequence[int], value: Any) -> list[str]:
+    """Return the other values that objects have had in the identifying field in which they had ``value``."""
+    if not isinstance(value, str) or not value:
+        return []
+    aliases: set[str] = set()
+    for match in (await _match_name(ledger, binding_ids, None, value))[:_MAX_RENAMED_PEERS]:
+        fields = [name for name, own in match.identity.items() if own == value]
+        for other in await ledger.list_node_names(match.node.binding_id, [match.node.key]):
+            aliases.update(str(other.identity[name]) for name in fields if name in other.identity)
+    return sorted(aliases - {value})
+
+
+def _has_fields(identity: Identity, wanted: Identity) -> bool:
+    for path, expected in wanted.items():
+        value: Any = identity
+        for name in path.split("."):
+            fields = value["identity"] if is_reference(value) else value
+            value = fields.get(name) if isinstance(fields, Mapping) else None
+        if value != expected and expected not in list(_iter_leaves(value)):
+            return False
+    return True
+
+
+def _iter_leaves(value: Any) -> Iterator[str]:
+    """Yield the values in a field of an identity as a user would type them, following references."""
+    if is_reference(value):
+        for inner in value["identity"].values():
+            yield from _iter_leaves(inner)
+    elif isinstance(value, str):
+        yield value
+    elif isinstance(value, int | float):
+        yield json.dumps(value)
+
+
+def _flatten(identity: Identity, prefix: str = "") -> Iterator[tuple[str, Any]]:
+    for name, value in identity.items():
+        if is_reference(value):
+            yield from _flatten(value["identity"], f"{prefix}{name}.")
+        else:
+            yield prefix + name, value
+
+
+def _keep_first_per_node(matches: Sequence[NameMatch]) -> list[NameMatch]:
+    first: dict[tuple[int, str], NameMatch] = {}
+    for match in matches:
+        first.setdefault((match.node.binding_id, match.node.key), match)
+    return list(first.values())
+
+
+async def _explain_miss(ledger: Ledger, binding_ids: Sequence[int], selector: Selector) -> NotFoundError:
+    await require_known_kind(ledger, binding_ids, selector.kind)
+    text = format_name(selector.identity, kind=selector.kind or "") if selector.identity else selector.name
+    similar = await _find_similar(ledger, binding_ids, selector.kind, text)
+    suggestion = f" Did you mean {_format_nodes(similar)}?" if similar else ""
+    return NotFoundError(
+        f"The ledger has no {escape_name(selector.kind or 'object')} '{selector}'.{suggestion}",
+        next_action="check the name with `apply-ledger show RUN`, or search for it in the dashboard",
+    )
+
+
+async def _find_similar(ledger: Ledger, binding_ids: Sequence[int], kind: str | None, text: str) -> list[Node]:
+    """Return the objects whose name contains ``text``, or else those whose name is close to it."""
+    matches = await ledger.match_names(binding_ids, kind, name_parts=text.split(), limit=_MAX_SUGGESTIONS)
+    if not matches:
+        # A typo leaves one half of a name intact.
+        middle = len(text) // 2
+        by_name: dict[str, NameMatch] = {}
+        for half in (text[:middle], text[middle:]):
+            for match in await ledger.match_names(binding_ids, kind, name_parts=[half], limit=_MAX_NAMES):
+                by_name.setdefault(match.name.casefold(), match)
+        close = difflib.get_close_matches(text.casefold(), by_name, n=_MAX_SUGGESTIONS)
+        matches = [by_name[name] for name in close]
+    return [match.node for match in _keep_first_per_node(matches)]
+
+
+def _format_nodes(nodes: Sequence[Node]) -> str:
+    return " or ".join(dict.fromkeys(format_object(node.kind, node.identity) for node in nodes))

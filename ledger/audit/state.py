@@ -1,0 +1,263 @@
+"""The state of objects at a position in the log, and the difference between two positions.
+
+A state has only what was written through this ledger. It is not a copy of the destination.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import Any, Literal
+
+from ledger.events.commit import format_utc
+from ledger.plan.canonical import object_key, same_bytes
+from ledger.plan.records import asserted_fields
+from ledger.store.history import AttemptWithoutNode, Deletion, FieldWrite, Milestones, Node
+from ledger.store.ledger import Ledger
+
+_NODES_PER_QUERY = 2000
+
+
+@dataclass(slots=True)
+class ObjectState:
+    """What the ledger had written to one object, up to a position.
+
+    Attributes:
+        identity: The identity under which the object was last written.
+        writes: The last confirmed write of each field. A deleted object keeps them.
+        in_doubt: The writes with an unknown outcome that have not been overwritten since, oldest first.
+        deletion: The delete that removed the object or may have, unless a later write shows that it did not.
+        recorded_delete: The position of a delete that was recorded but not executed, unless a write followed.
+    """
+
+    node: Node
+    identity: dict[str, Any]
+    writes: dict[str, FieldWrite] = field(default_factory=dict)
+    in_doubt: list[FieldWrite] = field(default_factory=list)
+    deletion: Deletion | None = None
+    recorded_delete: int | None = None
+
+    @property
+    def is_deleted(self) -> bool:
+        """Whether a delete of the object was confirmed."""
+        return self.deletion is not None and self.deletion.confirmed
+
+    @property
+    def exists(self) -> bool:
+        """Whether the object was, or may have been, written and has not been deleted."""
+        return not self.is_deleted and bool(self.writes or self.in_doubt or self.deletion)
+
+    @property
+    def fields(self) -> dict[str, Any]:
+        """The value of each written field."""
+        return {} if self.is_deleted else {name: self.writes[name].new for name in sorted(self.writes)}
+
+    @property
+    def object_key(self) -> bytes:
+        """The SHA-256 of the kind and the identity."""
+        return object_key(self.node.kind, self.identity)
+
+    def to_dict(self) -> dict[str, Any]:
+        """Return the state as the JSON object that ``replay --state`` prints."""
+        last: FieldWrite | Deletion | None = max(self.writes.values(), key=lambda write: write.position, default=None)
+        if self.is_deleted:
+            last = self.deletion
+        return {
+            "object_key": self.object_key.hex(),
+            "kind": self.node.kind,
+            "identity": self.identity,
+            "fields": self.fields,
+            "position": last and last.position,
+            "recorded_at": last and format_utc(last.recorded_at),
+            "run_id": last and last.run_id,
+            "node_id": self.node.node_id,
+            "in_doubt": self.list_doubts(),
+            "delete_recorded": self.recorded_delete,
+        }
+
+    def list_doubts(self) -> list[dict[str, Any]]:
+        """Return the position and the fields of each operation that may have changed the state."""
+        if self.is_deleted:
+            return []
+        by_position: dict[int, dict[str, Any]] = defaultdict(dict)
+        for write in self.in_doubt:
+            by_position[write.position][write.field] = write.new
+        doubts = [{"position": position, "fields": fields} for position, fields in by_position.items()]
+        if self.deletion:
+            doubts.append({"position": self.deletion.position, "fields": {}, "delete": True})
+        return doubts
+
+
+@dataclass(frozen=True, slots=True)
+class StateChange:
+    """The states of an object at two positions. ``before`` can be the later one."""
+
+    before: ObjectState
+    after: ObjectState
+
+    @property
+    def change(self) -> Literal["added", "changed", "removed"]:
+        """What happened to the object. Backwards in time, a create removes it and a delete adds it."""
+        if self.before.is_deleted:
+            return "added"
+        if not self.after.exists:
+            return "removed"
+        return "changed" if self.before.exists else "added"
+
+    def list_fields(self) -> dict[str, dict[str, Any]]:
+        """Return the value ``before`` and ``after`` of each changed field. A side on which it is unset is left out."""
+        old, new = self.before.fields, self.after.fields
+        fields: dict[str, dict[str, Any]] = {}
+        for name in sorted(old.keys() | new.keys()):
+            if name not in old:
+                fields[name] = {"after": new[name]}
+            elif name not in new:
+                fields[name] = {"before": old[name]}
+            elif not same_bytes(old[name], new[name]):
+                fields[name] = {"before": old[name], "after": new[name]}
+        return fields
+
+    def to_dict(self) -> dict[str, Any]:
+        """Return the change as the JSON object that ``replay --diff`` prints."""
+        named = self.before if self.change == "removed" else self.after
+        return {
+            **self.after.to_dict(),
+            "object_key": named.object_key.hex(),
+            "identity": named.identity,
+            "change": self.change,
+            "fields": self.list_fields(),
+        }
+
+
+async def get_state(ledger: Ledger, node: Node, at: int) -> ObjectState:
+    """Return the state of one object at a position."""
+    [state] = await _load_states(ledger, node.binding_id, [node], await list_attempts_by_name(ledger, node), at)
+    return state
+
+
+async def list_states(ledger: Ledger, binding_id: int, at: int, *, kind: str | None = None) -> list[ObjectState]:
+    """Return the state of each object that exists at a position, sorted by object key."""
+    attempts = await ledger.list_attempts_without_node(binding_id)
+    states = []
+    async for nodes in _iter_touched_nodes(ledger, binding_id, attempts, 0, at, kind):
+        states += [state for state in await _load_states(ledger, binding_id, nodes, attempts, at) if state.exists]
+    return sorted(states, key=lambda state: state.object_key)
+
+
+async def list_state_changes(
+    ledger: Ledger, binding_id: int, first: int, second: int, *, kind: str | None = None
+) -> list[StateChange]:
+    """Return each object whose state differs between two positions, sorted by object key.
+
+    ``second`` may be the earlier position.
+    """
+    earlier, later = sorted((first, second))
+    attempts = await ledger.list_attempts_without_node(binding_id)
+    changes = []
+    async for nodes in _iter_touched_nodes(ledger, binding_id, attempts, earlier, later, kind):
+        old_states = await _load_states(ledger, binding_id, nodes, attempts, earlier)
+        new_states = await _load_states(ledger, binding_id, nodes, attempts, later)
+        for old, new in zip(old_states, new_states, strict=True):
+            if _has_changed(old, new):
+                changes.append(StateChange(old, new) if first < second else StateChange(new, old))
+    return sorted(changes, key=lambda change: change.after.object_key)
+
+
+async def list_attempts_by_name(ledger: Ledger, node: Node) -> list[AttemptWithoutNode]:
+    """Return the outcomes that belong to an object although they have no node id, oldest first."""
+    if node.node_id is None:
+        keys = [object_key(node.kind, node.identity)]
+    else:
+        keys = [name.object_key for name in await ledger.list_node_names(node.binding_id, [node.node_id])]
+    attempts = await ledger.list_attempts_without_node(node.binding_id, keys)
+    return [attempt for attempt in attempts if attempt.node_id == node.node_id]
+
+
+def _has_changed(old: ObjectState, new: ObjectState) -> bool:
+    if new.is_deleted:
+        is_short_lived = not old.exists and new.node.created_position is not None
+        return not old.is_deleted and not is_short_lived
+    if old.recorded_delete != new.recorded_delete or old.list_doubts() != new.list_doubts():
+        return True
+    return not same_bytes(old.fields, new.fields)
+
+
+async def _iter_touched_nodes(
+    ledger: Ledger, binding_id: int, attempts: Sequence[AttemptWithoutNode], after: int, until: int, kind: str | None
+) -> AsyncIterator[list[Node]]:
+    """Yield, in batches, the objects that had an outcome after one position and up to another."""
+    attempts = [attempt for attempt in attempts if after < attempt.position <= until]
+    node_ids = set(await ledger.list_written_node_ids(binding_id, after, until))
+    node_ids.update(attempt.node_id for attempt in attempts if attempt.node_id)
+    remaining = iter(sorted(node_ids))
+    while batch := list(islice(remaining, _NODES_PER_QUERY)):
+        nodes = await ledger.list_nodes([binding_id], batch)
+        yield [node for node in nodes if kind in (None, node.kind)]
+
+    unidentified = []
+    for key in {attempt.object_key for attempt in attempts if attempt.node_id is None}:
+        matches = await ledger.match_names([binding_id], kind, key=key, limit=_NODES_PER_QUERY)
+        unidentified += [match.node for match in matches if match.node.node_id is None]
+    yield unidentified
+
+
+async def _load_states(
+    ledger: Ledger, binding_id: int, nodes: Sequence[Node], attempts: Sequence[AttemptWithoutNode], at: int
+) -> list[ObjectState]:
+    """Return the state of each node. ``attempts`` must include the outcomes without a node id that belong to them."""
+    node_ids = [node.node_id for node in nodes if node.node_id]
+    milestones = await ledger.read_milestones(binding_id, node_ids, at)
+    writes: dict[str | None, list[FieldWrite]] = defaultdict(list)
+    for write in await ledger.list_latest_writes(binding_id, node_ids, at):
+        writes[write.node_id].append(write)
+    attempts_by_node: dict[str, list[AttemptWithoutNode]] = defaultdict(list)
+    for attempt in attempts:
+        if attempt.position <= at:
+            attempts_by_node[attempt.node_id or attempt.object_key.hex()].append(attempt)
+    return [
+        _build_state(node, milestones.get(node.key, Milestones()), writes[node.node_id], attempts_by_node[node.key])
+        for node in nodes
+    ]
+
+
+def _build_state(
+    node: Node, milestones: Milestones, writes: Sequence[FieldWrite], attempts: Sequence[AttemptWithoutNode]
+) -> ObjectState:
+    state = ObjectState(node, milestones.identity or node.identity)
+    all_writes = [*writes, *_list_unconfirmed_writes(attempts, {write.position for write in writes})]
+    last_sent = 0
+    for write in sorted(all_writes, key=lambda write: write.position):
+        if write.action == "unlink" and write.field not in state.writes:
+            continue  # The ledger did not write the link that the delete removed.
+        if not write.confirmed:
+            state.in_doubt.append(write)
+            continue
+        state.writes[write.field] = write
+        state.in_doubt = [doubt for doubt in state.in_doubt if doubt.field != write.field]
+        if write.action != "unlink":
+            last_sent = write.position
+
+    deletion = milestones.deletion
+    if deletion and (deletion.confirmed or deletion.position > last_sent):
+        state.deletion = deletion
+    skipped = [attempt.position for attempt in attempts if attempt.outcome == "skipped"]
+    recorded_delete = max([milestones.recorded_delete or 0, *skipped])
+    if recorded_delete > last_sent and not state.is_deleted:
+        state.recorded_delete = recorded_delete
+    return state
+
+
+def _list_unconfirmed_writes(attempts: Sequence[AttemptWithoutNode], known_positions: set[int]) -> list[FieldWrite]:
+    """Return what the creates with an unknown outcome sent, unless ``field_write`` has their rows already."""
+    writes = []
+    for attempt in attempts:
+        if attempt.outcome != "unknown" or attempt.position in known_positions:
+            continue
+        for name, value in asserted_fields(attempt.line).items():
+            # A new object has no value to clear, and a null relationship is not even sent.
+            if value is not None:
+                origin = attempt.position, attempt.action, attempt.run_id, attempt.source, attempt.recorded_at
+                writes.append(FieldWrite(attempt.node_id, name, *origin, new=value))
+    return writes

@@ -1,0 +1,307 @@
+"""Queries for the names, writes and states of objects. They read the projection tables as of their cursor."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, Literal, NamedTuple
+
+from pydantic import Field, computed_field
+
+from ledger.core.models import Position, View
+from ledger.plan.canonical import object_key
+from ledger.store.database import Session, build_record
+
+END_OF_LOG = 2**62
+"""A position after every event."""
+
+Action = Literal["create", "update", "delete", "unlink"]
+"""What an operation does to one object. A delete unlinks an object that remains but loses a peer."""
+
+Outcome = Literal["applied", "skipped", "failed", "unknown"]
+
+_OPERATIONS_PER_RECENT_NODE = 5
+
+
+class Node(View):
+    """An object at a destination, under its latest name."""
+
+    binding_id: int
+    url: str
+    branch: str
+    node_id: str | None = Field(description="Null if the ledger never learned the ID, as after a failed create.")
+    kind: str
+    name: str = Field(examples=["Juniper / MX80"])
+    identity: dict[str, Any]
+    created_position: Position | None = Field(description="Null unless a run created the object.")
+    deleted_position: Position | None = Field(description="Null unless a run deleted the object.")
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def key(self) -> str:
+        """Identifies the object in URLs: its node ID, or else the SHA-256 of its kind and identity."""
+        return self.node_id or object_key(self.kind, self.identity).hex()
+
+    @property
+    def is_deleted(self) -> bool:
+        """Whether a run has deleted the object."""
+        return self.deleted_position is not None
+
+
+class NameMatch(View):
+    """An object, and the present or former name under which it was found."""
+
+    node: Node
+    name: str
+    identity: dict[str, Any]
+
+    @property
+    def is_former(self) -> bool:
+        """Whether the object has another name now."""
+        return self.name != self.node.name
+
+
+class NodeName(NamedTuple):
+    """A present or former name of a node."""
+
+    node_id: str
+    object_key: bytes
+    name: str
+    identity: dict[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class FieldWrite:
+    """A row of ``ledger.field_write``.
+
+    Attributes:
+        peer_ids: For a relationship, the node id of each peer in ``new``, or None for a peer that is not known.
+        confirmed: False if the outcome of the operation is unknown.
+        repeats: The number of consecutive runs of the source that had to write this same value.
+    """
+
+    node_id: str | None
+    field: str
+    position: int
+    action: Action
+    run_id: str
+    source: str
+    recorded_at: datetime
+    new: Any
+    old: Any = None
+    is_old_known: bool = False
+    peer_ids: list[str | None] | None = None
+    confirmed: bool = False
+    repeats: int = 1
+
+
+@dataclass(frozen=True, slots=True)
+class Attempt:
+    """An outcome of an operation, with the people behind its run.
+
+    Attributes:
+        node_id, kind, name: The object that the operation names. A delete can reach others.
+        line, coverage: The decoded lines of the plan, only if ``field_write`` may have no rows for the outcome.
+        approval, resumption: The body of the last such event before the outcome, with its time under ``at``.
+    """
+
+    position: int
+    recorded_at: datetime
+    outcome: Outcome
+    rejected: bool
+    action: Action
+    run_id: str
+    operation_id: str
+    ordinal: int
+    attempt: int
+    source: str
+    actor: str
+    reason: str
+    error: str | None
+    message: str | None
+    node_id: str | None
+    kind: str
+    name: str
+    line: dict[str, Any] | None
+    coverage: dict[str, Any] | None
+    approval: dict[str, Any] | None
+    resumption: dict[str, Any] | None
+
+
+@dataclass(frozen=True, slots=True)
+class AttemptWithoutNode:
+    """An outcome that has no node id. ``node_id`` is the node that its name points to, if there is one."""
+
+    position: int
+    object_key: bytes
+    action: Action
+    outcome: Outcome
+    run_id: str
+    source: str
+    recorded_at: datetime
+    line: dict[str, Any]
+    node_id: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class Deletion:
+    """A delete that removed a node or, unless it is ``confirmed``, may have."""
+
+    position: int
+    run_id: str
+    recorded_at: datetime
+    confirmed: bool
+
+
+class Milestones(NamedTuple):
+    """The identity under which a node was last written, and its last recorded and last executed delete."""
+
+    identity: dict[str, Any] | None = None
+    recorded_delete: int | None = None
+    deletion: Deletion | None = None
+
+
+class HistoryQueries:
+    """The methods of ``Ledger`` behind search, history, blame, drift and revert."""
+
+    _session: Session
+
+    async def match_names(
+        self,
+        binding_ids: Collection[int] | None,
+        kind: str | None = None,
+        *,
+        key: bytes | None = None,
+        name_parts: Sequence[str] = (),
+        identity_values: Sequence[str] = (),
+        limit: int,
+    ) -> list[NameMatch]:
+        """Return the present and former names that pass every filter, best first.
+
+        Args:
+            binding_ids: The bindings to search, or None for all.
+            kind: The kind of the objects.
+            key: The object key of the name.
+            name_parts: Texts that the name contains, in any case. A name that consists of them comes first.
+            identity_values: Texts that occur in the values of the identity.
+            limit: The maximum number of names.
+        """
+        parts = [part.casefold() for part in name_parts]
+        # An identity is searched as JSON text, in which quotes and backslashes are escaped.
+        values = [json.dumps(value, ensure_ascii=False)[1:-1] for value in identity_values]
+        rows = await self._session.fetch_all(
+            "match_names", binding_ids, kind, key, _to_patterns(parts), _to_patterns(values), " ".join(parts), limit
+        )
+        return [
+            NameMatch(node=_parse_node(row), name=row["matched_name"], identity=json.loads(row["matched_identity"]))
+            for row in rows
+        ]
+
+    async def list_nodes(self, binding_ids: Collection[int] | None, node_ids: Collection[str]) -> list[Node]:
+        """Return the known nodes with these ids, in some bindings or in all."""
+        return [_parse_node(row) for row in await self._session.fetch_all("nodes_by_id", binding_ids, list(node_ids))]
+
+    async def list_recent_nodes(self, limit: int) -> list[Node]:
+        """Return up to ``limit`` nodes of the latest operations in all bindings, newest first."""
+        rows = await self._session.fetch_all("recent_nodes", limit * _OPERATIONS_PER_RECENT_NODE)
+        unique = {(row["binding_id"], row["node_id"]): row for row in rows}
+        return [_parse_node(row) for row in unique.values()][:limit]
+
+    async def list_written_node_ids(self, binding_id: int, after: int = 0, until: int = END_OF_LOG) -> list[str]:
+        """Return the nodes that had an outcome after one position and up to another."""
+        return [row["node_id"] for row in await self._session.fetch_all("written_node_ids", binding_id, after, until)]
+
+    async def list_node_kinds(self, binding_ids: Collection[int]) -> list[str]:
+        """Return the kinds of the known nodes, sorted."""
+        return [row["kind"] for row in await self._session.fetch_all("node_kinds", binding_ids)]
+
+    async def list_node_names(self, binding_id: int, node_ids: Collection[str]) -> list[NodeName]:
+        """Return every name that these nodes have had, oldest first."""
+        rows = await self._session.fetch_all("node_names", binding_id, list(node_ids))
+        return [build_record(NodeName, row, identity=json.loads(row["identity"])) for row in rows]
+
+    async def list_node_positions(self, binding_id: int, node_id: str, before: int, limit: int | None) -> list[int]:
+        """Return the positions of the last outcomes that concern a node, newest first."""
+        rows = await self._session.fetch_all("node_positions", binding_id, node_id, before, limit)
+        return [row["position"] for row in rows]
+
+    async def list_attempts(self, binding_id: int, positions: Collection[int]) -> list[Attempt]:
+        """Return the outcomes at these positions, newest first."""
+        attempts = []
+        for row in await self._session.fetch_all("attempts", binding_id, list(positions)):
+            decoded = {name: _decode(row[name]) for name in ("line", "coverage", "approval", "resumption")}
+            attempts.append(build_record(Attempt, row, **decoded))
+        return attempts
+
+    async def list_attempts_without_node(
+        self, binding_id: int, object_keys: Sequence[bytes] | None = None
+    ) -> list[AttemptWithoutNode]:
+        """Return the outcomes that have no node id, for some object keys or for all, oldest first."""
+        rows = await self._session.fetch_all("attempts_without_node", binding_id, object_keys)
+        return [build_record(AttemptWithoutNode, row, line=json.loads(row["line"])) for row in rows]
+
+    async def list_writes_at(self, binding_id: int, node_id: str, positions: Collection[int]) -> list[FieldWrite]:
+        """Return the writes to a node at these positions, by field."""
+        rows = await self._session.fetch_all("writes_at", binding_id, node_id, list(positions))
+        return [_parse_write(row) for row in rows]
+
+    async def list_latest_writes(
+        self, binding_id: int, node_ids: Collection[str], until: int = END_OF_LOG
+    ) -> list[FieldWrite]:
+        """Return each field's last confirmed create or update and its later writes, oldest first, without deletes."""
+        rows = await self._session.fetch_all("latest_writes", binding_id, list(node_ids), until)
+        return [_parse_write(row) for row in rows]
+
+    async def list_written_links(self, binding_id: int, run_id: str) -> list[FieldWrite]:
+        """Return a run's writes to relationships, oldest first."""
+        return [_parse_write(row) for row in await self._session.fetch_all("written_links", binding_id, run_id)]
+
+    async def list_repeated_writes(self, binding_id: int, min_repeats: int) -> list[FieldWrite]:
+        """Return the last write of each field to which a source's last ``min_repeats`` runs wrote the same value."""
+        return [_parse_write(row) for row in await self._session.fetch_all("repeated_writes", binding_id, min_repeats)]
+
+    async def list_restored_node_ids(self, binding_id: int) -> list[str]:
+        """Return the existing nodes that a revert has created in place of deleted ones."""
+        return [row["node_id"] for row in await self._session.fetch_all("restored_node_ids", binding_id)]
+
+    async def list_linking_node_ids(self, binding_id: int, peer_ids: Collection[str]) -> list[str]:
+        """Return the nodes whose present claims link to any of these peers."""
+        return [row["node_id"] for row in await self._session.fetch_all("linking_node_ids", binding_id, list(peer_ids))]
+
+    async def read_milestones(self, binding_id: int, node_ids: Collection[str], until: int) -> dict[str, Milestones]:
+        """Return the milestones of nodes up to a position, by node id."""
+        milestones = {}
+        for row in await self._session.fetch_all("node_milestones", binding_id, list(node_ids), until):
+            deletion = None if row["position"] is None else build_record(Deletion, row)
+            milestones[row["node_id"]] = Milestones(_decode(row["identity"]), row["recorded_delete"], deletion)
+        return milestones
+
+    async def get_projected_position(self, binding_id: int) -> int:
+        """Return the position of the last event that the tables include."""
+        return await self._session.fetch_value("projected_position", binding_id) or 0
+
+    async def find_last_writing_run(self, binding_id: int, after: int) -> str | None:
+        """Return the id of the run that made the last write after a position. This reads the log, so it is current."""
+        run_id: str | None = await self._session.fetch_value("last_writing_run", binding_id, after)
+        return run_id
+
+
+def _to_patterns(texts: Sequence[str]) -> list[str] | None:
+    """Return a LIKE pattern that finds each text literally, or None if there are no texts."""
+    escaped = [text.replace("\\", "\\\\").replace("%", r"\%").replace("_", r"\_") for text in texts]
+    return [f"%{text}%" for text in escaped] or None
+
+
+def _decode(text: str | None) -> Any:
+    return None if text is None else json.loads(text)
+
+
+def _parse_node(row: Any) -> Node:
+    return Node.model_validate({**row, "identity": json.loads(row["identity"])})
+
+
+def _parse_write(row: Any) -> FieldWrite:
+    values = {**row, "old": _decode(row["old"]), "new": _decode(row["new"])}
+    return FieldWrite(**values, is_old_known=row["old"] is not None)

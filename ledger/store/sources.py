@@ -1,0 +1,66 @@
+"""Queries for what each source has applied so far."""
+
+from __future__ import annotations
+
+import json
+from itertools import count
+
+from ledger.events.catalog import PolicyChanged
+from ledger.events.policy import Precedence
+from ledger.plan.manifest import PlanManifest, SourceRevision, decode_manifest, parse_manifest
+from ledger.store.database import Session
+
+
+class SourceQueries:
+    """The methods of ``Ledger`` that tell how far a source has got."""
+
+    _session: Session
+
+    async def has_other_sources(self, binding_id: int, source: str) -> bool:
+        """Return whether any source but ``source`` can have claims."""
+        return bool(await self._session.fetch_value("has_other_sources", binding_id, source))
+
+    async def get_last_policy(self, binding_id: int) -> tuple[int, PolicyChanged]:
+        """Return the position and body of the last ``policy.changed``, or 0 and the defaults."""
+        row = await self._session.fetch_one("last_policy", binding_id)
+        if row is None:
+            return 0, PolicyChanged(precedence=Precedence())
+        return row["position"], PolicyChanged.model_validate_json(row["body"])
+
+    async def get_source_revision(
+        self, binding_id: int, source: str, *, without_run: str | None = None
+    ) -> SourceRevision:
+        """Return how far a source has got, optionally leaving out the effects of one run."""
+        row = await self._session.fetch_one("source_revision", binding_id, source, without_run)
+        return SourceRevision(**row)
+
+    async def get_last_applied_manifest(self, binding_id: int, source: str) -> bytes | None:
+        """Return the raw manifest of the source's last fully applied run, or None."""
+        manifest: bytes | None = await self._session.fetch_value("last_applied_manifest", binding_id, source, 0)
+        return manifest
+
+    async def get_baseline_manifest(self, binding_id: int, source: str) -> bytes | None:
+        """Return the raw manifest of the last applied run that read the source and has not been reverted.
+
+        If all of them have been reverted, return that of the first. A revert that was itself reverted does not count.
+        """
+        baseline: bytes | None = None
+        reverted: set[str] = set()
+        for offset in count():
+            raw = await self._session.fetch_value("last_applied_manifest", binding_id, source, offset)
+            if raw is None:
+                break
+            manifest = json.loads(raw)
+            is_reverted = manifest["run_id"] in reverted
+            if "reverts" not in manifest:
+                baseline = raw
+                if not is_reverted:
+                    break
+            elif not is_reverted:
+                reverted.add(manifest["reverts"])
+        return baseline
+
+    async def list_manifests(self, binding_id: int, source: str) -> list[PlanManifest]:
+        """Return the manifests of a source's started runs, finished or not, newest first."""
+        rows = await self._session.fetch_all("started_manifests", binding_id, source)
+        return [parse_manifest(decode_manifest(row["manifest"])) for row in rows]

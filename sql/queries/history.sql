@@ -1,0 +1,238 @@
+-- The names, writes and states of objects, from the projection tables.
+--
+-- An operation has no node id if it is a create that was not confirmed, or a recorded delete in a plan without
+-- coverage. It belongs to a node that has its name, or that got the name later. If there is none, the operations with
+-- that name are listed as an object without a node id.
+
+-- name: match_names
+-- Up to $7 present or former names in the bindings $1. Each filter may be null: the kind $2, the object key $3, LIKE
+-- patterns for the name $4 and LIKE patterns for the identity $5. Names that are $6, or end with it, come first.
+with name as not materialized (
+    select binding_id, node_id, object_key, kind, name, search_name, identity, position from ledger.node_name
+    union all
+    select o.binding_id, null, o.object_key, o.kind, o.name, lower(o.name), p.line::jsonb -> 'identity', o.position
+    from ledger.operation o
+    join ledger.run r using (binding_id, run_id)
+    cross join lateral (
+        select line from ledger.plan_operation
+        where plan_checksum = decode(r.plan_checksum, 'hex') and ordinal = o.ordinal limit 1
+    ) p
+    where o.node_id is null
+      and not exists (
+          select from ledger.operation later
+          where (later.binding_id, later.object_key) = (o.binding_id, o.object_key)
+            and later.node_id is null and later.position > o.position)
+      and not exists (
+          select from ledger.node_name known join ledger.node n using (binding_id, node_id)
+          where (known.binding_id, known.object_key) = (o.binding_id, o.object_key)
+            and (n.deleted_position is null or n.deleted_position > o.position)
+            and (known.position > o.position or known.identity = n.identity))
+), match as (
+    select *, case when search_name = $6 then 0 when right(search_name, length($6) + 3) = ' / ' || $6 then 1 else 2 end
+           as rank
+    from name
+    where ($1::bigint[] is null or binding_id = any ($1))
+      and ($2::text is null or kind = $2)
+      and ($3::bytea is null or object_key = $3)
+      and ($4::text[] is null or search_name like all ($4))
+      and ($5::text[] is null or identity::text like all ($5))
+    order by rank, octet_length(name), name collate "C", position desc
+    limit $7
+)
+select m.binding_id, b.url, b.branch, m.node_id, coalesce(n.kind, m.kind) as kind, coalesce(n.name, m.name) as name,
+       coalesce(n.identity, m.identity) as identity, n.created_position, n.deleted_position,
+       m.name as matched_name, m.identity as matched_identity
+from match m
+join ledger.binding b on b.id = m.binding_id
+left join ledger.node n on (n.binding_id, n.node_id) = (m.binding_id, m.node_id)
+order by m.rank, n.deleted_position is not null, m.name <> coalesce(n.name, m.name), octet_length(m.name),
+         m.name collate "C", m.position desc;
+
+-- name: nodes_by_id
+-- The nodes with the ids $2, in the bindings $1 or in all.
+select n.binding_id, b.url, b.branch, n.node_id, n.kind, n.name, n.identity, n.created_position, n.deleted_position
+from ledger.binding b join ledger.node n on n.binding_id = b.id and n.node_id = any ($2::text[])
+where $1::bigint[] is null or b.id = any ($1)
+order by n.binding_id, n.node_id;
+
+-- name: written_node_ids
+-- The nodes of binding $1 that had a write, or a recorded delete, after position $2 and up to $3.
+select node_id from ledger.field_write where binding_id = $1 and position > $2 and position <= $3
+union
+select node_id from ledger.operation where binding_id = $1 and position > $2 and position <= $3 and node_id is not null;
+
+-- name: recent_nodes
+-- The nodes of the last $1 operations, newest first. A node can appear more than once.
+select n.binding_id, b.url, b.branch, n.node_id, n.kind, n.name, n.identity, n.created_position, n.deleted_position
+from (select binding_id, node_id, recorded_at from ledger.operation order by recorded_at desc limit $1) o
+join ledger.node n using (binding_id, node_id)
+join ledger.binding b on b.id = n.binding_id
+order by o.recorded_at desc;
+
+-- name: node_kinds
+select distinct kind from ledger.node where binding_id = any ($1::bigint[]) order by kind;
+
+-- name: node_names
+-- The names of the nodes $2, oldest first.
+select node_id, object_key, name, identity from ledger.node_name
+where binding_id = $1 and node_id = any ($2::text[])
+order by position, object_key;
+
+-- name: node_positions
+-- The last $4 outcomes that concern node $2, before position $3. A delete concerns each node that it reaches.
+select position from ledger.operation where binding_id = $1 and node_id = $2 and position < $3
+union
+select position from ledger.field_write where binding_id = $1 and node_id = $2 and position < $3
+union
+select deleted_position from ledger.node where binding_id = $1 and node_id = $2 and deleted_position < $3
+order by position desc
+limit $4;
+
+-- name: attempts_without_node
+-- The outcomes that have no node id, for the object keys $2 or for all, with the node that each belongs to, if any.
+select o.position, o.object_key, o.action, o.outcome, o.run_id, o.source, o.recorded_at, p.line, holder.node_id
+from ledger.operation o
+join ledger.run r using (binding_id, run_id)
+cross join lateral (
+    select line from ledger.plan_operation
+    where plan_checksum = decode(r.plan_checksum, 'hex') and ordinal = o.ordinal limit 1
+) p
+left join lateral (
+    select n.node_id
+    from ledger.node_name known join ledger.node n using (binding_id, node_id)
+    where (known.binding_id, known.object_key) = (o.binding_id, o.object_key)
+      and (n.deleted_position is null or n.deleted_position > o.position)
+      and (known.position > o.position or known.identity = n.identity)
+    -- The node that is next seen under the name.
+    order by least(n.deleted_position, case when known.position > o.position then known.position end),
+             known.position desc
+    limit 1
+) holder on true
+where o.binding_id = $1 and o.node_id is null and ($2::bytea[] is null or o.object_key = any ($2))
+order by o.position;
+
+-- name: attempts
+-- The outcomes at the positions $2, newest first, each with its run and the decisions that preceded it. An outcome
+-- without rows in field_write comes with the lines of its plan.
+select o.position, o.recorded_at, o.outcome, o.rejected, o.action, o.run_id, o.operation_id, o.ordinal, o.attempt,
+       o.source, r.actor, r.reason, o.error, o.message, o.node_id, o.kind, o.name, p.line, c.line as coverage,
+       approval.signoff as approval, resumption.signoff as resumption
+from ledger.operation o
+join ledger.run r using (binding_id, run_id)
+left join lateral (
+    select line from ledger.plan_operation
+    where plan_checksum = decode(r.plan_checksum, 'hex') and ordinal = o.ordinal
+      and o.action <> 'delete' and (o.outcome = 'failed' or o.node_id is null)
+    limit 1
+) p on true
+left join lateral (
+    select line from ledger.plan_coverage
+    where plan_checksum = decode(r.plan_checksum, 'hex') and operation_id = o.operation_id and p.line is not null
+    limit 1
+) c on true
+left join lateral (
+    select body::jsonb || jsonb_build_object('at', recorded_at) as signoff
+    from ledger.event
+    where (binding_id, run_id) = (o.binding_id, o.run_id) and kind = 'plan.approved' and position < o.position
+    order by position desc limit 1
+) approval on true
+left join lateral (
+    -- The start of a run has an actor if the run was refused or waiting before.
+    select body::jsonb || jsonb_build_object('at', recorded_at) as signoff
+    from ledger.event
+    where (binding_id, run_id) = (o.binding_id, o.run_id) and kind in ('run.started', 'run.resumed')
+      and position < o.position and body::jsonb ->> 'actor' <> ''
+    order by position desc limit 1
+) resumption on true
+where o.binding_id = $1 and o.position = any ($2::bigint[])
+order by o.position desc;
+
+-- name: writes_at
+-- The writes to node $2 at the positions $3.
+select node_id, field, position, action, run_id, source, recorded_at, old, new, peer_ids, confirmed, repeats
+from ledger.field_write
+where binding_id = $1 and node_id = $2 and position = any ($3::bigint[])
+order by field;
+
+-- name: latest_writes
+-- For each field of the nodes $2, the last confirmed create or update up to position $3, and the writes after it.
+select node_id, field, position, action, run_id, source, recorded_at, old, new, peer_ids, confirmed, repeats
+from (
+    select *, max(position) filter (where confirmed and action <> 'unlink') over (partition by node_id, field) as latest
+    from ledger.field_write
+    where binding_id = $1 and node_id = any ($2::text[]) and position <= $3 and action <> 'delete'
+) w
+where position >= coalesce(latest, 0)
+order by position, field;
+
+-- name: written_links
+-- The relationships that run $2 wrote or may have written, oldest first.
+select w.node_id, w.field, w.position, w.action, w.run_id, w.source, w.recorded_at, w.old, w.new, w.peer_ids,
+       w.confirmed, w.repeats
+from ledger.operation o
+cross join lateral (
+    -- The offset keeps this a lookup by node, even without statistics.
+    select * from ledger.field_write where (binding_id, node_id, position) = (o.binding_id, o.node_id, o.position)
+    offset 0
+) w
+where o.binding_id = $1 and o.run_id = $2 and w.peer_ids is not null
+order by w.position;
+
+-- name: repeated_writes
+-- The last writes that were repeated at least $2 times, unless their source has since applied a run without them.
+select w.node_id, w.field, w.position, w.action, w.run_id, w.source, w.recorded_at, w.old, w.new, w.peer_ids,
+       w.confirmed, w.repeats
+from ledger.field_write w
+where w.binding_id = $1 and w.repeats > 1 and w.repeats >= $2
+  and not exists (
+      select from ledger.field_write later
+      where (later.binding_id, later.node_id, later.field) = (w.binding_id, w.node_id, w.field)
+        and later.position > w.position and later.confirmed)
+  and not exists (
+      select from ledger.run r
+      where (r.binding_id, r.source) = (w.binding_id, w.source) and r.state = 'applied'
+        and r.started_position > w.position)
+order by w.node_id, w.field;
+
+-- name: restored_node_ids
+-- The existing nodes that a revert has created again.
+select node_id from ledger.ownership where binding_id = $1 and to_position is null and former_ids <> '{}';
+
+-- name: linking_node_ids
+-- The nodes whose present claims link to any of the nodes $2.
+select node_id from ledger.ownership where binding_id = $1 and to_position is null and peer_ids && $2::text[];
+
+-- name: node_milestones
+-- For each of the nodes $2, up to position $3: the identity under which it was last written, its last recorded delete,
+-- and the last delete that removed it or may have.
+select n.node_id, written.identity,
+       (select max(position) from ledger.operation
+        where (binding_id, node_id) = (n.binding_id, n.node_id) and outcome = 'skipped' and position <= $3)
+       as recorded_delete,
+       d.position, d.run_id, d.recorded_at, d.outcome = 'applied' as confirmed
+from ledger.node n
+left join lateral (
+    select known.identity
+    from ledger.operation o join ledger.node_name known using (binding_id, node_id, object_key)
+    where (o.binding_id, o.node_id) = (n.binding_id, n.node_id) and o.outcome = 'applied' and o.action <> 'delete'
+      and o.position <= $3
+    order by o.position desc limit 1
+) written on true
+left join lateral (
+    select position, run_id, recorded_at, outcome from ledger.operation
+    where binding_id = n.binding_id and position = coalesce(
+        case when n.deleted_position <= $3 then n.deleted_position end,
+        (select max(position) from ledger.field_write
+         where (binding_id, node_id) = (n.binding_id, n.node_id) and action = 'delete' and position <= $3))
+    limit 1
+) d on true
+where n.binding_id = $1 and n.node_id = any ($2::text[]);
+
+-- name: projected_position
+select position from ledger.projection_cursor where binding_id = $1;
+
+-- name: last_writing_run
+-- The run of the last write after position $2. This reads the log, because the tables may be behind.
+select run_id from ledger.event
+where binding_id = $1 and kind = 'operation.applied' and position > $2
+order by position desc limit 1;
