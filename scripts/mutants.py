@@ -153,10 +153,10 @@ MUTANTS = (
     ),
     Mutant(
         "History keeps nodes with the same identity apart",
-        "ledger/audit/history/nodes.py",
-        " for entry in group if entry.node_id == node_id or entry.removes(node_id)]",
-        " for entry in group]",
-        "tests/writer/test_partial_updates.py::test_every_identity_finds_the_node",
+        "ledger/audit/lookup.py",
+        "first.setdefault((match.node.binding_id, match.node.key), match)",
+        "first.setdefault((match.node.binding_id, match.name), match)",
+        "tests/audit/test_lookup.py::test_object_that_takes_a_name_does_not_inherit_its_past",
     ),
     Mutant(
         "G2 settle period blocks the next request",

@@ -258,9 +258,6 @@ create index event_by_kind on ledger.event (binding_id, kind, position);
 create index event_run_lifecycle on ledger.event (binding_id, run_id, position)
     where kind not in ('operation.applied', 'operation.skipped', 'operation.failed', 'operation.unknown');
 create index event_refusal_by_time on ledger.event (recorded_at, binding_id, position) where kind = 'plan.refused';
--- The writes to a node. Bodies are canonical JSON, so text functions suffice, and unlike a cast they cannot fail.
-create index event_by_node on ledger.event (left(split_part(split_part(body, '"node_id":"', 2), '"', 1), 200))
-    where kind = 'operation.applied';
 
 -- The full content of lists that were truncated in an event.
 create table ledger.detail (
@@ -951,10 +948,6 @@ create table ledger.plan_operation (
     line text collate "C" not null check (right(line, 1) = E'\n'),
     primary key (plan_checksum, ordinal)
 );
-create index plan_operation_by_object on ledger.plan_operation (object_key, plan_checksum);
--- An update that failed, or whose outcome is unknown, has its node ID only in the plan.
-create index plan_operation_by_node on ledger.plan_operation (left(split_part(line, '"', 8), 200))
-    where line like '{"action":"update","destination\_id":"%';
 select ledger.protect_table('ledger.plan_operation');
 
 -- The changed lines of the coverage report. Unchanged objects are only counted, in the manifest, so that a run takes
@@ -1454,6 +1447,8 @@ create table ledger.operation (
     primary key (binding_id, position)
 );
 create index operation_by_run on ledger.operation (binding_id, run_id, ordinal);
+create index operation_by_node on ledger.operation (binding_id, node_id, position) where node_id is not null;
+create index operation_without_node on ledger.operation (binding_id, object_key, position) where node_id is null;
 create index operation_by_time on ledger.operation (recorded_at);
 create index operation_unsuccessful on ledger.operation (binding_id, object_key) where outcome in ('failed', 'unknown');
 
@@ -1541,6 +1536,7 @@ create unique index ownership_present on ledger.ownership (binding_id, node_id) 
 create index ownership_by_start on ledger.ownership (binding_id, from_position);
 create index ownership_by_end on ledger.ownership (binding_id, to_position) where to_position is not null;
 create index ownership_by_peer on ledger.ownership using gin (peer_ids) where to_position is null;
+create index ownership_restored on ledger.ownership (binding_id) where to_position is null and former_ids <> '{}';
 create index ownership_in_conflict on ledger.ownership (binding_id) where to_position is null and has_conflict;
 
 -- What each source now declares about a node, including values that lost a conflict. Peers are node IDs.

@@ -1,48 +1,33 @@
 """Conflicts between sources, and values that were changed outside the ledger."""
 
 from __future__ import annotations
-from collections import Counter
-from collections import defaultdict
-from collections.abc import Mapping
-from collections.abc import Sequence
+
+import asyncio
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, Literal
+
+from pydantic import Field
+
 from ledger.app.context import Context
-from ledger.app.destinations import Target
-from ledger.app.destinations import read_destination
-from ledger.app.destinations import resolve_run_destination
-from ledger.app.lookup import require_kind
-from ledger.app.lookup import select_binding
-from ledger.app.lookup import select_bindings
-from ledger.app.settings import DestinationSettings
-from ledger.app.settings import Settings
-from ledger.core.errors import ConfigurationError
-from ledger.core.errors import UnavailableError
-from ledger.core.models import Position
-from ledger.core.models import View
+from ledger.app.destinations import Target, read_destination, resolve_run_destination
+from ledger.app.lookup import require_kind, select_binding, select_bindings
+from ledger.app.settings import DestinationSettings, Settings
+from ledger.core.errors import ConfigurationError, UnavailableError
+from ledger.core.models import Position, View
 from ledger.core.schema import DestinationSchema
-from ledger.infrahub.nodes import NodeLookup
-from ledger.infrahub.nodes import get_pointers
-from ledger.infrahub.nodes import is_readable
-from ledger.infrahub.nodes import iter_batches
-from ledger.infrahub.nodes import list_peers
-from ledger.infrahub.objects import NodeReader
-from ledger.infrahub.objects import ObservedObject
-from ledger.ownership import ObjectOwnership
-from ledger.ownership.model import Conflict
+from ledger.infrahub.nodes import NodeLookup, get_pointers, is_readable, iter_batches, list_peers
+from ledger.infrahub.objects import NodeReader, ObservedObject
+from ledger.ownership import Conflict, ObjectOwnership
 from ledger.plan import read_saved_plan
 from ledger.plan.canonical import same_bytes
 from ledger.plan.describe import format_object
-from ledger.store.history import FieldWrite
-from ledger.store.history import Node
+from ledger.store.history import FieldWrite, Node
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
-from pathlib import Path
-from pydantic import Field
-from typing import Any
-from typing import Literal
-import asyncio
 
 MIN_REPEATS = 3
 """Two equal writes are normal: the second one reverts a manual edit."""

@@ -49,7 +49,6 @@ _DOCUMENT_OPTIONS = ("on_conflict", "force_conflicts", "concurrent_load", "full_
 """The options that apply to a document. The others are about rows and mappings."""
 
 
-
 async def create_plan(context: Context, source: Source, options: PlanOptions = PlanOptions()) -> Plan:
     """Compare a source with its destination and save the differences as a plan.
 

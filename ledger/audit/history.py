@@ -15,7 +15,7 @@ from pydantic import Field
 
 from ledger.audit.state import get_state, list_attempts_by_name
 from ledger.core.models import Position, View
-from ledger.ownership.model import ObjectOwnership
+from ledger.ownership import ObjectOwnership
 from ledger.plan.records import asserted_fields, observed_values
 from ledger.store.history import END_OF_LOG, Action, Attempt, FieldWrite, Node, Outcome
 from ledger.store.ledger import Ledger
@@ -27,7 +27,7 @@ class Change(View):
     old: Any = Field(description="The value that the plan observed.")
     new: Any
     is_old_known: bool = Field(description="False for a create, and for a plan that recorded no previous values.")
-    peer_ids: list[str | None] | None = Field(None, description="The node ID of each peer in `new`, where known.")
+    peer_ids: list[str | None] | None = Field(default=None, description="The node ID of each peer in `new`.")
 
 
 class Signoff(View):

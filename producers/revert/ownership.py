@@ -1,22 +1,17 @@
 """Ownership before a run, after it and now, and the claims that undo the run's part of the difference."""
 
 from __future__ import annotations
-from collections.abc import Callable
-from collections.abc import Collection
-from collections.abc import Mapping
+
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
+from typing import Any, NamedTuple, Self
+
 from ledger.infrahub.objects import PeerPointer
-from ledger.ownership import ObjectOwnership
-from ledger.ownership import Ownership
+from ledger.ownership import ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
-from ledger.plan.claims import Claim
-from ledger.plan.claims import ClaimChange
-from ledger.plan.claims import Restoration
+from ledger.plan.claims import Claim, ClaimChange, Restoration
 from ledger.store.ledger import Ledger
 from ledger.store.ownership import RunOwnership
-from typing import Any
-from typing import NamedTuple
-from typing import Self
 
 GetName = Callable[[str], str | None]
 """Given a node id, returns the node's name in the claims of the new plan, or None if it will not exist."""

@@ -1,49 +1,34 @@
 """Planning of a revert, with the planner that documents use.
 
-``changes`` reads what the run did, ``inverse`` decides which of it can be undone, and ``ownership`` restores the claims.
+``changes`` reads what the run did, ``inverse`` decides which of it can be undone, and ``ownership`` restores claims.
 This module reads the destination, orders the deletes around the writes, and reports what is left out.
 """
 
 from __future__ import annotations
+
 from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import replace
-from ledger.core.schema import DestinationSchema
-from ledger.core.schema import TEMPLATE_FIELD
-from ledger.infrahub.cascades import DeleteGraph
-from ledger.infrahub.cascades import read_graph
+from typing import Any
+
+from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
+from ledger.infrahub.cascades import DeleteGraph, read_graph
 from ledger.infrahub.nodes import is_readable
 from ledger.infrahub.objects import PeerPointer
-from ledger.ownership import Ownership
 from ledger.plan.canonical import canonical_operation_id
-from ledger.plan.claims import Claim
-from ledger.plan.claims import ClaimChange
-from ledger.plan.coverage import CoverageLine
-from ledger.plan.coverage import DELETE_BLOCKED
-from ledger.plan.coverage import FieldConflict
-from ledger.plan.coverage import MappingEntry
-from ledger.plan.coverage import Providers
-from ledger.plan.describe import format_object
-from ledger.plan.describe import is_reference
+from ledger.plan.claims import Claim, ClaimChange
+from ledger.plan.coverage import DELETE_BLOCKED, CoverageLine, FieldConflict, MappingEntry, Providers
+from ledger.plan.describe import format_object, is_reference
 from ledger.plan.errors import DestinationIdentityCollisionError
-from ledger.plan.model import NODE_ID
-from ledger.plan.model import RemovedObject
-from ledger.plan.model import collect_removed
+from ledger.plan.model import NODE_ID, RemovedObject, collect_removed
 from producers.planner.claim_index import ClaimIndex
 from producers.planner.declared_planner import DeclaredPlanner
 from producers.planner.deletes import schedule_deletes
-from producers.planner.model import ComputedPlan
-from producers.planner.model import End
-from producers.planner.model import Row
-from producers.planner.run import PlannedRun
-from producers.planner.run import Run
-from producers.revert.changes import ChangeReader
-from producers.revert.changes import ChangedLinks
-from producers.revert.changes import RunChanges
-from producers.revert.changes import StoredRun
+from producers.planner.model import ComputedPlan, End, Row
+from producers.planner.run import PlannedRun, Run
+from producers.revert.changes import ChangedLinks, ChangeReader, RunChanges, StoredRun
 from producers.revert.inverse import Inverse
 from producers.revert.ownership import OwnershipHistory
-from typing import Any
 
 _PROVIDERS = Providers(source="revert", destination="infrahub")
 _DELETE_ORIGIN = "created by the run"

@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from rich.console import Console
+
 from ledger.audit.history import Blame, History, get_blame, get_history
 from ledger.audit.lookup import find_nodes, parse_selector
 from ledger.audit.state import list_state_changes, list_states
-from rich.console import Console
-
 from ledger.core.schema import parse_schema
 from ledger.events.commit import Policy
 from ledger.infrahub.cascades import read_graph_for_review
@@ -164,7 +164,11 @@ async def test_object_created_again_is_a_new_node(scene: Scene) -> None:
     assert await scene.apply("second", scene.delete, *CREATES) == "run.applied"
     for name in ("sw1", "eth0"):
         new, old = await scene.find(name)
-        assert (old.node.node_id, old.node.is_deleted, (await scene.blame(old)).claimed_by) == (scene.ids[name], True, [])
+        assert (old.node.node_id, old.node.is_deleted, (await scene.blame(old)).claimed_by) == (
+            scene.ids[name],
+            True,
+            [],
+        )
         assert [entry.action for entry in new.entries] == ["create"]
         assert (await scene.blame(new)).get_field("name").owner == SOURCE
 

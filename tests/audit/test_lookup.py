@@ -65,7 +65,7 @@ async def find(ledger: Ledger, *terms: Any) -> list[Node]:
 
 
 async def test_search_finds_any_part_of_a_name_in_any_case(ledger: Ledger) -> None:
-    expected = {
+    expected: dict[str, list[str]] = {
         "REE": ["green"],
         "zÜr": ["Zürich"],
         "0%": ["100%"],

@@ -16,7 +16,7 @@ from ledger.cli import output
 from ledger.cli import runs as run_display
 from ledger.cli.output import OutputFormat, print_error, write_rows
 from ledger.cli.runs import MAX_ITEMS, print_run
-from ledger.core.errors import ApplyLedgerError, ConfigurationError, ErrorGroup, Finding, RefusalError, UsageError
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, ErrorGroup, Finding, RefusalError
 from ledger.core.logs import configure_logging
 from tests.support.ledgers.run_documents import make_run
 

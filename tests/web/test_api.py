@@ -10,10 +10,9 @@ import pytest
 
 from ledger.app.tokens import Role
 from ledger.core.errors import UnavailableError
-from ledger.plan.canonical import object_key
 from ledger.store.ledger import Ledger
 from ledger.web.pagination import encode_cursor
-from tests.support.ledgers.audit_scenario import TAG, changed_tag, commit, make_covered_plan
+from tests.support.ledgers.audit_scenario import TAG
 from tests.support.ledgers.recorded_runs import make_plan
 from tests.support.web.api import BASE, Served
 from tests.web.conftest import SHARED_LOOP, WritableSite

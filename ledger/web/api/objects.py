@@ -12,8 +12,8 @@ from ledger.app.drift import ConflictView, DriftView, WriteView, list_conflicts,
 from ledger.audit import history, lookup
 from ledger.audit.history import Blame, History
 from ledger.core.errors import NotFoundError, UsageError
-from ledger.store.history import END_OF_LOG, Node
 from ledger.plan.canonical import parse_json
+from ledger.store.history import END_OF_LOG, Node
 from ledger.web.auth import CAN_AUDIT, CAN_READ
 from ledger.web.pagination import Page, decode_cursor, encode_cursor
 from ledger.web.parameters import (

@@ -5,21 +5,16 @@ from __future__ import annotations
 from typing import Annotated, Any, NamedTuple
 
 from fastapi import APIRouter, Query, Request
-from pydantic import BeforeValidator, Field
+from pydantic import Field
 from starlette.responses import Response
 
-from ledger.app.bindings import list_bindings
 from ledger.app.drift import list_conflicts, list_not_converging
-from ledger.core.errors import ApplyLedgerError, UsageError
-from ledger.plan.canonical import canonical_json_text, object_key
+from ledger.plan.canonical import object_key
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.model import get_node_id
-from ledger.web.auth import CAN_AUDIT, CAN_READ
+from ledger.web.auth import CAN_READ
 from ledger.web.dashboard.rendering import PageQuery, render
-from ledger.web.dashboard.templating import format_command
-from ledger.web.parameters import MAX_IDENTITY_LENGTH, BindingFilter, BindingId, Cursor, ObjectKey, reject_repeated_keys
-from ledger.web.problems import build_problem
-from ledger.web.service import Service, WebService
+from ledger.web.service import Service
 
 router = APIRouter(dependencies=[CAN_READ])
 

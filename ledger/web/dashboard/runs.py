@@ -13,7 +13,6 @@ from starlette.responses import Response
 from ledger.app.bindings import describe_binding, list_bindings
 from ledger.app.reviews import ReviewFilter
 from ledger.audit.records import try_parse_object
-from ledger.audit.timeline import format_policy
 from ledger.events.catalog import StoredEvent
 from ledger.plan.canonical import object_key
 from ledger.plan.records import asserted_fields, get_removed_fields

@@ -91,7 +91,7 @@ def _build_coverage(operation: PlannedOperation, observed: Mapping[str, Any]) ->
     action = {"create": "create", "update": "update", "delete": "remove"}[operation.action]
     payload = operation.payload or {}
     differences = {name: {"observed": value, "desired": payload.get(name)} for name, value in observed.items()}
-    node_id = None if action == "create" else f"node-{operation.identity['name']}"
+    node_id = None if action == "create" else operation.destination_id or f"node-{operation.identity['name']}"
     return _build_line(
         action,
         operation.identity["name"],
