@@ -132,11 +132,6 @@ class PlanQueries:
                 return
             ordinal = rows[-1]["ordinal"] + 1
 
-    async def get_plan_lines(self, checksum: str, first: int, last: int) -> dict[int, tuple[bytes, bytes]]:
-        """Return ``(object key, line)`` by ordinal, from ``first`` to ``last`` inclusive."""
-        rows = await self._session.fetch_all("plan_lines_between", bytes.fromhex(checksum), first, last)
-        return {row["ordinal"]: (row["object_key"], row["line"].encode()) for row in rows}
-
     async def find_coverage(self, checksum: str, operation: Mapping[str, Any]) -> dict[str, Any] | None:
         """Return the coverage record of a decoded operation, with the values that the plan observed, or None.
 

@@ -14,11 +14,6 @@ select claims from ledger.plan where checksum = $1;
 -- One page of a plan's operations from ordinal $2 on.
 select ordinal, line from ledger.plan_operation where plan_checksum = $1 and ordinal >= $2 order by ordinal limit $3;
 
--- name: plan_lines_between
--- The operations of a plan from ordinal $2 to $3, with their objects.
-select ordinal, object_key, line from ledger.plan_operation
-where plan_checksum = $1 and ordinal between $2 and $3 order by ordinal;
-
 -- name: coverage_lines
 -- One page of a plan's changed coverage lines from ordinal $2 on.
 select ordinal, line from ledger.plan_coverage where plan_checksum = $1 and ordinal >= $2 order by ordinal limit $3;

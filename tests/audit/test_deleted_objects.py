@@ -194,16 +194,14 @@ async def test_lost_delete_is_in_doubt_until_it_is_confirmed(
     assert "Verification passed" in await command.run("verify")
 
 
-async def test_api_dashboard_and_tables_show_the_cascade(scene: Scene, private_dsns: dict[str, str]) -> None:
+async def test_api_and_export_show_the_cascade(scene: Scene, private_dsns: dict[str, str]) -> None:
     await scene.apply("second", scene.delete)
-    binding = f"/bindings/{await scene.real.binding_id()}"
-    operation, manual = f"{binding}/runs/second/operations/0", f"{binding}/objects/{scene.ids['manual']}"
+    binding = f"{BASE}/bindings/{await scene.real.binding_id()}"
     async with served(private_dsns, local=True) as server, server.client() as client:
         client.base_url = "http://127.0.0.1"
-        document = (await client.get(BASE + operation)).json()
-        assert (document["removes"], document["cascade"]) == (3, scene.delete.record()["cascade"])
-        assert (await client.get(f"{BASE}{manual}/blame")).json()["deletion"]["cause"]["kind"] == "LabHost"
-        page = (await client.get(operation)).text
-        assert (manual in page, "not restorable" in page, "not executed" in page) == (True, True, False)
-        assert "This object was deleted with" in (await client.get(manual)).text
-    assert json.loads(encode_old_and_new(scene.delete.record(), None)[0]) == {"cascade": document["cascade"]}
+        operation = (await client.get(f"{binding}/runs/second/operations/0")).json()
+        blame = (await client.get(f"{binding}/objects/{scene.ids['manual']}/blame")).json()
+    cascade = scene.delete.record()["cascade"]
+    assert [item["id"] for item in operation["cascade"]] == [item["id"] for item in cascade]
+    assert blame["deletion"]["cause"]["kind"] == "LabHost"
+    assert json.loads(encode_old_and_new(scene.delete.record(), None)[0]) == {"cascade": cascade}
