@@ -242,7 +242,7 @@ configs:
        WHERE NOT EXISTS (SELECT FROM pg_roles WHERE rolname = 'apply_ledger')
       \gexec
       ALTER ROLE apply_ledger PASSWORD :'password';
-      GRANT ledger_writer, ledger_projector TO apply_ledger;
+      GRANT ledger_writer TO apply_ledger;
 volumes:
   runs:
   postgres:

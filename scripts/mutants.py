@@ -523,6 +523,13 @@ MUTANTS = (
         "tests/audit/test_checkpoints.py::test_tampered_log_is_not_signed",
     ),
     Mutant(
+        "G9 the writer waits for the projections",
+        "consumers/writer/ownership.py",
+        "await ledger.wait_for_ownership(binding_id)",
+        "pass",
+        "tests/writer/test_ownership.py::test_writer_never_decides_on_projections_that_are_behind",
+    ),
+    Mutant(
         "G9 an event counts once",
         "ledger/projections/run_fold.py",
         "if event.position <= run.position:",

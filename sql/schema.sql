@@ -36,9 +36,9 @@
 -- Roles
 --
 --   ledger_owner      owns every object and never logs in
---   ledger_writer     commits plans and applies them
+--   ledger_writer     commits plans, applies them and updates the projections
 --   ledger_committer  submits commands and decisions, but cannot append outcomes
---   ledger_projector  changes the projection tables
+--   ledger_projector  only updates the projections
 --   ledger_reader     only reads
 
 do $$

@@ -104,6 +104,13 @@ class WriterSession:
         """Return the recorded state of a run."""
         return await read_history(run_id, self.ledger.iter_events(self.binding_id, run_id=run_id))
 
+    async def update_projections(self) -> None:
+        """Update the tables for readers who cannot. This happens between runs, so that it slows no write."""
+        try:
+            await self.ledger.catch_up(self.binding_id)
+        except ApplyLedgerError as error:  # Everything is in the log, and the next admission tries again.
+            _log.warning("projections not updated", error=str(error))
+
 
 async def execute_command(session: WriterSession, command: RunCommand, signals: Signals) -> RunOutcome:
     """Execute a commit or resume command until its run ends or the process shuts down.
@@ -115,16 +122,8 @@ async def execute_command(session: WriterSession, command: RunCommand, signals: 
     """
     outcome = await _execute(session, command, signals)
     if outcome.ending != "left_open":
-        await _update_projections(session)
+        await session.update_projections()
     return outcome
-
-
-async def _update_projections(session: WriterSession) -> None:
-    """Fold the run into the projections, for readers who cannot. Doing so during the run would slow its writes."""
-    try:
-        await session.ledger.catch_up(session.binding_id)
-    except ApplyLedgerError as error:  # The result is in the log, and the next admission tries again.
-        _log.warning("projections not updated", error=str(error))
 
 
 async def _execute(session: WriterSession, command: RunCommand, signals: Signals) -> RunOutcome:

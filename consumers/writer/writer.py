@@ -87,6 +87,7 @@ class BindingWriter:
                 session = WriterSession(self.binding, ledger, keeper, self._opener)
                 if lease.in_flight is not None:
                     await _take_over(session, lease.in_flight)
+                await session.update_projections()  # The previous writer may have died before it could.
                 yield session
 
     async def drain(

@@ -24,9 +24,9 @@ from ledger.audit.keys import KeyFolder, PublicKey, load_public_key
 from ledger.audit.verify import VerifyReport, verify_binding
 from ledger.core.errors import ConfigurationError, NotFoundError, TamperingError
 from ledger.events.catalog import Checkpoint
+from ledger.store.connection import Timeouts
+from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
-from ledger.store.projection_rebuild import rebuild
-from ledger.store.projections import ProjectionStore
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,15 +48,14 @@ class Verification:
 
 
 @dataclass(frozen=True, slots=True)
-class RebuiltProjection:
-    """One rebuilt projection of one binding. ``equal`` is None if there was no live one to compare with."""
+class RebuiltBinding:
+    """The rebuilt projections of one binding. ``equal`` is False if any ``changed_tables`` had different rows."""
 
-    projection: str
     binding: str
     position: int
-    documents: int
-    equal: bool | None
-    digest: str
+    rows: int
+    equal: bool
+    changed_tables: list[str]
 
 
 async def verify(
@@ -155,23 +154,17 @@ async def list_checkpoints(
     return [parse_checkpoint_event(event) for event in events[:limit]]
 
 
-async def rebuild_projections(context: Context) -> list[RebuiltProjection]:
-    """Recompute all projections from the events, compare them with the live ones and replace those (G9)."""
-    ledger = await context.get_existing_ledger()
-    dsn = (await context.get_dsns()).projector
-    async with await ProjectionStore.open(dsn) as projections:
-        try:
-            await projections.catch_up()
-        except TamperingError as exc:  # Expected after a restore from backup. The rebuild repairs it.
-            context.reporter.warning(exc.message)
-    results = await rebuild(dsn)
-    names = {row.id: str(row.binding) for row in await ledger.list_bindings()}
-    return [
-        RebuiltProjection(
-            item.projection, names[item.binding_id], item.position, item.documents, item.equal, item.digest
-        )
-        for item in results
-    ]
+async def rebuild_projections(context: Context) -> list[RebuiltBinding]:
+    """Compute the projection tables again from the log, compare them with the live rows and replace those (G9)."""
+    await context.get_existing_ledger()
+    dsns = await context.get_dsns()
+    results = []
+    # One statement deletes all rows of a binding, which can take longer than the usual limit.
+    async with await Ledger.open(dsns.writer, timeouts=Timeouts(statement=3600)) as ledger:
+        for row in await ledger.list_bindings():
+            events, rows, changed_tables = await ledger.rebuild(row.id)
+            results.append(RebuiltBinding(str(row.binding), events, rows, not changed_tables, changed_tables))
+    return results
 
 
 def _load_trusted_keys(context: Context, keys: Sequence[str]) -> list[PublicKey]:

@@ -139,7 +139,7 @@ class Context:
         if self.settings.dsn is not None:
             dsn = self.settings.dsn.get_secret_value()
             admin = self.settings.admin_dsn.get_secret_value() if self.settings.admin_dsn else ""
-            return Dsns(admin=admin, writer=dsn, projector=dsn, reader=dsn)
+            return Dsns(admin=admin, writer=dsn, reader=dsn)
         server = get_embedded_server(self.settings)
         if self._database.embedded_dsns is None or server.status().pid is None:
             self._database.embedded_dsns = await server.ensure_running()

@@ -219,7 +219,7 @@ async def _check_ledger(context: Context) -> Results:
     if login.is_owner:
         yield _warn(
             f"The login {login.name} could rewrite the ledger.",
-            "Use a dedicated login with only ledger_writer and ledger_projector.",
+            "Use a dedicated login with only ledger_writer.",
         )
     elif login.is_writer:
         yield _ok(f"The login {login.name} can apply plans.")

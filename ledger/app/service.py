@@ -16,7 +16,6 @@ from ledger.app.apply import create_writer
 from ledger.app.context import Context
 from ledger.app.monitoring import Monitor
 from ledger.app.notifications import Notifier
-from ledger.app.ownership import OwnershipProjector
 from ledger.app.supervisor import Component, Run, run_components
 from ledger.audit.keys import KeyFolder
 from ledger.core.errors import ConfigurationError, UnavailableError
@@ -79,12 +78,11 @@ async def run_service(context: Context, options: ServiceOptions, stop: asyncio.E
 
 
 async def _build_writers(context: Context) -> list[Component]:
-    """Return the writers, and the components that follow their work: projections and checkpoints."""
+    """Return the writers, and the publisher of checkpoints if it is enabled."""
     dsns = await context.get_dsns()
-    projector = OwnershipProjector()
     writers = []
     for destination in context.settings.destination:
-        writers.append(create_writer(context, dsns.writer, destination, WriterHooks(on_append=projector.notice)))
+        writers.append(create_writer(context, dsns.writer, destination, WriterHooks()))
         context.reporter.info(f"Serving {destination.binding}")
     worker = Worker(dsns.writer, writers)
 
@@ -94,10 +92,7 @@ async def _build_writers(context: Context) -> list[Component]:
     def describe_problems() -> str:
         return "; ".join(f"{binding}: {problem}" for binding, problem in worker.problems.items())
 
-    components = [
-        Component("writers", run_worker, describe_problems),
-        Component("projections", partial(projector.run_until, dsns.projector)),
-    ]
+    components = [Component("writers", run_worker, describe_problems)]
     settings = context.settings
     if settings.checkpoint_events is not None or settings.checkpoint_seconds is not None:
         components.append(_build_checkpoints(context))

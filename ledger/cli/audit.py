@@ -117,11 +117,12 @@ def rebuild(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -
     """Recompute all projections from the events and replace the live ones. Exit with code 1 if any differed."""
     results = call_app(context, lambda app: audit.rebuild_projections(app))
     rows = [asdict(result) for result in results]
-    columns = ("projection", "binding", "position", "documents", "equal", "digest")
-    write_rows(rows, form=output, stream="rebuild", columns=columns, spare=("digest",))
-    differing = [result for result in results if result.equal is False]
+    write_rows(rows, form=output, stream="rebuild", columns=("binding", "position", "rows", "equal"))
+    differing = [result for result in results if not result.equal]
+    for result in differing:
+        tables = ", ".join(result.changed_tables)
+        print_warning(f"These tables of {result.binding} differed from the log and were replaced: {tables}.")
     if differing:
-        print_warning(f"{len(differing)} of {len(results)} projections differed from the events and were replaced.")
         return ExitCode.ERROR
     return ExitCode.DONE
 

@@ -129,7 +129,7 @@ async def _migrate(app: Context) -> None:
         stderr.print(f"Applied {name}")
     stderr.print("The database is up to date.")
     if app.settings.admin_dsn is not None:
-        print_next("grant ledger_writer and ledger_projector to the login role of APPLY_LEDGER_DSN")
+        print_next("grant ledger_writer to the login role of APPLY_LEDGER_DSN")
 
 
 async def _print_status(app: Context) -> None:

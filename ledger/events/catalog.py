@@ -1,7 +1,7 @@
 """Event kinds and the models of their bodies.
 
 Bodies are canonical JSON and are hashed as stored. They never depend on the time of the append, so a retry
-produces the same bytes. To change a body, add a new version here and read both in :mod:`ledger.projections.fold`.
+produces the same bytes. To change a body, add a new version here and read both in :mod:`ledger.projections.page`.
 """
 
 from __future__ import annotations

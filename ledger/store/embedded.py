@@ -44,7 +44,7 @@ from ledger.store.migrate import migrate, set_role_passwords
 
 DATABASE = "apply_ledger"
 SUPERUSER = "postgres"
-_ROLES = {"writer": "ledger_writer", "projector": "ledger_projector", "reader": "ledger_reader"}
+_ROLES = {"writer": "ledger_writer", "reader": "ledger_reader"}
 _ACCOUNT_NAME = "apply-ledger"
 _PORT = 5432
 _SETTINGS_FILE = "apply-ledger.conf"
@@ -65,7 +65,6 @@ class Dsns:
 
     admin: str = field(repr=False)
     writer: str = field(repr=False)
-    projector: str = field(repr=False)
     reader: str = field(repr=False)
 
 

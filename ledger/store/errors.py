@@ -140,7 +140,7 @@ _ERRORS: Mapping[str, tuple[type[StoreError], str]] = {
     "3D000": (LedgerUnavailableError, "create the database, or correct the DSN"),
     "3F000": (LedgerSetupError, _MIGRATE),  # unknown schema
     "40": (LedgerUnavailableError, _RETRY),  # deadlock or serialization failure
-    "42501": (LedgerPermissionError, "use a login that has been granted ledger_writer and ledger_projector"),
+    "42501": (LedgerPermissionError, "use a login that has been granted ledger_writer"),
     "42883": (LedgerSetupError, _MIGRATE),  # unknown function
     "42P01": (LedgerSetupError, _MIGRATE),  # unknown table
     "42P05": (LedgerSetupError, _POOLER),  # duplicate prepared statement

@@ -109,8 +109,8 @@ async def test_edits_of_the_database_are_reported(
     run_json(cli, "checkpoint", "key", "new", "audit")
     [published] = run_json(cli, "checkpoint", "publish")
 
-    await edit(copy_dsns, "update ledger.projection_document set document = '{}' where projection = 'bindings'")
-    assert [item["projection"] for item in run_json(cli, "rebuild", code=1) if not item["equal"]] == ["bindings/1"]
+    await edit(copy_dsns, "update ledger.run set applied = 99")
+    assert [item["changed_tables"] for item in run_json(cli, "rebuild", code=1)] == [["run"]]
 
     await edit(copy_dsns, "update ledger.binding set branch = 'other'")
     result = cli.run("verify", "--checkpoint", published["file"])

@@ -1,7 +1,8 @@
-"""The checker: compares the log with what the destination received, and yields the violations of G1 to G8.
+"""The checker: compares the log with what the destination received, and yields the violations of G1 to G9.
 
-Apart from the hash chain, which it leaves to ``verify``, it uses none of the product's folds or audits. The limits in
-``docs/reference/guarantees.md`` apply: a request that passed its lease check in time may still arrive late.
+It leaves the hash chain to ``verify`` and the projections to ``rebuild``, and uses no other fold or audit of the
+product. The limits in ``docs/reference/guarantees.md`` apply: a request that passed its lease check in time may still
+arrive late.
 """
 
 from __future__ import annotations
@@ -124,6 +125,9 @@ async def collect_evidence(scenario: Scenario, acknowledged: Sequence[tuple[int,
     evidence.problems += [
         f"G8: event {position} is lost" for position, seen in acknowledged if hashes.get(position) != seen
     ]
+    await real.ledger.update_projections(await real.binding_id())
+    rebuild = await real.ledger.rebuild(await real.binding_id())
+    evidence.problems += [f"G9: the rebuilt table {table} differs" for table in rebuild.changed_tables]
     row = await real.ledger.get_binding(real.binding)
     if row is None or row.in_flight is not None:
         evidence.problems.append("at rest: an operation is still in flight")

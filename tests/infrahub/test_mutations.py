@@ -9,6 +9,7 @@ import httpx
 import pytest
 from structlog.testing import capture_logs
 
+from consumers.writer.outcomes import classify_failure
 from ledger.core.errors import Remedy
 from ledger.infrahub.errors import OutcomeUnknownError, PeerNotFoundError, ProvenUnwrittenError
 from ledger.infrahub.mutations import Peers, add_lineage, build_upsert
@@ -208,6 +209,7 @@ async def test_unknown_outcome_names_the_object_and_quotes_every_error() -> None
     failure = caught.value
     assert all(part in failure.message for part in ("did not confirm", "sw1", "bad a", "bad [redacted]"))
     assert (failure.http_status, failure.server_code, failure.remedy) == (200, "ATTRIBUTE_REQUIRED", Remedy.REPLAN)
+    assert classify_failure(failure, "").model_dump()["rejected"] is True
 
 
 @pytest.mark.rules("G5", "P127", "P130")

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 import pytest
+from ledger.store.projections import ProjectionStore
 
 from ledger.core.binding import DestinationBinding
-from ledger.store.projections import ProjectionStore
 from tests.projections.tags import Tags
 from tests.support.ledgers.recorded_runs import Recorder, recorder
 

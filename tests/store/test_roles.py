@@ -21,7 +21,7 @@ from tests.support.servers.postgres import ROLES, PostgresServer
 pytestmark = pytest.mark.rules("G8")
 
 COMMITTER_FUNCTIONS = {"submit_checked", "decide_plan", "pause_source", "record_pass"}
-PROJECTION_TABLES = {"projection_cursor", "projection_document"}
+PROJECTION_TABLES = {"projection_cursor", "run", "operation", "node", "node_name", "field_write", "ownership"}
 UNPROTECTED_TABLES = {"schema_migration", "event_kind", "schedule", "last_pass", "receiver", "worker"}
 
 TABLE_WRITES = [
@@ -80,7 +80,7 @@ ATTACKS = [
     "select setval('ledger.binding_id_seq', 1)",
     # Reaching the server's files.
     "copy (select 1) to program 'true'",
-    "copy ledger.projection_document from '/etc/passwd'",
+    "copy ledger.run from '/etc/passwd'",
     "select pg_read_file('/etc/passwd')",
     "select lo_import('/etc/passwd')",
     "load '/tmp/mine.so'",
@@ -108,7 +108,7 @@ async def read_all_rows(admin: Any) -> list[Any]:
 async def test_attacks_are_denied(dsns: dict[str, str], admin: Any, role: str) -> None:
     expected = dict.fromkeys(ATTACKS, DENIED)
     for table, column in await admin.fetch(TABLES):
-        may_write = role == "projector" and table in PROJECTION_TABLES
+        may_write = role in ("projector", "writer") and table in PROJECTION_TABLES
         for template in TABLE_WRITES + TABLE_ATTACKS:
             statement = template.format(table=f"ledger.{table}", column=f'"{column}"')
             expected[statement] = SUCCESS if may_write and template in TABLE_WRITES else DENIED

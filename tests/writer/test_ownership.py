@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -14,6 +15,7 @@ from ledger.events.commit import Policy
 from ledger.events.policy import Precedence
 from ledger.ownership import Ownership
 from ledger.plan.model import PlannedOperation, RelationshipReference
+from ledger.store.ledger import Ledger
 from producers.planner.run import PlannedRun
 from tests.support.harness.real_writer import RealWriter
 from tests.support.harness.sync import SyncHarness
@@ -88,6 +90,17 @@ async def test_plan_of_another_tool_cannot_overwrite_owned_value(sources: Source
         assert_refused(outcome, "M'", "description", "first", '"theirs"', value)
     assert len(sources.real.sent()) == 1
     assert (await sources.write("second", manufacturer("M", description="theirs"))).ending == "run.applied"
+
+
+@pytest.mark.rules("G9")
+async def test_writer_never_decides_on_projections_that_are_behind(
+    sources: Sources, real: RealWriter, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Ledger, "catch_up", AsyncMock())  # As if each writer died right after its run.
+    await sources.write("first", manufacturer("M", description="theirs"))
+    binding_id = await real.binding_id()
+    assert (await real.ledger.get_projection_lags(binding_id))[binding_id] > 0
+    assert_refused(await sources.write("second", manufacturer("M", description="ours")), "first")
 
 
 async def test_key_is_free_after_delete_by_hand_or_rename(sources: Sources, real: RealWriter) -> None:
