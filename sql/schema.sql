@@ -1561,29 +1561,6 @@ from ledger.ownership o
 cross join json_each_text(o.owners) f
 where o.to_position is null;
 
--- The former projections, which the tables above replace.
-
-create table ledger.document_cursor (
-    projection text collate "C" not null,
-    version integer not null check (version > 0),
-    slot text collate "C" not null check (slot in ('live', 'rebuild')),
-    binding_id bigint not null references ledger.binding,
-    position bigint not null check (position >= 0),
-    hash bytea not null check (length(hash) = 32),
-    primary key (projection, version, slot, binding_id)
-);
-
-create table ledger.projection_document (
-    projection text collate "C" not null,
-    version integer not null check (version > 0),
-    slot text collate "C" not null check (slot in ('live', 'rebuild')),
-    binding_id bigint not null,
-    subject text collate "C" not null,
-    item text collate "C" not null,
-    document text collate "C" not null,
-    primary key (projection, version, slot, binding_id, subject, item)
-) with (fillfactor = 80);
-
 
 -- =====================================================================================================================
 -- Syncs
@@ -1835,7 +1812,6 @@ declare
 begin
     grant usage on schema ledger to ledger_writer, ledger_committer, ledger_projector, ledger_reader;
     grant select on all tables in schema ledger to ledger_writer, ledger_committer, ledger_projector, ledger_reader;
-    grant insert, update, delete on ledger.document_cursor, ledger.projection_document to ledger_projector;
     grant insert, update, delete on
         ledger.projection_cursor, ledger.run, ledger.operation, ledger.node, ledger.node_name, ledger.field_write,
         ledger.ownership

@@ -20,13 +20,13 @@ from ledger.app.settings import NotificationSettings, Subject
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.events.catalog import StoredEvent
-from ledger.projections.ownership.fold import FOLDED_KINDS
+from ledger.projections.claims import OWNERSHIP_KINDS
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
 from ledger.store.syncs import SyncStatus
 
 _FAILURES = {"run.failed": "failed", "run.interrupted": "was interrupted", "plan.refused": "was refused"}
-_KINDS = FOLDED_KINDS | {*_FAILURES, "approval.requested"}
+_KINDS = OWNERSHIP_KINDS | {*_FAILURES, "approval.requested", "policy.changed"}
 
 
 class Message(BaseModel):

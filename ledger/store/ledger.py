@@ -13,7 +13,6 @@ from ledger.store.inbox import InboxQueries
 from ledger.store.intake import IntakeQueries
 from ledger.store.metrics import MetricQueries
 from ledger.store.ownership import OwnershipQueries
-from ledger.store.ownership_documents import DocumentQueries
 from ledger.store.relay import RelayQueries
 from ledger.store.sources import SourceQueries
 from ledger.store.syncs import SyncQueries
@@ -35,7 +34,6 @@ class Ledger(
     SourceQueries,
     HistoryQueries,
     CheckpointQueries,
-    DocumentQueries,
     OwnershipQueries,
     RelayQueries,
     MetricQueries,

@@ -6,7 +6,7 @@ import json
 from collections.abc import AsyncIterator, Collection, Sequence
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, NamedTuple
+from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent, StoredEvent
@@ -71,17 +71,6 @@ class AppendResult:
     first_position: int
     last_position: int
     head_hash: bytes
-
-
-class OutcomeRow(NamedTuple):
-    """The event columns needed to reconstruct object state."""
-
-    position: int
-    kind: str
-    run_id: str | None
-    ordinal: int | None
-    recorded_at: datetime
-    body: str
 
 
 class BindingQueries:
@@ -178,18 +167,6 @@ class BindingQueries:
         """Return the UTC timestamp of the event at ``position``, or None."""
         timestamp: datetime | None = await self._session.fetch_value("recorded_at", binding_id, position)
         return timestamp
-
-    async def iter_outcome_pages(
-        self, binding_id: int, *, until: int, page_size: int = PAGE_SIZE
-    ) -> AsyncIterator[list[OutcomeRow]]:
-        """Yield pages of events up to ``until``, with the columns needed to reconstruct object state."""
-        after = 0
-        while after < until:
-            rows = await self._session.fetch_all("outcomes_page", binding_id, after, until, page_size)
-            if not rows:
-                return
-            yield [OutcomeRow._make(row) for row in rows]
-            after = rows[-1]["position"]
 
 
 def _parse_binding(row: Any) -> BindingRow:

@@ -46,11 +46,6 @@ order by e.position limit $5;
 -- The timestamp of one event.
 select recorded_at from ledger.event where binding_id = $1 and position = $2;
 
--- name: outcomes_page
--- Events at positions ($2, $3], with the columns needed to reconstruct object state.
-select position, kind, run_id, ordinal, recorded_at, body from ledger.event
-where binding_id = $1 and position > $2 and position <= $3 order by position limit $4;
-
 -- name: events_of_operation
 -- The outcomes of one operation at positions ($2, $3].
 select b.url, b.branch, e.position, e.event_id, e.kind, e.schema_version, e.run_id, e.operation_id, e.ordinal,

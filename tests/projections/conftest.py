@@ -1,15 +1,14 @@
-"""An empty ledger with a recorder and a projector."""
+"""A binding to record runs on."""
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
 import pytest
-from ledger.store.projections import ProjectionStore
 
 from ledger.core.binding import DestinationBinding
 from tests.projections.tags import Tags
-from tests.support.ledgers.recorded_runs import Recorder, recorder
+from tests.support.ledgers.recorded_runs import recorder
 
 
 @pytest.fixture
@@ -22,17 +21,3 @@ async def tags(
         yield Tags(recording)
         await recording.ledger.update_projections(recording.binding_id)
         assert (await recording.ledger.rebuild(recording.binding_id, page_size=1)).changed_tables == []
-
-
-@pytest.fixture
-async def recording(private_dsns: dict[str, str]) -> AsyncIterator[Recorder]:
-    """Yield a recorder on an empty ledger."""
-    async with recorder(private_dsns) as opened:
-        yield opened
-
-
-@pytest.fixture
-async def store(private_dsns: dict[str, str]) -> AsyncIterator[ProjectionStore]:
-    """Yield the projector of that ledger."""
-    async with await ProjectionStore.open(private_dsns["projector"], allow_unsafe_fsync=True) as opened:
-        yield opened

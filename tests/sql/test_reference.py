@@ -71,7 +71,6 @@ async def test_documented_columns_are_the_real_ones(reader: asyncpg.Connection) 
         from pg_class c join pg_attribute a on a.attrelid = c.oid and a.attnum > 0 and not a.attisdropped
         where c.relnamespace = 'ledger'::regnamespace
           and (c.relkind = 'v' or c.relkind = 'r' and has_table_privilege('ledger_projector', c.oid, 'insert'))
-          and c.relname not in ('document_cursor', 'projection_document')
     """)
 
     assert _list_documented_columns() == set(map(tuple, rows))

@@ -1,1 +1,0 @@
-"""The ownership projection, which is folded from events and stored plans (ADR 0026)."""
