@@ -115,7 +115,9 @@ class Outbox(BaseModel):
 
     async def _check_conflicts(self, ledger: Ledger, row: BindingRow) -> Message | None:
         """Report all new conflicts of a destination in one message."""
-        ownership, current = await ledger.read_conflicts(row.id), {}
+        await ledger.wait_for_ownership(row.id)
+        ownership = await ledger.read_conflicts(row.id)
+        current = {}
         for node_id, owned in ownership.objects.items():
             for conflict in owned.iter_conflicts():
                 if conflict.get_status(owned.kind, ownership.precedence) == "open":

@@ -14,6 +14,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.events.policy import Precedence
 from ledger.ownership import Ownership
+from ledger.plan.canonical import object_key
 from ledger.plan.model import PlannedOperation, RelationshipReference
 from ledger.store.ledger import Ledger
 from producers.planner.run import PlannedRun
@@ -53,7 +54,8 @@ class Sources:
         return await self.real.ledger.read_ownership(await self.real.binding_id())
 
     async def find(self, name: str, kind: str = MAKER) -> str:
-        return (await self.real.ledger.find_nodes(await self.real.binding_id(), kind, {"name": name}))[0]
+        key = object_key(kind, {"name": name})
+        return (await self.real.ledger.find_nodes_by_key(await self.real.binding_id(), [key]))[key][0]
 
     @property
     def description(self) -> Any:
