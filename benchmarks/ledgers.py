@@ -1,14 +1,15 @@
 """Fast creation of large ledgers.
 
-Appending a million outcomes one by one would take half an hour, so they are hashed here and loaded with COPY. Plans,
-coverage reports and claims are stored as the writer stores them, and the real fold computes the projections.
+Appending and folding a million outcomes would take most of an hour. The runs that create the objects are real, except
+that their outcomes are hashed here and loaded with COPY. Later runs are copies of their rows, made with SQL, so the
+result has realistic tables and indexes but does not pass ``verify``.
 """
 
 from __future__ import annotations
 
 import uuid
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any
@@ -20,29 +21,50 @@ from ledger.events.chain import event_hash
 from ledger.events.commit import PlanCommit, Policy, commit_id
 from ledger.plan.canonical import canonical_json_bytes, object_key
 from ledger.plan.claims import Claim, ClaimChange, summarise_claims
-from ledger.plan.coverage import CoverageLine, Difference, Providers, summarise_coverage
+from ledger.plan.coverage import CoverageLine, MappingEntry, Providers, summarise_coverage
 from ledger.plan.manifest import artifact_digest, encode_checksum_body, plan_checksum
 from ledger.plan.model import PlannedOperation
 from ledger.store.embedded import Dsns
 from ledger.store.ledger import Ledger
 from ledger.store.log import AppendResult, Lease
 from ledger.store.writer import WriterStore
-from tests.support.plans.operations import create, one, update
+from tests.support.plans.operations import create, one
 
 KIND = "DcimDeviceType"
 _MAKER_KIND = "OrganizationManufacturer"
 _SOURCE = "nightly"
-_OLD, _NEW = "<old>", "<new>"
-"""Placeholders for descriptions. Replacing them in encoded lines is much faster than encoding each plan again."""
 _TIME = "2026-11-29T12:00:00.000000+00:00"
 _COLUMNS = (
     "binding_id", "position", "event_id", "kind", "schema_version", "run_id", "operation_id", "ordinal", "attempt",
     "writer_epoch", "recorded_at", "body", "prev_hash", "hash",
 )  # fmt: skip
 
+_RUN_ID = "run_id || '-' || copy"
+_CHECKSUM = "sha256(plan_checksum || int4send(copy))"
+_COPIED_COLUMNS = {
+    "event": {"event_id": "gen_random_uuid()"},
+    "inbox": {"commit_id": "gen_random_uuid()"},
+    "artifact": {},
+    "plan_operation": {"plan_checksum": _CHECKSUM},
+    "plan_coverage": {"plan_checksum": _CHECKSUM},
+    "run": {"created": "0", "updated": "created"},
+    "operation": {"action": "'update'"},
+    "field_write": {
+        "action": "'update'",
+        "old": "to_jsonb('revision ' || (copy - 1))",
+        "new": "to_jsonb('revision ' || copy)",
+    },
+    "ownership": {
+        "claims": "replace(claims::text, 'revision 0', 'revision ' || copy)::json",
+        "to_position": "case when copy < last_copy then to_position + shift end",
+    },
+}
+"""The SQL expressions of the columns that differ in a copy, by table. Run ids and positions always do."""
+_COPIED_ROWS = {"event": "run_id is not null", "field_write": "field = 'description'"}
+
 
 async def record_inventory(dsns: Dsns, binding: DestinationBinding, *, makers: int, size: int, passes: int) -> None:
-    """Fill a new binding with ``makers * size * passes`` applied operations, and update its projections.
+    """Fill an empty ledger with ``makers * size * passes`` applied operations, and their projections.
 
     Each run writes ``size`` objects: a manufacturer and its device types, such as ``maker 3 / model 7``. The first
     pass creates all objects, and each later one changes their descriptions.
@@ -53,24 +75,44 @@ async def record_inventory(dsns: Dsns, binding: DestinationBinding, *, makers: i
         open_connection(dsns.admin) as admin,
     ):
         binding_id = await ledger.register_binding(binding)
-        lease = await writer.claim(binding_id, owner="bench", ttl=7200, settle=0, host="host")
-        for plan in _build_plans(binding, makers=makers, size=size, passes=passes):
-            await _record_run(ledger, writer, admin, lease, plan)
+        lease = await writer.claim(binding_id, owner="bench", ttl=3600, settle=0, host="host")
+        for maker in range(makers):
+            await _record_run(ledger, writer, admin, lease, _build_plan(binding, maker, size))
             await ledger.update_projections(binding_id)
+        if passes > 1:
+            await _copy_runs(admin, copies=passes - 1)
         await writer.release(lease)
         await admin.execute("vacuum analyze")
         await admin.execute("checkpoint")
 
 
-@dataclass(frozen=True)
-class _Batch:
-    """The operations of one run, and the encoded lines of its plan with placeholders for the descriptions."""
+async def _copy_runs(admin: Any, copies: int) -> None:
+    """Append copies of all runs, as updates. They keep their hashes, so the hash of the head does not change."""
+    head = await admin.fetchval("select head_position from ledger.binding")
+    await admin.execute("update ledger.ownership set to_position = from_position + $1", head)
+    for table in _COPIED_COLUMNS:
+        await _copy_rows(admin, table, copies, head)
+    await admin.execute("update ledger.binding set head_position = $1", head * (copies + 1))
+    await admin.execute("update ledger.projection_cursor set position = $1", head * (copies + 1))
 
-    operation_ids: Sequence[str]
-    object_keys: Sequence[bytes]
-    operations: Sequence[bytes]
-    coverage: Sequence[bytes]
-    claims: Sequence[bytes]
+
+async def _copy_rows(admin: Any, table: str, copies: int, head: int) -> None:
+    rows = await admin.fetch(
+        """select column_name from information_schema.columns
+           where table_schema = 'ledger' and table_name = $1 and is_identity = 'NO' and is_generated = 'NEVER'""",
+        table,
+    )
+    columns = [row["column_name"] for row in rows]
+    changes = {name: f"{name} + shift" for name in columns if name.endswith("position")}
+    changes |= {"run_id": _RUN_ID, **_COPIED_COLUMNS[table]}
+    await admin.execute(f"""
+        insert into ledger.{table} ({", ".join(columns)})
+        select {", ".join(changes.get(name, name) for name in columns)}
+        from (select copy, copy * {head} as shift, {copies} as last_copy from generate_series(1, {copies}) copy) copies
+        cross join ledger.{table} original
+        where {_COPIED_ROWS.get(table, "true")}
+        order by copy, original.ctid
+    """)
 
 
 @dataclass(frozen=True)
@@ -80,84 +122,17 @@ class _Plan:
     commit: PlanCommit
     manifest: bytes
     body: bytes
-    batch: _Batch
+    operations: Sequence[PlannedOperation]
+    lines: Sequence[bytes]
+    coverage: Sequence[bytes]
+    claims: Sequence[bytes]
 
 
-def _build_plans(binding: DestinationBinding, *, makers: int, size: int, passes: int) -> Iterator[_Plan]:
-    for maker in range(makers):
-        yield _build_plan(maker, binding, _fill_in(_build_batch(maker, size, is_new=True), revision=0))
-    updates = [_build_batch(maker, size, is_new=False) for maker in range(makers)]
-    for revision in range(1, passes):
-        for maker, batch in enumerate(updates):
-            yield _build_plan(revision * makers + maker, binding, _fill_in(batch, revision))
-
-
-def _build_batch(maker: int, size: int, *, is_new: bool) -> _Batch:
-    maker_identity = {"name": f"maker {maker}"}
-    manufacturer = _build_operation(_MAKER_KIND, maker_identity, is_new=is_new)
-    reference = {"identity": maker_identity, "peer_kind": _MAKER_KIND}
-    identities = [{"manufacturer": reference, "name": f"model {number}"} for number in range(1, size)]
-    device_types = [_build_operation(KIND, identity, is_new=is_new) for identity in identities]
-    operations = sorted([manufacturer, *device_types], key=lambda operation: operation.order)
-
-    coverage = sorted(map(_build_coverage, operations), key=lambda line: line.order)
-    claims = [_build_claim(manufacturer, links={})]
-    claims += [_build_claim(operation, links={"manufacturer": manufacturer.target}) for operation in device_types]
-    return _Batch(
-        operation_ids=[operation.operation_id for operation in operations],
-        object_keys=[object_key(operation.kind, operation.identity) for operation in operations],
-        operations=[operation.line() for operation in operations],
-        coverage=[line.line() for line in coverage],
-        claims=[claim.line() for claim in sorted(claims, key=lambda claim: claim.node)],
-    )
-
-
-def _build_operation(kind: str, identity: dict[str, Any], *, is_new: bool) -> PlannedOperation:
-    payload = {"name": identity["name"], "description": _NEW}
-    references = [one("manufacturer", _MAKER_KIND, **identity["manufacturer"]["identity"])] if kind == KIND else []
-    if is_new:
-        operation = create(kind, identity, payload, *references)
-    else:
-        node_id = _derive_node_id(object_key(kind, identity))
-        operation = update(kind, identity, payload, *references, destination_id=node_id)
-    return operation.model_copy(update={"tier": len(references)})
-
-
-def _build_coverage(operation: PlannedOperation) -> CoverageLine:
-    is_new = operation.action == "create"
-    return CoverageLine(
-        kind=operation.kind,
-        identity=operation.identity,
-        action="create" if is_new else "update",
-        tier=operation.tier,
-        operation_id=operation.operation_id,
-        destination_id=operation.destination_id,
-        differences={} if is_new else {"description": Difference(observed=_OLD, desired=_NEW)},
-        providers=Providers(source="jsonl", destination="infrahub"),
-    )
-
-
-def _build_claim(operation: PlannedOperation, links: dict[str, str]) -> ClaimChange:
-    claim = Claim(identity=operation.identity, values=operation.payload or {}, links=links)
-    return ClaimChange(kind=operation.kind, node=operation.target, claim=claim)
-
-
-def _derive_node_id(key: bytes) -> str:
-    return str(uuid.UUID(bytes=key[:16]))
-
-
-def _fill_in(batch: _Batch, revision: int) -> _Batch:
-    old, new = f"revision {revision - 1}".encode(), f"revision {revision}".encode()
-
-    def fill(lines: Sequence[bytes]) -> list[bytes]:
-        return [line.replace(_OLD.encode(), old).replace(_NEW.encode(), new) for line in lines]
-
-    return replace(batch, operations=fill(batch.operations), coverage=fill(batch.coverage), claims=fill(batch.claims))
-
-
-def _build_plan(number: int, binding: DestinationBinding, batch: _Batch) -> _Plan:
-    run_id = f"20261129T120000-{number:08x}"
-    operations = b"".join(batch.operations)
+def _build_plan(binding: DestinationBinding, maker: int, size: int) -> _Plan:
+    run_id = f"20261129T120000-{maker:08x}"
+    operations = _build_operations(f"maker {maker}", size)
+    lines = [operation.line() for operation in operations]
+    coverage, claims = _encode_coverage(operations), _encode_claims(operations)
     document = {
         "format_version": 3,
         "run_id": run_id,
@@ -165,31 +140,68 @@ def _build_plan(number: int, binding: DestinationBinding, batch: _Batch) -> _Pla
         "config_version": "v1",
         "source": _SOURCE,
         "source_snapshot": [],
-        "operations_count": len(batch.operations),
+        "operations_count": size,
         "delete_operations_computed": True,
         "destination_binding": {"url": binding.url, "branch": binding.branch},
-        "coverage": summarise_coverage(batch.coverage).model_dump(),
-        "claims": summarise_claims(batch.claims).model_dump(),
-        "partial_updates": True,
+        "coverage": summarise_coverage(coverage).model_dump(),
+        "claims": summarise_claims(claims).model_dump(),
     }
-    checksum = plan_checksum(document, operations)
+    checksum = plan_checksum(document, b"".join(lines))
     manifest = canonical_json_bytes({**document, "plan_checksum": checksum})
     commit = PlanCommit(
         commit_id=commit_id(run_id, checksum),
         run_id=run_id,
         binding=binding,
         plan_checksum=checksum,
-        artifact_digest=artifact_digest(manifest, operations),
+        artifact_digest=artifact_digest(manifest, b"".join(lines)),
         format_version=3,
-        operations_count=len(batch.operations),
+        operations_count=size,
         config_version="v1",
         source=_SOURCE,
         artifact=f"{_SOURCE}/{run_id}",
         actor="somebody",
-        reason=f"CHG-{number}",
+        reason=f"CHG-{maker}",
         committed_at=_TIME,
     )
-    return _Plan(commit, manifest, encode_checksum_body(document), batch)
+    return _Plan(commit, manifest, encode_checksum_body(document), operations, lines, coverage, claims)
+
+
+def _build_operations(maker: str, size: int) -> list[PlannedOperation]:
+    """Return the creates of a manufacturer and then of its device types, in plan order."""
+    operations = [create(_MAKER_KIND, {"name": maker}, {"name": maker, "description": "revision 0"})]
+    reference = one("manufacturer", _MAKER_KIND, name=maker)
+    for number in range(1, size):
+        name = f"model {number}"
+        identity = {"manufacturer": reference.value, "name": name}
+        operation = create(KIND, identity, {"name": name, "description": "revision 0"}, reference)
+        operations.append(operation.model_copy(update={"tier": 1}))
+    return sorted(operations, key=lambda operation: operation.order)
+
+
+def _encode_coverage(operations: Sequence[PlannedOperation]) -> list[bytes]:
+    lines = [
+        CoverageLine(
+            kind=operation.kind,
+            identity=operation.identity,
+            action="create",
+            tier=operation.tier,
+            operation_id=operation.operation_id,
+            entry=MappingEntry(index=operation.tier, name=operation.kind),
+            providers=Providers(source="jsonl", destination="infrahub"),
+        )
+        for operation in operations
+    ]
+    return [line.line() for line in sorted(lines, key=lambda line: line.order)]
+
+
+def _encode_claims(operations: Sequence[PlannedOperation]) -> list[bytes]:
+    manufacturer = operations[0]
+    lines = []
+    for operation in sorted(operations, key=lambda operation: operation.operation_id):
+        links = {"manufacturer": manufacturer.operation_id} if operation.kind == KIND else {}
+        claim = Claim(identity=operation.identity, values=operation.payload or {}, links=links)
+        lines.append(ClaimChange(kind=operation.kind, node=operation.operation_id, claim=claim).line())
+    return lines
 
 
 async def _record_run(ledger: Ledger, writer: WriterStore, admin: Any, lease: Lease, plan: _Plan) -> None:
@@ -198,10 +210,10 @@ async def _record_run(ledger: Ledger, writer: WriterStore, admin: Any, lease: Le
     await ledger.store_plan_content(
         checksum=commit.plan_checksum,
         body=plan.body,
-        lines=plan.batch.operations,
-        object_keys=plan.batch.object_keys,
-        coverage=plan.batch.coverage,
-        claims=plan.batch.claims,
+        lines=plan.lines,
+        object_keys=[object_key(operation.kind, operation.identity) for operation in plan.operations],
+        coverage=plan.coverage,
+        claims=plan.claims,
     )
     await ledger.store_artifact(
         binding_id=lease.binding_id,
@@ -250,14 +262,14 @@ async def _copy_outcomes(admin: Any, lease: Lease, plan: _Plan, head: AppendResu
 
 def _build_outcomes(lease: Lease, plan: _Plan, head: AppendResult) -> Iterator[StoredEvent]:
     previous = head.head_hash
-    for ordinal, operation in enumerate(plan.batch.operation_ids):
-        node_id = _derive_node_id(plan.batch.object_keys[ordinal])
+    for ordinal, operation in enumerate(plan.operations):
+        node_id = str(uuid.uuid4())
         new = new_outcome(
             OperationApplied(node_id=node_id, sent_ms=ordinal * 2, duration_ms=2),
             url=lease.url,
             branch=lease.branch,
             run_id=plan.commit.run_id,
-            operation_id=operation,
+            operation_id=operation.operation_id,
             ordinal=ordinal,
             attempt=1,
         )
@@ -269,7 +281,7 @@ def _build_outcomes(lease: Lease, plan: _Plan, head: AppendResult) -> Iterator[S
             kind=new.kind,
             schema_version=new.schema_version,
             run_id=new.run_id,
-            operation_id=operation,
+            operation_id=operation.operation_id,
             ordinal=ordinal,
             attempt=1,
             writer_epoch=lease.epoch,

@@ -39,7 +39,7 @@ Timer = Callable[[], Awaitable[float]]
 _SAME_COST = Target("at most", 1.1)
 _QUICK = Target("at most", 200)
 _OBJECT_NAME = "maker 1 / model 1"
-_OBJECT_LINK = re.compile(r'href="([^"]*/objects/[^"]+)"')
+_OBJECT_LINK = re.compile(r'href="(/bindings/[^"]+/objects/[^"]+)"')
 _REVERTED_OPERATIONS = 10
 
 
@@ -92,7 +92,7 @@ async def _measure(options: RunOptions, binding: DestinationBinding) -> Sequence
         building = Figure(
             "building the large ledger",
             Series("time", "s", (time.perf_counter() - started,)),
-            remarks=("Outcomes are loaded with COPY. The real fold computes every row of the projections.",),
+            remarks=("The real fold projects the creates. Updates and their projections are filled in with SQL.",),
         )
         return [
             building,

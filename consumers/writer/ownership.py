@@ -269,12 +269,18 @@ class _Rules:
             return self._name(value)
         return format_field(state.kind, name, value, secrets=self._secrets)
 
+    def _format_pair(self, state: ObjectOwnership, name: str, theirs: Any, ours: Any) -> tuple[str, str]:
+        """Format two values of a field. Peers with the same name are told apart by their ids."""
+        their_text, our_text = self._format(state, name, theirs), self._format(state, name, ours)
+        if their_text == our_text and name in state.claims[state.owners[name]].links:
+            return f"{their_text} (node {theirs})", f"{our_text} (node {ours})"
+        return their_text, our_text
+
     def _build_conflict_error(
         self, written: NodeField, state: ObjectOwnership, owner: str, value: Any
     ) -> OwnershipConflictError:
         subject = self._name_field(written)
-        theirs = self._format(state, written.name, state.claims[owner].get(written.name))
-        ours = self._format(state, written.name, value)
+        theirs, ours = self._format_pair(state, written.name, state.claims[owner].get(written.name), value)
         return OwnershipConflictError(
             f"The plan sets {subject} to {ours}, but source '{owner}' owns it with the value {theirs}.",
             checked=subject,
@@ -288,8 +294,8 @@ class _Rules:
     ) -> OwnershipConflictError:
         subject, name = self._name_field(claimed), claimed.name
         owner, reviewed = state.owners[name], change.contested.get(name)
-        theirs = self._format(state, name, state.get_value(name))
-        ours = self._format(state, name, change.claim.get(name) if change.claim else None)
+        value = change.claim.get(name) if change.claim else None
+        theirs, ours = self._format_pair(state, name, state.get_value(name), value)
         before = f"{self._format(state, name, reviewed.value)} owned by {reviewed.owner}" if reviewed else "no conflict"
         return OwnershipConflictError(
             f"Source '{owner}' has claimed {theirs} for {subject} since this plan was created.",

@@ -140,8 +140,7 @@ def format_object(kind: str, identity: Mapping[str, Any], *, secrets: SecretFiel
     """
     if _is_keyless(identity):
         return f"{escape_name(kind)} with id {escape_name(str(identity['id']))}"
-    name = format_name(identity, kind=kind, secrets=secrets).replace("'", "\\'")
-    return f"{escape_name(kind)} '{name}'"
+    return f"{escape_name(kind)} {_quote(format_name(identity, kind=kind, secrets=secrets))}"
 
 
 def format_objects(
@@ -205,6 +204,13 @@ def mask_value(field: str, value: Any, *, kind: str = "", secrets: SecretFields 
 def mask_fields(values: Mapping[str, Any], *, kind: str = "", secrets: SecretFields | None = None) -> dict[str, Any]:
     """Return an identity or other values by field name, with secrets masked."""
     return {name: mask_value(name, value, kind=kind, secrets=secrets) for name, value in values.items()}
+
+
+def _quote(name: str) -> str:
+    """Put a name in quotes that it cannot close."""
+    if "'" not in name:
+        return f"'{name}'"
+    return json.dumps(name, ensure_ascii=False)
 
 
 def _is_keyless(identity: Mapping[str, Any]) -> bool:

@@ -191,7 +191,7 @@ async def test_children_of_duplicates_are_counted_but_not_reported(pipeline: Pip
     sites = [{"id": number, "name": "dc1"} for number in (1, 2)]
     rooms = [{"name": "r", "site": {"id": number}} for number in (1, 2)]
     error = await refuse(pipeline, {"sites": sites, "rooms": rooms}, SITES, ROOMS)
-    assert [finding.message.split("(")[0] for finding in error.findings] == ["LabSite", "LabSite"]
+    assert [finding.message.split()[0] for finding in error.findings] == ["LabSite", "LabSite"]
     assert "2 rows that depend on them" in error.message
 
 

@@ -61,10 +61,9 @@ def test_tenants_without_customer_id_are_reported() -> None:
         for row in rows(NETBOX, "tenancy.tenants")
     ]
     results = validate_operations(operations, SCHEMA)
-    assert sorted(finding.checked.split('"')[3] for finding in results) == [
-        "Jimbob's Banking & Trust",
-        "NC State University",
-    ]
+    first, second = sorted(finding.checked for finding in results)
+    assert "Jimbob's Banking & Trust" in first
+    assert "NC State University" in second
     assert all("customer_id" in finding.checked for finding in results)
 
 

@@ -20,7 +20,8 @@ MX80 = {"name": "MX80", "manufacturer": pair("OrganizationManufacturer", name="J
         ({"prefix": "10.0.0.0/8", "ip_namespace": pair("IpamNamespace", name="default")}, "Kind '10.0.0.0/8'"),
         ({"asn": 65001}, "Kind '65001'"),
         ({"id": "18d52a8a-7e7d"}, "Kind with id 18d52a8a-7e7d"),
-        ({"name": "a' and \x1b[2J\n"}, "Kind 'a\\' and \\u001b[2J\\u000a'"),
+        ({"name": "a\x1b[2J\n"}, "Kind 'a\\u001b[2J\\u000a'"),
+        ({"name": "O'Hare"}, 'Kind "O\'Hare"'),
     ],
 )
 def test_object_is_shown_by_kind_and_name(identity: dict[str, Any], expected: str) -> None:

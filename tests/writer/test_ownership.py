@@ -89,7 +89,7 @@ async def test_plan_of_another_tool_cannot_overwrite_owned_value(sources: Source
         (create(MAKER, {"name": "M", "description": "ours"}, {"name": "M", "description": "ours"}), '"ours"'),
     ):
         outcome = await sources.write("second", manufacturer("Other"), operation)
-        assert_refused(outcome, "M'", "description", "first", '"theirs"', value)
+        assert_refused(outcome, "OrganizationManufacturer 'M", "description", "first", '"theirs"', value)
     assert len(sources.real.sent()) == 1
     assert (await sources.write("second", manufacturer("M", description="theirs"))).ending == "run.applied"
 
@@ -124,7 +124,7 @@ async def test_link_is_protected_from_both_ends(sources: Sources) -> None:
         link(MAKER, "New", many("device_types", "DcimDeviceType", model.identity)),
         link(MAKER, "M", many("device_types", "DcimDeviceType"), await sources.find("M")),
     ):
-        assert_refused(await sources.write("second", operation), "first", "M'")
+        assert_refused(await sources.write("second", operation), "first", "'M")
 
 
 async def test_peer_set_must_keep_peers_of_other_sources(sources: Sources) -> None:
