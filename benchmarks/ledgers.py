@@ -41,9 +41,9 @@ _COLUMNS = (
 
 _RUN_ID = "run_id || '-' || copy"
 _CHECKSUM = "sha256(plan_checksum || int4send(copy))"
-_COPIED_COLUMNS = {
+_COPIED_COLUMNS: dict[str, dict[str, str]] = {
     "event": {"event_id": "gen_random_uuid()"},
-    "inbox": {"commit_id": "gen_random_uuid()"},
+    "inbox": {"inbox_id": "inbox_id + shift", "command_id": "gen_random_uuid()", "commit_id": "gen_random_uuid()"},
     "artifact": {},
     "plan_operation": {"plan_checksum": _CHECKSUM},
     "plan_coverage": {"plan_checksum": _CHECKSUM},
