@@ -27,14 +27,7 @@ from ledger.plan.describe import SecretFields, format_object
 from ledger.plan.errors import DeletesNotAllowedError, PlanArtifactError
 from ledger.plan.files import require_inside, resolve_inside
 from ledger.plan.model import collect_removed
-from ledger.plan.read import (
-    ObservedValues,
-    PlanArtifact,
-    RawPlanArtifact,
-    read_raw_artifact,
-    require_applicable,
-    require_plan_directory,
-)
+from ledger.plan.read import ObservedValues, PlanArtifact, RawPlanArtifact, read_raw_artifact, require_applicable
 from ledger.plan.remote import ObjectStore, fetch_run
 from ledger.plan.validation.validate import validate_operations
 from ledger.plan.verify import check_plan
@@ -66,16 +59,19 @@ def read_committed_plan(root: Path | ObjectStore, commit: PlanCommit) -> RawPlan
         RefusalError: The commit does not point to a run directory below ``root``, or that has no readable plan.
         UnavailableError: The object store cannot be reached.
     """
+    require_valid_location(commit)
+    with fetch_run(root, commit.artifact) as local_root:
+        return read_raw_artifact(resolve_inside(local_root, commit.artifact))
+
+
+def require_valid_location(commit: PlanCommit) -> None:
+    """Raise ``RefusalError`` unless the commit locates its plan by a path that stays below the artifact root."""
     if "://" in commit.artifact:
         raise _build_location_error("a URL")
     try:
         require_inside(commit.artifact)
     except PlanArtifactError as error:
         raise _build_location_error(error.found) from error
-    with fetch_run(root, commit.artifact) as local_root:
-        run_dir = resolve_inside(local_root, commit.artifact)
-        require_plan_directory(run_dir)
-        return read_raw_artifact(run_dir)
 
 
 def _build_location_error(found: str) -> RefusalError:
@@ -132,7 +128,7 @@ class Admission:
         findings += await self._check_staleness(artifact)
 
         writes = self.destination.writes
-        if findings or not isinstance(writes, PlannedWriteDestination):
+        if findings or not isinstance(writes, PlannedWriteDestination):  # Such a destination is among the findings.
             raise self._build_refusal(findings)
         if artifact.manifest.lineage and self.destination.with_lineage:
             writes = self.destination.with_lineage(artifact.manifest.lineage)
@@ -234,7 +230,7 @@ class Admission:
     async def _check_freshness(self, artifact: PlanArtifact) -> Sequence[Finding]:
         mode = self.policy.freshness
         if self.approved and not lacks_observed_values(artifact):
-            mode = "objects"
+            mode = "objects"  # The approver agreed to replace the observed values, and no others.
         return await self.freshness.check_plan(mode, artifact, self.destination.schema, self.destination.reader)
 
     async def _check_rejections(self, artifact: PlanArtifact) -> Sequence[Finding]:
@@ -245,7 +241,8 @@ class Admission:
         return await asyncio.to_thread(_find_rejected_changes, artifact, self.destination.schema, rejected)
 
     async def _check_staleness(self, artifact: PlanArtifact) -> Sequence[Finding]:
-        if self.policy.allow_stale and (self.approved is None or self.approved.policy.allow_stale):
+        may_skip_check = self.approved is None or self.approved.policy.allow_stale
+        if self.policy.allow_stale and may_skip_check:
             return []
         error = await check_staleness(
             self.ledger,

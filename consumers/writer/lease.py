@@ -22,7 +22,7 @@ from consumers.writer.hooks import Failpoint, WriterHooks
 from consumers.writer.settings import WriterSettings
 from ledger.core.cancellation import run_shielded
 from ledger.events.catalog import NewEvent
-from ledger.store.errors import FencedError, LedgerUnavailableError, StoreError
+from ledger.store.errors import FencedError, LedgerUnavailableError, SettlePeriodError, StoreError
 from ledger.store.inbox import CommandState
 from ledger.store.log import InFlight, Lease
 from ledger.store.writer import WriterStore
@@ -47,10 +47,11 @@ async def run_to_completion(work: Coroutine[Any, Any, _T]) -> _T:
     Cancelling an append would not undo it. It would only leave its result unknown (G4).
     """
     outcome = await run_shielded(work)
-    result = outcome.result()
-    if outcome.cancelled is not None:
+    # An error ends the run, so it takes priority. After a settle period the run would go on, although it is cancelled.
+    has_failed = outcome.error is not None and not isinstance(outcome.error, SettlePeriodError)
+    if outcome.cancelled is not None and not has_failed:
         raise outcome.cancelled
-    return result
+    return outcome.result()
 
 
 class LeaseKeeper:
@@ -142,8 +143,9 @@ class LeaseKeeper:
             LeaseLostError, FencedError: The lease is lost, or could not be renewed in time.
         """
         budget = self.settings.request_budget
-        spare = self.settings.lease_ttl - budget
-        if self._lost is None and self.seconds_left < budget + spare / 2:
+        start_window = self.settings.lease_ttl - budget
+        left_to_start = self.seconds_left - budget
+        if self._lost is None and left_to_start < start_window / 2:
             try:
                 await self._renew()
             except LedgerUnavailableError as error:

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import structlog
 
+from consumers.writer.admission import require_valid_location
 from consumers.writer.aliases import require_single_binding
 from consumers.writer.commands import list_run_commands, load_commit, parse_policy
 from consumers.writer.control import Signals
@@ -148,8 +149,9 @@ async def _require_files(session: WriterSession, command: RunCommand) -> None:
     """Raise if another user's run has no files here. Executing it on this host would wrongly refuse it."""
     try:
         commit = await load_commit(session.ledger, session.binding_id, command)
+        require_valid_location(commit)
     except RefusalError:
-        return  # The invalid command is refused when it is executed.
+        return  # Every host refuses this command, and it must not block the queue (G10).
     root = session.keeper.settings.artifact_root
     if isinstance(root, Path):
         has_files = (root / commit.artifact).is_dir()

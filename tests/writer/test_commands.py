@@ -172,6 +172,15 @@ async def test_run_that_was_planned_on_another_host_is_not_refused_here(harness:
     assert await harness.steps("theirs") == await harness.steps() == []
 
 
+@pytest.mark.rules("G10")
+@pytest.mark.parametrize("location", ["../theirs", "http://example/theirs"])
+async def test_run_with_an_invalid_location_does_not_block_the_queue(harness: Harness, location: str) -> None:
+    await harness.plan(tag("a"), run_id="theirs", commit={"artifact": location})
+    await harness.plan(tag("b"))
+    assert (await harness.drain()).ending == "run.applied"
+    assert await harness.steps("theirs") == ["plan.refused"]
+
+
 async def test_waiting_for_an_unknown_run_is_an_error(harness: Harness) -> None:
     with pytest.raises(LookupError):
         await harness.drain("nobody")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import Any
@@ -10,7 +11,7 @@ import pytest
 
 from consumers.writer.errors import LeaseExpiringError, LeaseLostError
 from consumers.writer.hooks import Failpoint
-from consumers.writer.lease import LeaseGuard
+from consumers.writer.lease import LeaseGuard, run_to_completion
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
 from ledger.events.commit import Policy
@@ -21,6 +22,7 @@ from ledger.store.errors import (
     LeaseHeldError,
     LedgerSetupError,
     LedgerUnavailableError,
+    SettlePeriodError,
     StoreError,
 )
 from ledger.store.log import InFlight, Lease
@@ -338,3 +340,14 @@ async def test_marker_of_an_unknown_operation_is_an_integrity_error(harness: Har
     await admin.execute("update ledger.binding set in_flight_ordinal = 7 where id = $1", await harness.binding_id())
     with pytest.raises(IntegrityError, match="verify"):
         await harness.drain()
+
+
+async def test_cancellation_is_not_lost_if_the_append_must_wait_for_a_settle_period() -> None:
+    async def append() -> None:
+        caller.cancel()
+        await asyncio.sleep(0)
+        raise SettlePeriodError("Not yet.", next_action="wait")
+
+    caller = asyncio.create_task(run_to_completion(append()))
+    with pytest.raises(asyncio.CancelledError):
+        await caller
