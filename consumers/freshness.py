@@ -13,7 +13,7 @@ import time
 from collections import Counter
 from collections.abc import Collection, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 from consumers.writer.history import RunHistory
 from ledger.core.errors import Finding, RefusalError, Remedy
@@ -93,7 +93,7 @@ class FreshnessMonitor:
         self._objects = await asyncio.to_thread(ObjectCheck, artifact, schema, reader, self._history)
         start = self._history.done
         # The first batch is read first, so its age counts from here.
-        self._batch, self._checked_at = range(start, start + self._batch_size), time.monotonic()
+        self._start_batch(start, start + self._batch_size)
         findings += await self._objects.check(start)
         self._set_result("stale" if findings else "fresh")
         return findings
@@ -109,7 +109,7 @@ class FreshnessMonitor:
         self._set_result("unchecked")
         stop = start + self._choose_batch_size(start)
         findings = await self._objects.check(start, stop) if self._objects else []
-        self._batch, self._checked_at = range(start, stop), time.monotonic()
+        self._start_batch(start, stop)
         self._set_result("stale" if findings else "fresh")
         return findings
 
@@ -120,12 +120,18 @@ class FreshnessMonitor:
             self._set_result("stale")
         return findings
 
+    def _start_batch(self, start: int, stop: int) -> None:
+        self._batch = range(start, stop)
+        self._checked_at = time.monotonic()
+
     def _choose_batch_size(self, start: int) -> int:
         """Return no more operations than the run, at its current rate, will send before the check expires."""
-        sent, seconds = start - self._batch.start, time.monotonic() - self._checked_at
+        sent = start - self._batch.start
+        seconds = time.monotonic() - self._checked_at
         if not sent or seconds <= 0:
             return self._batch_size
-        return min(self._batch_size, math.ceil(sent / seconds * MAX_AGE))
+        operations_per_second = sent / seconds
+        return min(self._batch_size, math.ceil(operations_per_second * MAX_AGE))
 
     def _set_result(self, result: Literal["fresh", "stale", "unchecked"]) -> None:
         self.result = Freshness(mode=self._mode, result=result)
@@ -164,6 +170,18 @@ class _Target:
     node: ObservedObject | None = None
 
 
+class _IdentityPart(NamedTuple):
+    """The field ``name`` of the identity by which a plan names a node."""
+
+    node: ObservedObject
+    identity: Identity
+    name: str
+
+    @property
+    def value(self) -> Any:
+        return self.identity[self.name]
+
+
 class _OwnWrites:
     """The effects that a run's attempted operations can have on fields that it writes later.
 
@@ -196,7 +214,9 @@ class _OwnWrites:
             if identifier in self._tracked_links:
                 self._links.add((node_id, identifier))
         if operation.kind.startswith("Profile"):
-            self._profile_fields.update(operation.cascade[0].values if operation.cascade else values)
+            # A deleted profile, which is the first of its cascade, takes all its values with it.
+            changed_fields = operation.cascade[0].values if operation.cascade else values
+            self._profile_fields.update(changed_fields)
         if PROFILES_FIELD in values:
             self._reprofiled.add(operation.target)
         if operation.action == "create" and values.get(TEMPLATE_FIELD):
@@ -215,6 +235,7 @@ class _OwnWrites:
         """Return whether the run may have changed the value that a field gets from a profile."""
         if operation.target in self._reprofiled:
             return True
+        # A profile's priority and its list of nodes can affect any field.
         return not self._profile_fields.isdisjoint((name, "profile_priority", "related_nodes"))
 
     def is_templated(self, kind: str, identity: Identity) -> bool:
@@ -279,22 +300,23 @@ class ObjectCheck:
 
     async def find_misnamed(self) -> list[str]:
         """Return the objects to update or delete whose node does not have the identity that a review shows."""
-        planned = self._create_lookup()
+        after_plan = self._create_lookup()
         misnamed: list[str] = []
         for chunk in iter_batches(self._operations, _CHUNK_SIZE):
-            parts = await self._read_identity_parts(planned, chunk)
-            # The first lookup knows the plan's renames, and the second finds the peers that the plan deletes.
-            for lookup in (planned, NodeLookup(self._reader, self._schema)):
-                await lookup.resolve(identity[name] for _, identity, name in parts)
-                parts = [(node, key, name) for node, key, name in parts if not lookup.matches(node, name, key[name])]
-            for node, identity, _ in parts:
+            unmatched = await self._read_identity_parts(after_plan, chunk)
+            # A part may match either way: one lookup knows the plan's renames, the other the peers that it deletes.
+            before_plan = NodeLookup(self._reader, self._schema)
+            for lookup in (after_plan, before_plan):
+                await lookup.resolve(part.value for part in unmatched)
+                unmatched = [part for part in unmatched if not lookup.matches(part.node, part.name, part.value)]
+            for node, identity, _ in unmatched:
                 misnamed.append(f"{format_object(node.kind, identity, secrets=self._secrets)} (node {node.id})")
         return list(dict.fromkeys(misnamed))
 
     async def _read_identity_parts(
         self, lookup: NodeLookup, operations: Sequence[PlannedOperation]
-    ) -> list[tuple[ObservedObject, Identity, str]]:
-        """Return the node, identity and field name for each part of an identity that the plan does not change."""
+    ) -> list[_IdentityPart]:
+        """Return the parts of the operations' identities that the plan does not change."""
         named: list[tuple[str, str, Identity]] = []
         for operation in operations:
             if operation.destination_id:
@@ -305,7 +327,7 @@ class ObjectCheck:
         for kind, node_id, identity in named:
             for name in identity.keys() - self._observed.get(node_id, {}).keys():
                 if node_id in nodes and is_readable(self._schema.kinds[kind], name):
-                    parts.append((nodes[node_id], identity, name))
+                    parts.append(_IdentityPart(nodes[node_id], identity, name))
         return parts
 
     def _collect_updated_fields(self) -> set[str]:
@@ -350,7 +372,8 @@ class ObjectCheck:
         first load quadratic. It is therefore repeated only if the kind's size has changed other than through the run.
         """
         if is_recheck:
-            counts = await self._reader.counts(sorted({create.kind for create in creates if len(create.identity) > 1}))
+            composite_kinds = {create.kind for create in creates if len(create.identity) > 1}
+            counts = await self._reader.counts(sorted(composite_kinds))
             return {kind for kind, count in counts.items() if count == self._expected_counts[kind]}
         counts = await self._reader.counts(sorted({create.kind for create in creates}))
         for kind, count in counts.items():
@@ -480,10 +503,10 @@ class ObjectCheck:
         """
         identifier = self._get_kind(target).relationships[name].identifier
         current: set[str | None] = {peer.id for peer in get_pointers(node, name)}
-        not_yet_desired = current ^ lookup.get_peer_ids(target.desired[name])
+        not_yet_desired = current ^ lookup.get_peer_ids(target.desired[name])  # Still to be added or removed.
         in_doubt = target.operation.operation_id in self._history.in_doubt and name in node.many
         for value in self._list_expected(target, name):
-            moved = current ^ lookup.get_peer_ids(value)
+            moved = current ^ lookup.get_peer_ids(value)  # Added or removed since the field had this value.
             moved_by_run = in_doubt or all(self._own_writes.wrote_link(peer, identifier) for peer in moved)
             if moved_by_run and moved.isdisjoint(not_yet_desired):
                 return True
@@ -531,7 +554,8 @@ def _list_keys(create: PlannedOperation, kind: Kind) -> list[Mapping[str, Any]]:
     for paths in get_candidate_keys(kind):
         key = {path.field: values.get(path.field) for path in paths}
         if None not in key.values():
-            return [key] if key.keys() <= create.identity.keys() else [key, create.identity]
+            is_part_of_identity = key.keys() <= create.identity.keys()
+            return [key] if is_part_of_identity else [key, create.identity]
     return [create.identity]
 
 
@@ -566,8 +590,8 @@ class DeleteCheck:
         for operation in deletes:
             if operation.operation_id not in self._history.in_doubt:  # Otherwise the server may still be deleting it.
                 findings += self._check(operation, graph)
-            for removed in operation.cascade or ():
-                graph.remove_links(list(graph.links[removed.id]))
+            for removed in operation.cascade or ():  # Later deletes will find these objects gone.
+                graph.remove_links(graph.links[removed.id])
         return findings
 
     async def check_next(self, operation: PlannedOperation) -> list[Finding]:
@@ -589,7 +613,9 @@ class DeleteCheck:
 
     def _check(self, operation: PlannedOperation, graph: DeleteGraph) -> list[Finding]:
         findings = list(self._compare(operation, graph))
-        origin = self._artifact.describe_origin(operation).rstrip(".") if findings else ""
+        if not findings:
+            return []
+        origin = self._artifact.describe_origin(operation).rstrip(".")
         if not origin:
             return findings
         return [finding.model_copy(update={"checked": f"{finding.checked} ({origin})"}) for finding in findings]
@@ -649,11 +675,13 @@ class DeleteCheck:
 
 
 def _compare_values(reviewed: RemovedObject, current: RemovedObject) -> Iterator[Finding]:
+    # Of a password, only the fact that it is set is known (G12).
     before = reviewed.values | dict.fromkeys(reviewed.secrets, "a password")
     now = current.values | dict.fromkeys(current.secrets, "a password")
     for name in sorted(before | now):
         if not same_bytes(before.get(name), now.get(name)):
-            expected, found = f"{format_value(before.get(name))} (observed)", f"{format_value(now.get(name))} (current)"
+            expected = f"{format_value(before.get(name))} (observed)"
+            found = f"{format_value(now.get(name))} (current)"
             yield _report_changed(reviewed, name, expected=expected, found=found)
 
 

@@ -27,7 +27,7 @@ from ledger.store.ledger import Ledger
 
 _log = structlog.get_logger(__name__)
 
-_LEDGER_ERRORS = (LedgerUnavailableError, LedgerPermissionError, LedgerSetupError, LedgerSetupError)
+_LEDGER_ERRORS = (LedgerUnavailableError, LedgerPermissionError, LedgerSetupError)
 """Problems of the ledger, for which a message must not be refused."""
 
 _POLL_TIMEOUT_MS = 500

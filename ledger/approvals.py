@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import hashlib
+import re
+import unicodedata
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
@@ -25,6 +27,10 @@ from ledger.plan.read import PlanArtifact
 
 APPROVAL_KINDS = frozenset({"approval.requested", "plan.approved", "plan.rejected", "plan.reopened", "plan.superseded"})
 REJECTED_BY = "rejected by "
+"""The part of a skip's reason by which the planner recognises a rejected change."""
+
+_TOKEN_SUFFIX = re.compile(r"( \(token [0-9a-f]{16}\))+$")
+"""The HTTP API records an actor as ``NAME (token ID)``."""
 
 
 # Which plans need an approval. A plan is judged by its operations and claims, never by its summary.
@@ -232,6 +238,17 @@ class Approval(BaseModel):
         return has_changes or self.request.reverts is None
 
 
+def is_same_person(actor: str, other: str) -> bool:
+    """Return whether two actors are one person, as the database decides before it accepts an approval."""
+    return _parse_person(actor) == _parse_person(other)
+
+
+def _parse_person(actor: str) -> bytes:
+    """Mirror the SQL function ``parse_person``, which changes the case of ASCII letters only."""
+    name = _TOKEN_SUFFIX.sub("", unicodedata.normalize("NFKC", actor))
+    return name.strip(" ").encode().lower()
+
+
 def advance_approval(approval: Approval | None, event: StoredEvent) -> Approval | None:
     """Return a run's approval after its next event. An unreadable event changes nothing, and ``verify`` reports it."""
     with suppress(ValidationError):
@@ -248,26 +265,32 @@ def advance_approval(approval: Approval | None, event: StoredEvent) -> Approval 
 
 
 def fold_approval(events: Iterable[StoredEvent]) -> Approval | None:
-    """Return only the ``approval`` of a run, from its events, given oldest first."""
+    """Return a run's approval from its events, given oldest first, or None if it has not asked for one."""
     return reduce(advance_approval, events, None)
 
 
 def _get_changes(approval: Approval, event: StoredEvent) -> dict[str, object]:
     """Return the fields that an event changes. An event that does not fit the state changes none."""
     match approval.state, event.kind:
-        case ("waiting", "plan.approved" | "plan.rejected") | ("rejected", "plan.reopened"):
-            body = PlanDecided.model_validate_json(event.body)
-            if body.plan_checksum == approval.request.plan_checksum:
-                state = event.kind.removeprefix("plan.")
-                field = "reopened" if state == "reopened" else "decision"
-                return {"state": state, field: Decision(**dict(body), position=event.position, at=event.recorded_at)}
+        case "waiting", "plan.approved":
+            return _get_decision_changes(approval, event, state="approved", field="decision")
+        case "waiting", "plan.rejected":
+            return _get_decision_changes(approval, event, state="rejected", field="decision")
+        case "rejected", "plan.reopened":
+            return _get_decision_changes(approval, event, state="reopened", field="reopened")
         case "waiting" | "approved", "plan.superseded":
-            return {
-                "state": "superseded",
-                "superseded_by": PlanSuperseded.model_validate_json(event.body).superseded_by,
-            }
+            successor = PlanSuperseded.model_validate_json(event.body).superseded_by
+            return {"state": "superseded", "superseded_by": successor}
         case "approved", "run.started" | "run.resumed":
             return {"admission": "passed"}
         case "approved", "plan.refused":
             return {"admission": approval.admission or "refused"}
     return {}
+
+
+def _get_decision_changes(approval: Approval, event: StoredEvent, *, state: str, field: str) -> dict[str, object]:
+    """Return the new ``state`` and the decision as ``field``, unless the decision is about another plan."""
+    body = PlanDecided.model_validate_json(event.body)
+    if body.plan_checksum != approval.request.plan_checksum:
+        return {}
+    return {"state": state, field: Decision(**dict(body), position=event.position, at=event.recorded_at)}

@@ -371,8 +371,8 @@ MUTANTS = (
     Mutant(
         "an undelivered notification is kept",
         "ledger/app/notifications.py",
-        "if sent := await self._send(outbox.pending[0], stop):",
-        "if (sent := await self._send(outbox.pending[0], stop)) or True:",
+        "if sent:",
+        "if True:",
         "tests/schedules/test_notifications.py::test_message_is_kept_until_delivered",
     ),
     Mutant(
@@ -511,7 +511,7 @@ MUTANTS = (
     Mutant(
         "G8 verify compares a plan with its commit",
         "ledger/audit/verify.py",
-        "if stored != (commit.plan_checksum, commit.artifact_digest):",
+        "if (checksum, digest) != (commit.plan_checksum, commit.artifact_digest):",
         "if False:",
         "tests/audit/test_verify.py::test_valid_plan_of_another_run_is_found",
     ),

@@ -124,10 +124,9 @@ class ApplyLoop:
             self._log.add_outcome(attempt, outcome)
 
             unknown_outcomes = self._history.count_unknown_since_start(operation_id)
-            may_retry = (
-                self._policy.on_unknown == "converge" and unknown_outcomes < self._settings.max_converge_attempts
-            )
-            if not (may_retry and can_retry(outcome)):
+            has_attempts_left = unknown_outcomes < self._settings.max_converge_attempts
+            will_retry = self._policy.on_unknown == "converge" and has_attempts_left and can_retry(outcome)
+            if not will_retry:
                 return outcome
             await self._log.flush()
             if isinstance(outcome, OperationUnknown) and not outcome.sent:

@@ -80,6 +80,7 @@ async def _build_request(
 
 def _predates(artifact: PlanArtifact, ledger_position: int | None, rival: Approval) -> bool:
     """Return whether this plan is the older one. Clocks decide only where the log cannot."""
-    if (ledger_position or 0) >= rival.requested_position:
+    was_planned_after_request = (ledger_position or 0) >= rival.requested_position
+    if was_planned_after_request:
         return False
     return datetime.fromisoformat(artifact.manifest.created_at) < datetime.fromisoformat(rival.request.created_at)

@@ -23,15 +23,17 @@ async def list_run_commands(ledger: Ledger, keeper: LeaseKeeper) -> list[RunComm
     queued = [command for command in commands if command.kind != "stop"]
     queued_runs = {command.run_id for command in queued}
     for command in commands:
-        if command.run_id not in queued_runs:
+        if command.kind == "stop" and command.run_id not in queued_runs:
             await keeper.close_command(command.inbox_id)
-
     if all(command.kind == "commit" for command in queued):
-        return queued
-    sources = [command.body.get("source") for command in queued if command.kind == "commit"]
+        return queued  # An approved run is queued as a resume command, so there is none.
+
+    committed_sources = [command.body.get("source") for command in queued if command.kind == "commit"]
     approvals = await ledger.list_pending_approvals(binding_id)
-    deferred = {approval.run_id for approval in approvals if approval.request.source in sources}
-    return sorted(queued, key=lambda command: command.run_id in deferred)
+    deferred_runs = {approval.run_id for approval in approvals if approval.request.source in committed_sources}
+    immediate = [command for command in queued if command.run_id not in deferred_runs]
+    deferred = [command for command in queued if command.run_id in deferred_runs]
+    return immediate + deferred
 
 
 def is_executed(command: RunCommand, history: RunHistory) -> bool:

@@ -115,7 +115,9 @@ class RunControl:
         try:
             while not task.done():
                 await self.sleep(settings.poll_interval, until=task)
-                if not task.done() or isinstance(task.exception(), DestinationUnavailableError):
+                # A request to end the run also takes priority over an outage, which would leave the run open.
+                is_unanswered = not task.done() or isinstance(task.exception(), DestinationUnavailableError)
+                if is_unanswered:
                     await self.raise_if_requested()
             return task.result()
         finally:

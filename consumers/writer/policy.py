@@ -34,8 +34,8 @@ async def record_policy(ledger: Ledger, keeper: LeaseKeeper, schema: Destination
     """
     settings, lease = keeper.settings, keeper.lease
     validate_approval_kinds(settings.require_approval, schema)
-    declared = {
-        "precedence": settings.precedence and resolve_precedence(settings.precedence, schema),
+    declared = {  # None keeps the recorded value.
+        "precedence": None if settings.precedence is None else resolve_precedence(settings.precedence, schema),
         "max_deletes": settings.max_deletes,
         "require_approval": settings.require_approval,
         "approve_deletes": await ledger.list_approve_deletes(lease.binding_id),

@@ -214,9 +214,7 @@ class _Run:
         plan = await admission.admit(raw)
         if approval is not None:
             return plan, GateResult()
-        gate = await check_approval(
-            admission, plan.artifact, recorded_policy.get_approval_policy(admission.commit.source)
-        )
+        gate = await check_approval(admission, plan.artifact, recorded_policy.get_approval_policy(commit.source))
         if gate.request is not None or gate.superseded is not None:
             await self._control.raise_if_stopped()  # Otherwise an approval would undo the stop.
         return plan, gate
@@ -237,7 +235,7 @@ class _Run:
 
     async def _get_approval(self, commit: PlanCommit) -> ApprovalRequested | None:
         """Return the run's approved request, or None if the run has never asked for approval."""
-        if not self._history.endings:
+        if not self._history.endings:  # A request for approval is one of the endings.
             return None
         approval = await self._ledger.get_approval(self._session.binding_id, commit.run_id)
         if approval is None:
@@ -342,7 +340,7 @@ class _Run:
 async def _truncate_findings(ledger: Ledger, findings: Sequence[Finding]) -> tuple[list[Finding], Truncation | None]:
     """Return the findings that fit into an event. If some do not, store the full list and refer to it (G11)."""
     encoded = [canonical_json_bytes(finding.model_dump(mode="json")) for finding in findings]
-    kept = _count_fitting(encoded, MAX_BODY_BYTES // 2)
+    kept = _count_fitting(encoded, MAX_BODY_BYTES // 2)  # The other half is for the event's other fields.
     if kept == len(findings):
         return list(findings), None
     stored = encoded[: _count_fitting(encoded, MAX_DETAIL_BYTES - 1)]

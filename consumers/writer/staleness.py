@@ -1,7 +1,8 @@
 """Detection of stale plans, shared by admission and review.
 
 A plan is stale if another run of the same source had an effect, or its claims were transferred, after it was created.
-The evidence comes from the manifest, so the plan's checksum covers it (G1).
+The evidence is the source's revision in the manifest, which the plan's checksum covers (G1). For a plan without one,
+creation times decide.
 """
 
 from __future__ import annotations
@@ -30,7 +31,8 @@ async def check_staleness(
         bindings: The names of the destination. A revision says nothing about any other.
     """
     planned, planned_binding = manifest.source_revision, manifest.destination_binding
-    if planned is None or planned_binding is None or not any(map(planned_binding.same_as, bindings)):
+    is_same_destination = planned_binding is not None and any(planned_binding.same_as(name) for name in bindings)
+    if planned is None or not is_same_destination:
         return await _check_by_time(ledger, binding_id, manifest, source)
     current = await ledger.get_source_revision(binding_id, source, without_run=manifest.run_id)
     if current == planned:

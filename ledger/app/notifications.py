@@ -17,6 +17,7 @@ import structlog
 from pydantic import BaseModel
 
 from ledger.app.settings import NotificationSettings, Subject
+from ledger.approvals import Approval
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.events.catalog import StoredEvent
@@ -25,6 +26,19 @@ from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
 from ledger.store.syncs import SyncStatus
 
+if TYPE_CHECKING:
+    from apprise import Apprise
+
+_log = structlog.get_logger(__name__)
+
+# In seconds.
+POLL_INTERVAL = 3
+MAX_RETRY_WAIT = 60
+SEND_TIMEOUT = 45
+LOCK_SECONDS = 60
+"""How long a worker has the outbox to itself while it sends a message. It must exceed ``SEND_TIMEOUT``."""
+
+_MAX_LISTED_CONFLICTS = 5
 _FAILURES = {"run.failed": "failed", "run.interrupted": "was interrupted", "plan.refused": "was refused"}
 _KINDS = OWNERSHIP_KINDS | {*_FAILURES, "approval.requested", "policy.changed"}
 
@@ -59,75 +73,74 @@ class Outbox(BaseModel):
     async def collect(self, ledger: Ledger) -> AsyncIterator[Message]:
         """Yield a message for each problem that is new since the last call."""
         for row in await ledger.list_bindings():
-            start = position = self.positions.get(row.id, 0)
-            while events := await ledger.list_events_of_kinds(row.id, position, row.head_position, _KINDS):
-                for event in events:
-                    if event.recorded_at >= self.since and (failure := await self._check_run(ledger, row, event)):
-                        yield failure
-                position = self.positions[row.id] = events[-1].position
-            if position == start:
-                continue
-            for approval in await ledger.list_pending_approvals(row.id):
-                if approval.state == "waiting" and start < approval.requested_position <= position:
-                    reasons = "; ".join(approval.request.reasons)
-                    yield Message(
-                        subject="approval_needed",
-                        about=approval.request.source,
-                        text=f"Run {approval.run_id} on {row.binding} is waiting for approval: {reasons}.",
-                        path=_build_review_path(row.id, approval.run_id),
-                    )
-            if conflicts := await self._check_conflicts(ledger, row):
-                yield conflicts
-        for outage in self._check_syncs(await ledger.list_syncs()):
-            yield outage
+            async for message in self._check_binding(ledger, row):
+                yield message
+        for message in self._check_syncs(await ledger.list_syncs()):
+            yield message
 
     async def drop_obsolete_requests(self, ledger: Ledger) -> None:
         """Remove the unsent approval requests of plans that are no longer waiting."""
         if not any(message.subject == "approval_needed" for message in self.pending):
             return
-        waiting = {  # A message names its run only in its path.
-            _build_review_path(row.id, approval.run_id)
-            for row in await ledger.list_bindings()
-            for approval in await ledger.list_pending_approvals(row.id)
-            if approval.state == "waiting"
-        }
+        waiting = set()  # A message names its run only in its path.
+        for row in await ledger.list_bindings():
+            for approval in await ledger.list_pending_approvals(row.id):
+                if approval.state == "waiting":
+                    waiting.add(_build_review_path(row.id, approval.run_id))
         self.pending = [item for item in self.pending if item.subject != "approval_needed" or item.path in waiting]
+
+    async def _check_binding(self, ledger: Ledger, row: BindingRow) -> AsyncIterator[Message]:
+        """Report the failed runs, requests for approval and conflicts that the binding's new events have brought."""
+        start = self.positions.get(row.id, 0)
+        position = start
+        while events := await ledger.list_events_of_kinds(row.id, position, row.head_position, _KINDS):
+            for event in events:
+                if failure := await self._check_run(ledger, row, event):
+                    yield failure
+            position = events[-1].position
+            self.positions[row.id] = position
+        if position == start:
+            return
+        for approval in await ledger.list_pending_approvals(row.id):
+            if approval.state == "waiting" and start < approval.requested_position <= position:
+                yield _describe_request(row, approval)
+        if conflicts := await self._check_conflicts(ledger, row):
+            yield conflicts
 
     async def _check_run(self, ledger: Ledger, row: BindingRow, event: StoredEvent) -> Message | None:
         """Report a failed run, unless the previous run of its source failed in the same way."""
-        if event.run_id is None or (commit := await ledger.get_run_commit(row.id, event.run_id)) is None:
+        if event.run_id is None or event.recorded_at < self.since:
+            return None
+        commit = await ledger.get_run_commit(row.id, event.run_id)
+        if commit is None:
             return None
         key = f"{row.id}/{commit.source}"
         if event.kind in ("run.applied", "approval.requested"):
             self.failures.pop(key, None)
         if event.kind not in _FAILURES:
             return None
-        body, failure = json.loads(event.body), _FAILURES[event.kind]
-        if codes := {finding["code"] for finding in body.get("findings", ())}:
-            failure += f" with {', '.join(sorted(codes))}"
-        elif operation := body.get("failed_operation"):
-            failure += f" at operation {operation}"
+        failure = _describe_failure(event)
         if self.failures.get(key) == failure:
             return None
         self.failures[key] = failure
-        text, path = f"Run {event.run_id} on {row.binding} {failure}.", f"/bindings/{row.id}/runs/{event.run_id}"
-        return Message(subject="run_failed", about=commit.source, text=text, path=path)
+        return Message(
+            subject="run_failed",
+            about=commit.source,
+            text=f"Run {event.run_id} on {row.binding} {failure}.",
+            path=f"/bindings/{row.id}/runs/{event.run_id}",
+        )
 
     async def _check_conflicts(self, ledger: Ledger, row: BindingRow) -> Message | None:
         """Report all new conflicts of a destination in one message."""
         await ledger.wait_for_ownership(row.id)
-        ownership = await ledger.read_conflicts(row.id)
-        current = {}
-        for node_id, owned in ownership.objects.items():
-            for conflict in owned.iter_conflicts():
-                if conflict.get_status(owned.kind, ownership.precedence) == "open":
-                    text = f"{conflict.source} disagrees with {conflict.owner} on {owned.kind}.{conflict.field}"
-                    current[hashlib.sha256(f"{node_id} {text}".encode()).hexdigest()[:16]] = text
-        new = Counter(text for digest, text in current.items() if digest not in self.conflicts.get(row.id, ()))
+        current = await _describe_open_conflicts(ledger, row)
+        reported = self.conflicts.get(row.id, set())
+        new = Counter(text for digest, text in current.items() if digest not in reported)
         self.conflicts[row.id] = set(current)
         if not new:
             return None
-        lines = [f"{new.total()} new, {len(current)} open.", *(f"{text} ({n})" for text, n in new.most_common(5))]
+        lines = [f"{new.total()} new, {len(current)} open."]
+        lines += [f"{text} ({count})" for text, count in new.most_common(_MAX_LISTED_CONFLICTS)]
         return Message(subject="new_conflict", about=str(row.binding), text="\n".join(lines), path="/conflicts")
 
     def _check_syncs(self, syncs: Sequence[SyncStatus]) -> Iterator[Message]:
@@ -137,26 +150,51 @@ class Outbox(BaseModel):
                 self.failures.pop(f"{sync.binding_id}/{sync.source}", None)
             key = f"{sync.name} to {sync.url} [{sync.branch}]" if sync.url else sync.name
             is_active = sync.served or (sync.last_check is not None and sync.last_check >= self.since)
-            if is_active and sync.state == "failing" and (key, sync.last_success) not in self.outages.items():
+            is_reported = key in self.outages and self.outages[key] == sync.last_success
+            if is_active and sync.state == "failing" and not is_reported:
                 self.outages[key] = sync.last_success
                 last = f"{sync.last_success:%Y-%m-%d %H:%M %Z}" if sync.last_success else "never"
                 text = f"The sync {key} is failing. Last success: {last}."
                 yield Message(subject="sync_failing", about=sync.name, text=text, path="/")
 
 
+def _describe_failure(event: StoredEvent) -> str:
+    """Return how a run ended, such as "was refused with StalePlanError"."""
+    body = json.loads(event.body)
+    failure = _FAILURES[event.kind]
+    codes = {finding["code"] for finding in body.get("findings", ())}
+    if codes:
+        return f"{failure} with {', '.join(sorted(codes))}"
+    if body.get("failed_operation"):
+        return f"{failure} at operation {body['failed_operation']}"
+    return failure
+
+
+def _describe_request(row: BindingRow, approval: Approval) -> Message:
+    reasons = "; ".join(approval.request.reasons)
+    return Message(
+        subject="approval_needed",
+        about=approval.request.source,
+        text=f"Run {approval.run_id} on {row.binding} is waiting for approval: {reasons}.",
+        path=_build_review_path(row.id, approval.run_id),
+    )
+
+
+async def _describe_open_conflicts(ledger: Ledger, row: BindingRow) -> dict[str, str]:
+    """Return the text of each open conflict, by a digest that also tells objects with the same text apart."""
+    ownership = await ledger.read_conflicts(row.id)
+    texts = {}
+    for node_id, owned in ownership.objects.items():
+        for conflict in owned.iter_conflicts():
+            if conflict.get_status(owned.kind, ownership.precedence) == "open":
+                text = f"{conflict.source} disagrees with {conflict.owner} on {owned.kind}.{conflict.field}"
+                digest = hashlib.sha256(f"{node_id} {text}".encode()).hexdigest()[:16]
+                texts[digest] = text
+    return texts
+
+
 def _build_review_path(binding_id: int, run_id: str) -> str:
     return f"/bindings/{binding_id}/runs/{run_id}/review"
-
-
-if TYPE_CHECKING:
-    from apprise import Apprise
-
-_log = structlog.get_logger(__name__)
-
-POLL_INTERVAL = 3
-MAX_RETRY_WAIT = 60
-SEND_TIMEOUT = 45
-LOCK_SECONDS = 60
 
 
 class Notifier:
@@ -204,11 +242,16 @@ class Notifier:
         while not stop.is_set():
             version, stored, locked = await ledger.read_outbox(name)
             outbox = Outbox.model_validate_json(stored)
-            if locked or not outbox.pending or not await ledger.save_outbox(name, version + 1, stored, LOCK_SECONDS):
+            if locked or not outbox.pending:
                 break
-            if sent := await self._send(outbox.pending[0], stop):
+            # Only one worker can save each version, so saving the unchanged outbox takes the lock.
+            has_lock = await ledger.save_outbox(name, version + 1, stored, LOCK_SECONDS)
+            if not has_lock:
+                break
+            sent = await self._send(outbox.pending[0], stop)
+            if sent:
                 del outbox.pending[0]
-            await ledger.save_outbox(name, version + 2, outbox.model_dump_json())
+            await ledger.save_outbox(name, version + 2, outbox.model_dump_json())  # This releases the lock.
             if not sent:
                 _log.warning("notification not delivered, retrying", receiver=name, pending=len(outbox.pending))
                 return False
@@ -216,7 +259,8 @@ class Notifier:
 
     async def _send(self, message: Message, stop: asyncio.Event) -> bool:
         title = f"{message.subject.replace('_', ' ').capitalize()}: {message.about}"
-        body, sent = f"{message.text}\n{self._dashboard_url}{message.path}", Event()
+        body = f"{message.text}\n{self._dashboard_url}{message.path}"
+        sent = Event()
         severity = "failure" if message.subject in ("run_failed", "sync_failing") else "warning"
 
         def notify() -> None:
@@ -237,16 +281,18 @@ def create_client(receiver: NotificationSettings) -> Apprise:
     try:
         from apprise import Apprise, AppriseAsset
     except ImportError:
-        found, next_action = "Apprise is not installed", "run `pip install 'apply-ledger[notifications]'`"
-    else:
-        logging.getLogger("apprise").propagate = False  # Its messages can quote the URL (G12).
-        client = Apprise(asset=AppriseAsset(app_id="apply-ledger", app_desc="apply-ledger", async_mode=False))
-        url, origin = receiver.read_url(), receiver.url_file or f"the variable {receiver.url_env}"
-        if url and client.add(url) and len(client) == 1:
-            return client
-        found = f"{origin} does not hold exactly one valid Apprise URL" if url else f"{origin} is unset or empty"
-        next_action = "set it to a URL such as slack://TOKEN/channel or jsons://HOST/path"
+        raise ConfigurationError(
+            f"Cannot send notifications to '{receiver.name}': Apprise is not installed.",
+            next_action="run `pip install 'apply-ledger[notifications]'`",
+        ) from None
+    logging.getLogger("apprise").propagate = False  # Its messages can quote the URL (G12).
+    client = Apprise(asset=AppriseAsset(app_id="apply-ledger", app_desc="apply-ledger", async_mode=False))
+    url = receiver.read_url()
+    if url and client.add(url) and len(client) == 1:
+        return client
+    origin = receiver.url_file or f"the variable {receiver.url_env}"
+    problem = "does not hold exactly one valid Apprise URL" if url else "is unset or empty"
     raise ConfigurationError(
-        f"Cannot send notifications to '{receiver.name}': {found}.",
-        next_action=next_action,
+        f"Cannot send notifications to '{receiver.name}': {origin} {problem}.",
+        next_action="set it to a URL such as slack://TOKEN/channel or jsons://HOST/path",
     )

@@ -24,6 +24,7 @@ from producers.run_directory import RUN_FILE, read_run_record, write_run_record
 
 _DAY = 86_400
 _RUN_PATTERN = f"{'[0-9]' * 8}T{'[0-9]' * 4}-*"
+"""The glob pattern of a run id, such as ``20260101T1200-1a2b3c4d``."""
 
 
 def get_sync_target(source: ResolvedSource) -> SyncTarget:
@@ -73,8 +74,9 @@ async def remove_old_runs(context: Context, source: str) -> None:
     """
     try:
         ages = await asyncio.to_thread(list_run_ages, context.settings.cache_dir / source)
-        final = await (await context.get_ledger()).find_final_runs([path.name for path in ages])
-        await asyncio.to_thread(_remove, ages, final, context.settings.retention_days)
+        ledger = await context.get_ledger()
+        is_final = await ledger.find_final_runs([path.name for path in ages])
+        await asyncio.to_thread(_remove_runs, ages, is_final, context.settings.retention_days)
     except OSError as exc:
         context.reporter.warning(f"Old runs of {source} could not be removed: {exc}")
 
@@ -88,11 +90,14 @@ def list_run_ages(sync_directory: Path) -> dict[Path, float]:
     return ages
 
 
-def _remove(ages: Mapping[Path, float], final: Mapping[str, bool], retention_days: float) -> None:
+def _remove_runs(ages: Mapping[Path, float], is_final: Mapping[str, bool], retention_days: float) -> None:
+    """Remove run directories. ``ages`` are in days, and ``is_final`` has an entry for each committed run."""
     expired, disposable = [], []
-    for path in sorted(ages, key=ages.__getitem__):
-        if path.name in final:
-            if final[path.name] and ages[path] > retention_days:
+    newest_first = sorted(ages, key=lambda path: ages[path])
+    for path in newest_first:
+        is_committed = path.name in is_final
+        if is_committed:
+            if is_final[path.name] and ages[path] > retention_days:
                 expired.append(path)
         elif (path / RUN_FILE).exists():
             if _is_disposable(path):
@@ -110,4 +115,5 @@ def _is_disposable(run_dir: Path) -> bool:
     except RunDirectoryError:
         return False
     is_ours = "ledger_position" in record.model_fields_set  # infrahub-sync uses the same folder.
-    return record.disposable or (is_ours and record.status == "failed" and not (run_dir / MANIFEST_FILE).exists())
+    failed_to_plan = record.status == "failed" and not (run_dir / MANIFEST_FILE).exists()
+    return record.disposable or (is_ours and failed_to_plan)

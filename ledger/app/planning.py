@@ -206,8 +206,12 @@ def _check_configuration(
         context.reporter.warning(warning)
     for kind in options.allow_rowcount_drop_of:
         require_kind(kind, loaded.config.kinds, option="--allow-rowcount-drop-of", scope="this configuration")
+    _warn_about_overridden_url(context, loaded, binding)
+
+
+def _warn_about_overridden_url(context: Context, loaded: LoadedConfiguration, binding: DestinationBinding) -> None:
     url = loaded.config.destination.settings.get("url")
-    if not isinstance(url, str) or "$" in url:
+    if not isinstance(url, str) or "$" in url:  # A file that refers to a variable expects the environment to decide.
         return
     try:
         url = normalise_url(url)

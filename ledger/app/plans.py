@@ -189,10 +189,12 @@ async def _warn_about_new_conflicts(ledger: Ledger, binding_id: int, plan: Saved
     ownership = await ledger.read_ownership(binding_id, node_ids=[change.node for change in changes])
     count = 0
     for change in changes:
-        if owned := ownership.objects.get(change.node):
-            contested = owned.find_contested(plan.manifest.source or "", change.claim)
-            if any(change.contested.get(name) != value for name, value in contested.items()):
-                count += 1
+        owned = ownership.objects.get(change.node)
+        if owned is None:
+            continue
+        contested = owned.find_contested(plan.manifest.source or "", change.claim)
+        if any(change.contested.get(name) != value for name, value in contested.items()):
+            count += 1
     if count:
         objects = format_count(count, "object")
         reporter.warning(f"There are new conflicts on {objects} since this plan was made. Plan again to see them.")

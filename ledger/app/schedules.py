@@ -214,7 +214,10 @@ async def _plan_and_commit(context: Context, entry: SyncSettings, source: Resolv
 async def _is_backing_off(context: Context, name: str, checksum: str) -> bool:
     ledger = await context.get_ledger()
     failures, age = await ledger.count_plan_failures(name, checksum)
-    return failures >= 2 and age < min(MIN_BACKOFF * 2 ** (failures - 2), MAX_BACKOFF)
+    if failures < 2:
+        return False
+    backoff: int = min(MIN_BACKOFF * 2 ** (failures - 2), MAX_BACKOFF)
+    return age < backoff
 
 
 async def _require_own_source(context: Context, name: str, target: SyncTarget) -> None:
@@ -298,17 +301,23 @@ class Scheduler:
         return True
 
     async def _run_process(self, entry: SyncSettings, holder: str, renewed_at: float, stop: asyncio.Event) -> int:
-        """Renew the lease while the child process runs, and return its exit status."""
+        """Renew the lease while the child process runs, and return its exit status.
+
+        The child reads its job from the first line of stdin. Each further line is a monotonic deadline, shortly before
+        the lease expires, at which it ends itself unless a later one has arrived.
+        """
         ledger = await self._context.get_ledger()
         job = pickle.dumps(partial(_run_job, self._context.settings, entry))
         command = (sys.executable, "-Pm", "ledger.app.pass_process", entry.name)  # The name is only for `ps`.
         process = await asyncio.create_subprocess_exec(*command, stdin=asyncio.subprocess.PIPE, start_new_session=True)
         pipe = cast("asyncio.StreamWriter", process.stdin)
-        exited, stopped = asyncio.create_task(process.wait()), asyncio.create_task(stop.wait())
+        exited = asyncio.create_task(process.wait())
+        stopped = asyncio.create_task(stop.wait())
         try:
             pipe.write(f"{job.hex()}\n".encode())
             while True:
-                pipe.write(f"{renewed_at + self._ttl * 0.9}\n".encode())
+                deadline = renewed_at + self._ttl * 0.9
+                pipe.write(f"{deadline}\n".encode())
                 await asyncio.wait([exited, stopped], timeout=self._ttl / 6, return_when=asyncio.FIRST_COMPLETED)
                 if exited.done():
                     return exited.result()

@@ -41,7 +41,12 @@ from ledger.events.policy import ApprovalPolicy, ApprovalRules, Precedence
 from ledger.kafka.settings import KafkaSettings
 from ledger.plan.remote import ObjectStore
 
-_ALIASES = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
+PREFIX = "APPLY_LEDGER_"
+FILE_NAME = "apply-ledger.toml"
+
+_SECRET_KEYS = ("dsn", "admin_dsn", "approver_token")
+_REPEATED_TABLES = ("destination", "sync", "notification")
+_CRON_ALIASES = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
 
 
 class SyncSettings(BaseModel):
@@ -64,7 +69,7 @@ class SyncSettings(BaseModel):
     @field_validator("schedule")
     @classmethod
     def _validate_schedule(cls, schedule: str) -> str:
-        schedule = _ALIASES.get(schedule, schedule)
+        schedule = _CRON_ALIASES.get(schedule, schedule)
         try:
             next(CronSim(schedule, datetime.now(UTC)))
         except (CronSimError, StopIteration) as exc:
@@ -76,9 +81,12 @@ class SyncSettings(BaseModel):
     def _validate_input(self) -> Self:
         if (self.config_file is None) == (self.document is None):
             raise ValueError(f"sync '{self.name}' needs either config_file or document")
-        for key in ("prune", "continue_on_error") if self.document else ("url",):
-            if getattr(self, key):
-                raise ValueError(f"{key} does not apply to a {'document' if self.document else 'config_file'}")
+        if self.document is None and self.url:
+            raise ValueError("url does not apply to a config_file")
+        if self.document is not None and self.prune:
+            raise ValueError("prune does not apply to a document")
+        if self.document is not None and self.continue_on_error:
+            raise ValueError("continue_on_error does not apply to a document")
         return self
 
     def resolve_paths(self, folder: Path) -> Self:
@@ -116,11 +124,6 @@ class NotificationSettings(BaseModel):
     def read_url(self) -> str:
         """Return the Apprise URL, or "" if it is unset. Raise ``ConfigurationError`` if its file is unreadable."""
         return read_secret_file("url_file", self.url_file) if self.url_file else os.getenv(self.url_env, "").strip()
-
-
-PREFIX = "APPLY_LEDGER_"
-FILE_NAME = "apply-ledger.toml"
-_SECRET_KEYS = ("dsn", "admin_dsn", "approver_token")
 
 
 class DestinationSettings(BaseModel):
@@ -310,8 +313,8 @@ class Settings(BaseSettings):
 
     def resolve_alias(self, binding: DestinationBinding) -> DestinationBinding:
         """Return the binding under which the ledger records a destination. An undeclared one is only normalised."""
-        bindings = (destination.binding for destination in self.destination if destination.matches(binding))
-        return next(bindings, binding.normalised())
+        declared = self._find_destination(binding)
+        return binding.normalised() if declared is None else declared.binding
 
     def build_review_url(self, binding_id: int, run_id: str) -> str:
         """Return the address of a run's review in the dashboard."""
@@ -319,11 +322,12 @@ class Settings(BaseSettings):
 
     def get_precedence(self, binding: DestinationBinding) -> Precedence:
         """Return the precedence that is declared for a destination. It is empty if there is none."""
-        return next((item.precedence for item in self.destination if item.matches(binding)), Precedence())
+        declared = self._find_destination(binding)
+        return Precedence() if declared is None else declared.precedence
 
     def get_declared_policy(self, binding: DestinationBinding) -> dict[str, Any]:
         """Return the fields of ``policy.changed`` that a writer with these settings sets. It keeps the others."""
-        declared = next((item for item in self.destination if item.matches(binding)), None)
+        declared = self._find_destination(binding)
         if declared is None or isinstance(declared, ImplicitDestination):
             return {}
         names = {"precedence"} | (declared.model_fields_set & {"max_deletes", "require_approval"})
@@ -331,15 +335,18 @@ class Settings(BaseSettings):
 
     def get_destination(self, binding: DestinationBinding) -> DestinationSettings:
         """Return the declared destination for ``binding``, or raise ``ConfigurationError`` if there is none."""
-        for destination in self.destination:
-            if destination.matches(binding):
-                return destination
+        declared = self._find_destination(binding)
+        if declared is not None:
+            return declared
         known = ", ".join(str(destination.binding) for destination in self.destination) or "none"
         raise ConfigurationError(
             f"The destination {binding.normalised()} is not declared (declared: {known}).",
             next_action=f"add a [[destination]] with this url and branch to {FILE_NAME}, or set "
             "INFRAHUB_ADDRESS and INFRAHUB_DEFAULT_BRANCH",
         )
+
+    def _find_destination(self, binding: DestinationBinding) -> DestinationSettings | None:
+        return next((destination for destination in self.destination if destination.matches(binding)), None)
 
 
 _TABLES: Mapping[str, type[BaseModel]] = {
@@ -416,27 +423,32 @@ def _describe_problem(error_type: str, location: tuple[int | str, ...], message:
     message = message.removeprefix("Value error, ")
     if "require_approval" in location:  # Leave out the tag by which Pydantic names the member of a union.
         location = tuple(part for part in location if part not in ("value", "rules"))
-    if error_type == "tuple_type" and location in (("sync",), ("destination",), ("notification",)):
+    if error_type == "tuple_type" and len(location) == 1 and location[0] in _REPEATED_TABLES:
         message = f"write [[{location[0]}]], with double brackets"
     if error_type != "extra_forbidden":
         return f"{'.'.join(map(str, location)) or 'settings'}: {message}"
     *tables, key = (str(part) for part in location)
-    known = (_TABLES[tables[0]] if tables and tables[0] in _TABLES else Settings).model_fields
-    if tables[-1:] == ["precedence"]:
-        known = Precedence.model_fields
-    elif "require_approval" in tables:
-        known = ApprovalRules.model_fields
-    return f"{'.'.join([*tables, with_close_match(key, known)])}: unknown key"
+    suggestion = with_close_match(key, _get_table_model(tables).model_fields)
+    return f"{'.'.join([*tables, suggestion])}: unknown key"
+
+
+def _get_table_model(path: list[str]) -> type[BaseModel]:
+    """Return the model of the table at a path such as ``["destination", "0", "precedence"]``."""
+    if not path:
+        return Settings
+    if path[-1] == "precedence":
+        return Precedence
+    if "require_approval" in path:
+        return ApprovalRules
+    return _TABLES.get(path[0], Settings)
 
 
 def _reject_unknown_variables() -> None:
     """Reject unknown variables with our prefix, so that a misspelt setting is not ignored."""
-    keys = [*Settings.model_fields, "config", *(f"{key}_file" for key in _SECRET_KEYS)]
-    tables = _TABLES.keys() - {"destination", "sync", "notification"}
-    keys += [f"{table}__{key}" for table in tables for key in _TABLES[table].model_fields]
-    known = sorted(f"{PREFIX}{key.upper()}" for key in keys if key != "cache_dir")
+    known = _list_known_variables()
+    given = [name for name, value in os.environ.items() if value and name.upper().startswith(PREFIX)]
     unknown = []
-    for name in sorted(name for name, value in os.environ.items() if value and name.upper().startswith(PREFIX)):
+    for name in sorted(given):
         if name.upper() == f"{PREFIX}CACHE_DIR":
             unknown.append(f"{name} (did you mean INFRAHUB_SYNC_CACHE_DIR?)")
         elif name.upper() not in known:
@@ -446,6 +458,16 @@ def _reject_unknown_variables() -> None:
             f"The environment contains unknown settings: {', '.join(unknown)}.",
             next_action="correct or unset them; docs/reference/settings.md lists all settings",
         )
+
+
+def _list_known_variables() -> list[str]:
+    keys = {*Settings.model_fields, "config"}
+    keys.remove("cache_dir")  # It shares the variable of infrahub-sync.
+    keys.update(f"{key}_file" for key in _SECRET_KEYS)
+    for table, model in _TABLES.items():
+        if table not in _REPEATED_TABLES:
+            keys.update(f"{table}__{key}" for key in model.model_fields)
+    return sorted(f"{PREFIX}{key.upper()}" for key in keys)
 
 
 def _build_settings_error(path: Path | None, found: str) -> ConfigurationError:

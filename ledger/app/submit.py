@@ -42,6 +42,7 @@ Decision = Literal["approve", "reject", "reopen"]
 MAX_DECISION_REASON = 4096
 _DECISION_EVENTS = {"approve": "plan.approved", "reject": "plan.rejected", "reopen": "plan.reopened"}
 _UNSTORABLE = re.compile("[\0\ud800-\udfff]")
+"""NUL, and the surrogates that stand for bytes that are not UTF-8. PostgreSQL stores neither."""
 
 
 class Receipt(View):
@@ -58,9 +59,6 @@ class Receipt(View):
     message: str | None = Field(description="topic/partition/offset, if the command was published to Kafka.")
     message_body: SkipJsonSchema[bytes | None] = Field(default=None, exclude=True, repr=False)
     served: bool | None = Field(description="Whether a worker serves the destination. null for a published commit.")
-
-
-"""NUL, and the surrogates that stand for bytes that are not UTF-8. PostgreSQL stores neither."""
 
 
 class IdempotencyConflictError(ConflictError):
@@ -164,7 +162,8 @@ async def stop_run(
     run_id = parse_run_id(run)
     row = await select_run_binding(context, run_id, target)
     ledger = await context.get_ledger()
-    if command_id is None or await ledger.get_command(row.id, command_id) is None:
+    is_repeat = command_id is not None and await ledger.get_command(row.id, command_id) is not None
+    if not is_repeat:
         # Otherwise the next scheduled pass would write the rest.
         await ledger.pause_source(row.id, run_id, actor=context.actor, reason=f"Run {run_id} was stopped.")
     stored = await ledger.submit_stop(row.id, run_id=run_id, actor=context.actor, reason=reason, command_id=command_id)
@@ -291,7 +290,7 @@ def _find_plan(context: Context, run: str) -> Path:
     except NotFoundError:
         if not context.remote:
             raise
-    raise NotFoundError(
+    raise NotFoundError(  # The original error names local paths, which a remote caller must not see.
         f"There is no saved plan {run}.",
         next_action="name it as SOURCE/RUN, and check that it was saved in this server's cache_dir",
     )
@@ -370,12 +369,13 @@ async def _repeat_commit(context: Context, row: BindingRow, commit: PlanCommit, 
     stored = await ledger.submit_commit(row.id, commit.model_copy(update={"authenticated": earlier.authenticated}))
     if commit.policy.allow_deletes:
         run = await ledger.get_run(row.id, commit.run_id)
-        findings = run.findings if run is not None and not run.running else []
-        if any(finding.code == DeletesNotAllowedError.code for finding in findings):
+        refusal = run.findings if run is not None and not run.running else []
+        if any(finding.code == DeletesNotAllowedError.code for finding in refusal):
             return await ledger.submit_resume(
                 row.id, run_id=commit.run_id, actor=commit.actor, reason=commit.reason, policy=commit.policy
             )
-    if commit.policy not in (earlier.policy, Policy()):
+    asks_for_other_policy = commit.policy not in (earlier.policy, Policy())
+    if asks_for_other_policy:
         context.reporter.warning("The run keeps the policy of its first commit. Use `resume` to change it.")
     return stored
 

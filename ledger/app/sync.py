@@ -102,6 +102,8 @@ async def run_sync(
 async def needs_commit(context: Context, source: ResolvedSource, plan: Plan, saved: SavedPlan, policy: Policy) -> bool:
     """Return whether the plan of a pass has anything new to write or record, or supersedes a waiting plan.
 
+    If the source is in sync, its row counts are also saved as the local baseline for the next plan.
+
     Raises:
         DeletesNotAllowedError: The plan executes deletes, and the policy does not allow that.
     """

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Literal
 
 from pydantic import SecretStr
 
+from ledger.approvals import is_same_person
 from ledger.core.errors import NotFoundError, UsageError
 from ledger.store.errors import LedgerPermissionError
 from ledger.store.ledger import Ledger
@@ -79,7 +80,7 @@ class Caller:
 
     def can_decide(self, commit: PlanCommit) -> bool:
         """Return whether to offer this caller the approval of a commit. The database enforces the rule."""
-        return self.role is Role.APPROVER and commit.actor.partition(" (token ")[0].lower() != self.name.lower()
+        return self.role is Role.APPROVER and not is_same_person(commit.actor, self.name)
 
     @property
     def can_read_events(self) -> bool:

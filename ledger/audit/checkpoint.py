@@ -119,12 +119,12 @@ async def publish_checkpoint(ledger: Ledger, row: BindingRow, keys: KeyFolder, f
     row = await ledger.get_binding_by_id(row.id) or row
     recorded = None if last_event is None else parse_checkpoint_event(last_event)
     if recorded is not None and not find_signers(recorded, keys.list_keys()):
-        recorded = None
-
+        recorded = None  # Anyone who can rewrite the log could have forged it.
     earlier = [checkpoint for checkpoint in (saved, recorded) if checkpoint is not None]
     for checkpoint in earlier:
         await _require_extended(ledger, row, checkpoint)
-    await _require_unbroken_chain(ledger, row, start=max(earlier, key=lambda item: item.position, default=None))
+    latest = max(earlier, key=lambda checkpoint: checkpoint.position, default=None)
+    await _require_unbroken_chain(ledger, row, start=latest)
 
     if recorded is not None and count_unsigned_events(row, last_event) == 0:
         checkpoint = recorded

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from pydantic import BaseModel, Field, ValidationError, computed_field
 
-from ledger.approvals import APPROVAL_KINDS, PlanContent, fold_approval, list_approval_reasons
+from ledger.approvals import APPROVAL_KINDS, PlanContent, fold_approval, is_same_person, list_approval_reasons
 from ledger.audit import Progress
 from ledger.audit.checkpoint import find_signers
 from ledger.audit.keys import PublicKey
@@ -38,6 +38,7 @@ from ledger.events.chain import ChainVerifier
 from ledger.events.commit import PlanCommit
 from ledger.events.policy import Precedence
 from ledger.plan.claims import ClaimChange
+from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.manifest import artifact_digest
 from ledger.plan.model import PlannedOperation
 from ledger.plan.verify import check_stored_plan
@@ -115,15 +116,6 @@ class VerifyReport(LogHead):
         self.problem_count += 1
         if len(self.problems) < MAX_LISTED_PROBLEMS:
             self.problems.append(AuditProblem(check=check, position=position, message=message))
-
-    def require_intact(self) -> None:
-        """Raise ``TamperingError`` if a check failed."""
-        if self.problems:
-            first = self.problems[0]
-            raise TamperingError(
-                f"Verification of {self.url} [{self.branch}] failed at event {first.position:,}. {first.message}",
-                next_action="stop its writers, and compare the log with a backup or an export",
-            )
 
 
 class PlanFiles(NamedTuple):
@@ -387,15 +379,16 @@ def _check_plan(run: _Run, commit: PlanCommit, files: PlanFiles | None, report: 
     if findings:
         return None
 
-    stored = (json.loads(files.manifest)["plan_checksum"], artifact_digest(files.manifest, b"".join(files.operations)))
-    if stored != (commit.plan_checksum, commit.artifact_digest):
+    checksum = json.loads(files.manifest)["plan_checksum"]
+    digest = artifact_digest(files.manifest, b"".join(files.operations))
+    if (checksum, digest) != (commit.plan_checksum, commit.artifact_digest):
         report.add_problem(Check.PLANS, position, f"The plan of run {run.id} is not the one that was committed.")
         return None
 
     try:
         operations = [PlannedOperation.model_validate_json(line) for line in files.operations]
         claims = [ClaimChange.model_validate_json(line) for line in files.claims]
-    except ValidationError:
+    except (ValidationError, UnserializablePayloadValueError):
         report.add_problem(Check.PLANS, position, f"The plan of run {run.id} has a line that no writer would accept.")
         return None
     return PlanContent(operations, claims)
@@ -435,7 +428,6 @@ def _check_outcomes(run: _Run, operations: Sequence[PlannedOperation], report: V
 def _check_approvals(run: _Run, commit: PlanCommit, plan: PlanContent, report: VerifyReport) -> None:
     """Report each start or resumption that lacks an approval which it needed."""
     approval_events = [event for event in run.events if event.kind in APPROVAL_KINDS]
-    committer = commit.actor.partition(" (token ")[0]
     for position, policy in run.policies.items():
         approval = fold_approval([event for event in approval_events if event.position < position])
         if approval is None:
@@ -448,7 +440,7 @@ def _check_approvals(run: _Run, commit: PlanCommit, plan: PlanContent, report: V
             problem = f"its request was {approval.state}"
         elif approval.grant.plan_checksum != commit.plan_checksum:
             problem = "the approval is for another plan"
-        elif approval.grant.actor == committer:
+        elif is_same_person(approval.grant.actor, commit.actor):
             problem = "its committer approved it"
         else:
             continue

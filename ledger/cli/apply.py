@@ -186,7 +186,8 @@ def apply(
     A script must pass --expected-checksum with RUN. --name and --run-id work without it, as in infrahub-sync.
     """
     saved = _select_run(run, name, run_id)
-    checksum = expected_checksum if run_id or dry_run else _resolve_checksum(expected_checksum)
+    may_omit_checksum = bool(run_id) or dry_run
+    checksum = expected_checksum if may_omit_checksum else _resolve_checksum(expected_checksum)
     if name is not None and target.config_file is None:
         target = replace(target, config_file=_find_moved_configuration(context, saved, name))
 

@@ -115,7 +115,7 @@ def _print_result(app: Context, result: SyncResult, output: OutputFormat) -> int
     plan, table = result.plan, output is OutputFormat.TABLE
     write_result(result.model_dump(mode="json"), output, stream="sync")
     if result.run is not None:
-        name = plan.run.removesuffix(plan.run_id) + result.run.run_id
+        name = plan.run.removesuffix(plan.run_id) + result.run.run_id  # For a duplicate, this is the earlier run.
         if result.outcome == "duplicate":
             stderr.print(f"Run {result.run.run_id} has the same changes, so this plan was not committed.")
         show_result(result.run, name, table=table, fresh=get_replan_command(app.settings.cache_dir, plan.run))
@@ -134,8 +134,10 @@ def _print_unchanged(plan: Plan) -> None:
     counts = [f"{plan.counts[action]:,} {label}" for action, label in labels.items() if plan.counts.get(action)]
     print_line(f"Nothing to apply: {', '.join(counts) or 'no objects match'}.")
     if count := plan.conflicts.get("open"):
-        print_line(f"{count:,} conflict{' is' if count == 1 else 's are'} still open.")
+        subject = "conflict is" if count == 1 else "conflicts are"
+        print_line(f"{count:,} {subject} still open.")
     if count := plan.conflicts.get("overruled"):
-        print_line(f"{count:,} value{' is' if count == 1 else 's are'} overruled by a source with precedence.")
+        subject = "value is" if count == 1 else "values are"
+        print_line(f"{count:,} {subject} overruled by a source with precedence.")
     if plan.conflicts:
         print_next(f"apply-ledger show {plan.run}")

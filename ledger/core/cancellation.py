@@ -60,7 +60,7 @@ async def run_shielded(work: Coroutine[Any, Any, T]) -> ShieldedResult[T]:
 
     task = loop.create_task(run())
     while not finished.done() or finished.cancelled():
-        if finished.cancelled():
+        if finished.cancelled():  # Cancelling the caller also cancels the future that it awaits.
             finished = loop.create_future()
         try:
             await finished

@@ -175,12 +175,3 @@ class ErrorGroup(ApplyLedgerError):
         if omitted > 0:
             lines.append(f"  and {omitted:,} more")
         return "\n".join(lines)
-
-
-class SecretInTextError(UsageError):
-    """A reason or an actor contains a known token or password."""
-
-
-def get_error_code(error: BaseException) -> str:
-    """Return the code of an expected error, or the class name of any other exception."""
-    return type(error).__name__

@@ -51,7 +51,7 @@ def open_listener(host: str, port: int) -> socket.socket:
 
 
 def listen(host: str, port: int, *, local: bool) -> socket.socket:
-    """Open a listening socket. Port 0 selects a free port.
+    """Open a listening socket for a server that, if it is ``local``, has no authentication.
 
     Raises:
         ConfigurationError: The address is unavailable, or local mode is requested on a non-loopback address.
@@ -77,7 +77,10 @@ def is_loopback(host: str) -> bool:
 def get_listener_url(listener: socket.socket, *, tls: bool = False) -> str:
     """Return the base URL of a listening socket."""
     host, port = listener.getsockname()[:2]
-    return f"http{'s' if tls else ''}://{f'[{host}]' if ':' in host else host}:{port}"
+    scheme = "https" if tls else "http"
+    if ":" in host:
+        host = f"[{host}]"
+    return f"{scheme}://{host}:{port}"
 
 
 async def serve_until(

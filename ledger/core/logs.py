@@ -45,7 +45,8 @@ def configure_logging(level: LogLevel, *, structured: bool = True) -> None:
 
 def _render_plain(_logger: object, _method: str, entry: structlog.typing.EventDict) -> str:
     del entry["timestamp"]
-    message, traceback = f"{entry.pop('level')}: {entry.pop('event')}", entry.pop("exception", None)
+    message = f"{entry.pop('level')}: {entry.pop('event')}"
+    traceback = entry.pop("exception", None)
     fields = ", ".join(f"{name}={value}" for name, value in entry.items())
     line = escape_text(f"{message} ({fields})" if fields else message)
     return f"{line}\n{traceback}" if traceback else line

@@ -222,8 +222,8 @@ def _resolve_key_matching(kind: Kind, generics: Mapping[str, Kind]) -> Kind:
     parents = [generics[name] for name in kind.inherit_from if name in generics]
     parents = [generic for generic in parents if generic.uniqueness_constraints]
     constraints = _get_constraint_paths(kind)
-    shadowed = any(constraints <= _get_constraint_paths(generic) for generic in parents)
-    matched = not shadowed or any(_has_key_constraint(generic) for generic in parents)
+    searches_generic = any(constraints <= _get_constraint_paths(generic) for generic in parents)
+    matched = not searches_generic or any(_has_key_constraint(generic) for generic in parents)
     return kind if matched else replace(kind, key_is_matched=False)
 
 

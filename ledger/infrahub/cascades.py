@@ -53,12 +53,14 @@ def is_dependent(end: Relationship, reverse: Relationship | None) -> bool:
 
 def _rank(end: Relationship) -> tuple[bool, ...]:
     """Return the signs that users set this end of a link rather than the other, strongest first."""
+    is_writable = not end.read_only
+    is_mandatory = not end.optional
     is_one = end.cardinality == "one"
     if is_one:
         is_assigned = end.kind == "Parent"
     else:
         is_assigned = end.kind in ("Attribute", "Group") or end.name == PROFILES_FIELD or end.on_delete == "cascade"
-    return not end.read_only, not end.optional, is_one, is_assigned
+    return is_writable, is_mandatory, is_one, is_assigned
 
 
 @dataclass(slots=True)
@@ -261,6 +263,7 @@ def _list_one_way_ends(
         for end in kind.relationships.values():
             for target in sorted(ids_by_kind.keys() & get_kinds(end.peer)):
                 reverse = schema.find_reverse(end, target)
+                # The read of the target has already returned the links of a writable reverse end.
                 is_seen = reverse is not None and not reverse.read_only and kind.kind in get_kinds(reverse.peer)
                 if not is_seen and end.name not in kind.closed_ends and is_dependent(end, reverse):
                     searches[kind.kind, end] += ids_by_kind[target]

@@ -26,7 +26,7 @@ class OpenDestination:
     """A destination opened for one run.
 
     Attributes:
-        writes: The write surface.
+        writes: The write surface. Admission refuses any object that is not a ``PlannedWriteDestination``.
         schema: The schema of the branch at the time of opening.
         request_timeout: The total time limit of one request, in seconds.
         with_lineage: Returns a write surface that also records a source and an owner, if the destination stores them.

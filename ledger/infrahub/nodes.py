@@ -201,7 +201,8 @@ class NodeLookup:
         for batch in iter_batches(sorted(searchable), READ_BATCH_SIZE):
             filters = self._build_filters(kind, names, [searchable[encoded] for encoded in batch])
             for node in await self._reader.find(kind.kind, self._select(kind.kind, names), filters):
-                keeps_key = node.id not in self._removed and set(names).isdisjoint(self._changing.get(node.id, ()))
+                changing_fields = self._changing.get(node.id, ())
+                keeps_key = node.id not in self._removed and set(names).isdisjoint(changing_fields)
                 if keeps_key:
                     encoded = tuple(self._encode_current(node, name) for name in names)
                     found[encoded].add(node.id)
@@ -216,7 +217,7 @@ class NodeLookup:
             values = [key[name] for key in keys]
             attribute = kind.attributes.get(name)
             if attribute is None:
-                if all(values):
+                if all(values):  # A filter by peer ids cannot match an object without a peer.
                     filters[name] = sorted({str(peer) for value in values for peer in self.get_peer_ids(value)})
             elif attribute.kind not in _UNFILTERABLE_KINDS and all(isinstance(value, str | int) for value in values):
                 filters[name] = list(dict.fromkeys(normal_form(attribute, value, kind=kind.kind) for value in values))

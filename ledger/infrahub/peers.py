@@ -298,11 +298,15 @@ class _PeerCache:
         key = canonical_json_bytes([kind, identity])
         if self._ids.get(key) == node_id:
             return
-        earlier = [item for item in self._keys_by_node.pop(node_id, ()) if self._ids.get(item) == node_id]
-        for changed in (key, *earlier):
-            for stale in (changed, *self._descendants.pop(changed, ())):
-                self._ids.pop(stale, None)
+        former_keys = [item for item in self._keys_by_node.pop(node_id, ()) if self._ids.get(item) == node_id]
+        for changed_key in (key, *former_keys):
+            self._forget(changed_key)
         self.add(kind, identity, node_id)
+
+    def _forget(self, key: bytes) -> None:
+        self._ids.pop(key, None)
+        for descendant in self._descendants.pop(key, ()):
+            self._ids.pop(descendant, None)
 
 
 def _iter_ancestor_keys(identity: Identity) -> Iterator[bytes]:

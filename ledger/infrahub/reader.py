@@ -118,7 +118,7 @@ class InfrahubReader:
             found |= {item.id: item for item in page}
 
             is_last_page = len(page) < self._page_size or len(found) == offset
-            has_every_id = len(found) == len(filters.get("id", ()))
+            has_every_id = "id" in filters and len(found) == len(filters["id"])
             if is_last_page or has_every_id:
                 return list(found.values())
 
@@ -168,7 +168,8 @@ class InfrahubReader:
         last_id: str | None = None
         total: int | None = None
         while total is None or len(seen) < total:
-            data = await self._fetch_page(kind, query, {"offset": max(len(seen) - 1, 0)}, page_factor)
+            offset = max(len(seen) - 1, 0)  # Start with the last object of the previous page.
+            data = await self._fetch_page(kind, query, {"offset": offset}, page_factor)
             with self._gateway.parsing(f"the {kind} objects"):
                 count = queries.parse_total(data, kind)
                 page = queries.parse_objects(data, kind, fields)

@@ -142,7 +142,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         """Send a create or an update, and return the confirmed node id."""
         exchange = await self._gateway.write(mutation.query, mutation.variables)
         if operation.action == "update" and mutations.may_replace_large_value(kind, operation.payload or {}):
-            await self._gateway.transport.reconnect()
+            await self._gateway.transport.reconnect()  # See transport.LARGE_REQUEST.
 
         cause = classify(exchange, mutation.expected)
         if cause is Cause.CONFIRMED:
@@ -248,7 +248,10 @@ async def _resolve_peers(operation: PlannedOperation, peers: PeerResolver) -> di
             ]
         except UnserializablePayloadValueError as error:
             raise _build_refusal([error]) from error
-        resolved[reference.field] = next(iter(ids), None) if reference.cardinality == "one" else ids
+        if reference.cardinality == "many":
+            resolved[reference.field] = ids
+        else:
+            resolved[reference.field] = ids[0] if ids else None
     return resolved
 
 

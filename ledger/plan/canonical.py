@@ -161,18 +161,6 @@ def _parse_float(text: str) -> float:
     return value
 
 
-def parse_canonical(data: bytes) -> Any:
-    """Decode untrusted JSON that must be canonical, which also rules out duplicate keys.
-
-    Raises:
-        ValueError: See :func:`parse_json`.
-    """
-    value = parse_json(data)
-    if canonical_json_bytes(value) != data:
-        raise ValueError("JSON that is not canonical")
-    return value
-
-
 def same_bytes(left: Any, right: Any) -> bool:
     """Return whether two canonical values have the same encoding. 1, 1.0 and True all differ."""
     if type(left) is not type(right):

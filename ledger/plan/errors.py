@@ -83,25 +83,17 @@ class DestinationIdentityCollisionError(PlanArtifactError):
 class UnkeyedCreateRefusedError(PlanArtifactError):
     """An object cannot be created because it has no complete key."""
 
-    remedy = Remedy.REPLAN
-
 
 class UnaccountedIdentityComponentError(PlanArtifactError):
     """A key field of a new object has no usable value."""
-
-    remedy = Remedy.REPLAN
 
 
 class NullRelationshipValueError(PlanArtifactError):
     """A mandatory relationship is null."""
 
-    remedy = Remedy.REPLAN
-
 
 class SchemaMismatchError(PlanArtifactError):
     """A kind, field or value does not match the destination's schema."""
-
-    remedy = Remedy.REPLAN
 
 
 class SecretValueRefusedError(PlanArtifactError):

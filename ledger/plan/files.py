@@ -115,8 +115,10 @@ def write_durably(path: Path, chunks: bytes | Iterable[bytes], *, replace: bool 
         ConflictError: The file exists and ``replace`` is false.
         ApplyLedgerError: The write fails.
     """
+    if isinstance(chunks, bytes):
+        chunks = [chunks]
     with DurableFile(path, replace=replace) as durable:
-        for chunk in (chunks,) if isinstance(chunks, bytes) else chunks:
+        for chunk in chunks:
             # Errors raised by the iterator itself are not write errors.
             with translate_write_errors(path):
                 durable.file.write(chunk)

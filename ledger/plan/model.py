@@ -121,9 +121,13 @@ class RelationshipReference(StrictModel):
         peers = [canonical_value(peer, kind=kind, field=field) for peer in data["peers"]]
         kinds = data.get("peer_kinds")
         if isinstance(kinds, list) and len(kinds) == len(peers):
-            typed = {(str(name), canonical_json_bytes(peer)): peer for name, peer in zip(kinds, peers, strict=True)}
-            keys = sorted(typed)
-            return {**data, "peers": [typed[key] for key in keys], "peer_kinds": [name for name, _ in keys]}
+            peers_by_key = {}
+            for peer_kind, peer in zip(kinds, peers, strict=True):
+                peers_by_key[str(peer_kind), canonical_json_bytes(peer)] = peer
+            keys = sorted(peers_by_key)
+            sorted_peers = [peers_by_key[key] for key in keys]
+            sorted_kinds = [peer_kind for peer_kind, _ in keys]
+            return {**data, "peers": sorted_peers, "peer_kinds": sorted_kinds}
         if data.get("cardinality") == "many":
             unique = {canonical_json_bytes(peer): peer for peer in peers}
             peers = [unique[key] for key in sorted(unique)]
@@ -276,15 +280,17 @@ class PlannedOperation(StrictModel):
 
     def _check_extensions(self) -> list[str]:
         problems = []
-        if self.action != "update" and (self.step or any(item.is_clear for item in self.relationships or ())):
+        clears_peer = any(reference.is_clear for reference in self.relationships or ())
+        if self.action != "update" and (self.step or clears_peer):
             problems.append(f"a {self.action} must not have a step or a relationship with cardinality one and 0 peers")
         if self.created_by is not None and (self.step is None or self.destination_id is not None):
             problems.append("created_by requires a step and no destination_id")
         if self.created_by and self.created_by != canonical_operation_id("create", self.kind, self.identity):
             problems.append("created_by is not the id of the create with this kind and identity")
         if self.cascade is not None:
-            first = [(item.id, item.kind) for item in self.cascade[:1]]
-            if self.action != "delete" or first != [(self.destination_id, self.kind)]:
+            first = self.cascade[0] if self.cascade else None
+            starts_with_object = first is not None and (first.id, first.kind) == (self.destination_id, self.kind)
+            if self.action != "delete" or not starts_with_object:
                 problems.append("only a delete has a cascade, which starts with the object in destination_id")
         return problems
 

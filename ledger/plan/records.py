@@ -24,7 +24,9 @@ def asserted_fields(record: Mapping[str, Any]) -> dict[str, Any]:
     payload = record.get("payload")
     fields: dict[str, Any] = dict(payload) if isinstance(payload, Mapping) else {}
     relationships = record.get("relationships")
-    for reference in relationships if isinstance(relationships, list) else ():
+    if not isinstance(relationships, list):
+        relationships = []
+    for reference in relationships:
         if isinstance(reference, Mapping) and isinstance(reference.get("field"), str):
             fields[reference["field"]] = _get_peers(reference)
     return dict(sorted(fields.items()))

@@ -105,7 +105,7 @@ def _parse_coverage_and_claims(artifact: PlanArtifact) -> list[Finding]:
     findings: list[Finding] = []
     for name in ("coverage", "claims"):
         try:
-            getattr(artifact, name)
+            getattr(artifact, name)  # Each property parses its file on first use.
         except InvalidPlanError as exc:
             findings += exc.findings
     return findings
@@ -211,7 +211,7 @@ class _Verifier:
         for record in records:
             if not isinstance(record, dict) or not isinstance(record.get("path"), str):
                 continue
-            expected = f"{short_repr(record.get('row_count'))} rows, digest {short_repr(record.get('digest'))}"
+            expected = _describe_rows(record.get("row_count"), record.get("digest"))
             found = _describe_snapshot(self._raw.run_dir, record["path"])
             if found != expected:
                 message = f"The source snapshot {short_repr(record['path'])} is missing or was modified."
@@ -260,7 +260,12 @@ def _describe_snapshot(run_dir: Path, relative: str) -> str:
         digest, row_count = snapshot_digest(resolve_inside(run_dir, relative))
     except InvalidPlanError as exc:
         return exc.found
-    return f"{row_count} rows, digest {digest!r}"
+    return _describe_rows(row_count, digest)
+
+
+def _describe_rows(row_count: object, digest: object) -> str:
+    """Describe a snapshot's content. Snapshots are compared by this text, so it must show a whole digest."""
+    return f"{short_repr(row_count)} rows, digest {short_repr(digest)}"
 
 
 def check_stored_plan(

@@ -30,7 +30,7 @@ from ledger.audit.verify import (
     verify_log,
 )
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import NotFoundError, TamperingError
+from ledger.core.errors import NotFoundError
 from ledger.events.catalog import ApprovalRequested, Body, Checkpoint, PlanDecided, PolicyChanged, StoredEvent
 from ledger.events.chain import GENESIS, event_hash
 from ledger.events.commit import Policy
@@ -207,8 +207,6 @@ def test_problem_names_the_edited_event(log: Log) -> None:
     assert [(problem.position, problem.message) for problem in report.problems] == [
         (5, "Its content does not match its hash.")
     ]
-    with pytest.raises(TamperingError, match="at event 5"):
-        report.require_intact()
 
 
 def test_further_problems_are_only_counted(log: Log) -> None:
@@ -376,8 +374,9 @@ def test_each_run_is_judged_by_the_policy_of_its_time(log: Log, policy: Approval
         ("plan.rejected", "grace", CREATED.checksum, False, "its request was rejected"),
         ("plan.approved", "grace", "0" * 64, False, "the approval is for another plan"),
         ("plan.approved", "ada", CREATED.checksum, False, "its committer approved it"),
+        ("plan.approved", "Ada", CREATED.checksum, False, "its committer approved it"),
     ],
-    ids=["approved", "after the start", "rejected", "another plan", "own commit"],
+    ids=["approved", "after the start", "rejected", "another plan", "own commit", "own commit in another case"],
 )
 def test_start_needs_an_earlier_approval_by_a_second_person(
     log: Log, kind: str, actor: str, checksum: str, is_late: bool, problem: str | None

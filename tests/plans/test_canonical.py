@@ -18,7 +18,6 @@ from ledger.plan.canonical import (
     canonical_value,
     config_version,
     operation_id,
-    parse_canonical,
     parse_json,
     same_bytes,
 )
@@ -83,7 +82,7 @@ def test_value_without_canonical_form_is_refused_by_kind_field_and_type(value: A
 
 @given(VALUES, VALUES)
 def test_values_round_trip_and_are_the_same_only_if_their_bytes_are(left: Any, right: Any) -> None:
-    assert same_bytes(parse_canonical(encode(left)), left)
+    assert same_bytes(parse_json(encode(left)), left)
     assert same_bytes(left, right) == (encode(left) == encode(right))
 
 
@@ -113,9 +112,7 @@ def test_unusable_json_is_a_short_error_that_quotes_nothing(data: bytes) -> None
 @pytest.mark.rules("A14")
 @pytest.mark.parametrize("data", [b'{"a": 1}', b'{"b":1,"a":2}', b'{"a":1,"a":1}', b'"\\u0061"', b"1.50", b"1\n"])
 def test_other_spellings_are_json_but_not_canonical(data: bytes) -> None:
-    parse_json(data)
-    with pytest.raises(ValueError, match="not canonical"):
-        parse_canonical(data)
+    assert canonical_json_bytes(parse_json(data)) != data
 
 
 @pytest.mark.rules("A23", "A26", "A48", "A53")

@@ -88,7 +88,8 @@ def _decode_text(value: Any) -> Any:
 
 def _is_storable(value: Any) -> bool:
     """Return whether an attribute of kind Any stores the value unchanged."""
-    types = {type(item) for item in (value if isinstance(value, list) else (value,))}
+    items = value if isinstance(value, list) else [value]
+    types = {type(item) for item in items}
     return len(types) <= 1 and types <= {str, int, bool}
 
 
@@ -117,9 +118,10 @@ def _check_text(attribute: Attribute, value: Any) -> list[ValueProblem]:
     size = len(value.encode("utf-8"))
     if attribute.kind not in UNINDEXED_KINDS and size > MAX_TEXT_BYTES:
         problems.append(ValueProblem(f"at most {MAX_TEXT_BYTES:,} bytes of UTF-8", f"{size:,} bytes"))
-    accepts, description = _FORMATS.get(attribute.kind, (None, ""))
-    if accepts is not None and not accepts(attribute, value):
-        problems.append(ValueProblem(description, format_value(value)))
+    if attribute.kind in _FORMATS:
+        accepts, description = _FORMATS[attribute.kind]
+        if not accepts(attribute, value):
+            problems.append(ValueProblem(description, format_value(value)))
     return problems
 
 
@@ -197,8 +199,7 @@ def _can_normalise(attribute: Attribute, text: str) -> bool:
     return normalise_text(attribute, text) is not None
 
 
-def _is_url(attribute: Attribute, text: str) -> bool:
-    del attribute
+def _is_url(_attribute: Attribute, text: str) -> bool:
     try:
         parts = urlsplit(text)
     except ValueError:

@@ -112,8 +112,10 @@ class CollisionIndex:
         entry = _Entry(kind, identity, origin)
         for rule, key in self._iter_keys(definition, attributes, peers, origin):
             rule.objects.setdefault(key, []).append(entry)
-        for text in {self._fold_identity(identity), self._fold_hfid(definition, attributes, peers)} - {""}:
-            self._lookalikes[kind, text].append(entry)
+        folded_names = {self._fold_identity(identity), self._fold_hfid(definition, attributes, peers)}
+        for name in folded_names:
+            if name:
+                self._lookalikes[kind, name].append(entry)
 
     def can_collide(self, kind: str) -> bool:
         """Return whether objects of ``kind`` could collide with or resemble a create that was added.
@@ -121,9 +123,9 @@ class CollisionIndex:
         If not, the caller does not need to add them.
         """
         definition = self._schema.node(kind)
-        return definition is not None and (
-            kind in self._created_kinds or not self._create_rules.isdisjoint(self._get_rules(definition))
-        )
+        if definition is None:
+            return False
+        return kind in self._created_kinds or not self._create_rules.isdisjoint(self._get_rules(definition))
 
     def add_operation(self, operation: PlannedOperation) -> None:
         """Add the object of an operation. That of a recorded delete still counts, but an executed delete frees its key.
@@ -174,11 +176,11 @@ class CollisionIndex:
                 yield rule, key
 
     def _get_rules(self, kind: Kind) -> tuple[_Rule, ...]:
-        rules = self._rules_by_kind.get(kind.kind)
-        if rules is None:
+        if kind.kind not in self._rules_by_kind:
+            # Equivalent rules are one object, so that the kinds of a generic are indexed together.
             shared = [self._rules.setdefault((rule.scope, rule.fields), rule) for rule in self._build_rules(kind)]
-            rules = self._rules_by_kind[kind.kind] = tuple(dict.fromkeys(shared))
-        return rules
+            self._rules_by_kind[kind.kind] = tuple(dict.fromkeys(shared))
+        return self._rules_by_kind[kind.kind]
 
     def _build_rules(self, kind: Kind) -> list[_Rule]:
         """Return the inherited and own rules of a kind. An inherited rule replaces an equivalent own rule."""
@@ -201,6 +203,7 @@ class CollisionIndex:
         peers: Mapping[str, Mapping[str, Any] | None],
         origin: Origin,
     ) -> bytes | None:
+        """Return the JSON of each part of a rule, separated by zero bytes, or None if a part is unknown."""
         parts = []
         for path in rule.parts:
             if path.relationship is not None:
@@ -218,11 +221,10 @@ class CollisionIndex:
         if peer is None:
             return None
         cache_key = canonical_json_bytes([peer["peer_kind"], peer["identity"]])
-        part = self._peers.get(cache_key)
-        if part is None:
+        if cache_key not in self._peers:
             identity = normalise_peer_identity(self._schema, peer["peer_kind"], peer["identity"])
-            part = self._peers[cache_key] = canonical_json_bytes([peer["peer_kind"], identity])
-        return part
+            self._peers[cache_key] = canonical_json_bytes([peer["peer_kind"], identity])
+        return self._peers[cache_key]
 
     def _fold_hfid(
         self, kind: Kind, attributes: Mapping[str, Any], peers: Mapping[str, Mapping[str, Any] | None]
@@ -314,6 +316,7 @@ def _encode_attribute(
 
 
 def _fold_text(value: str) -> str:
+    """Return a text that is equal for values that look alike: without case, composition and invisible characters."""
     if value.isascii():
         return value.lower()
     visible = "".join(char for char in unicodedata.normalize("NFKC", value) if unicodedata.category(char) != "Cf")

@@ -64,11 +64,12 @@ def check_key_values(operation: PlannedOperation, kind: Kind, *, schema: Destina
     if operation.action != "create" or is_placeholder(operation.identity):
         return
     keys = get_covered_keys(operation, kind) or get_candidate_keys(kind, operation.payload or {})
-    problems = [_check_key(operation, key, schema) for key in keys]
-    if not problems or not all(problems):
+    problems_by_key = [_check_key(operation, key, schema) for key in keys]
+    has_usable_key = any(not problems for problems in problems_by_key)
+    if has_usable_key or not keys:  # check_key_coverage reports a kind without a key.
         return
     name = _describe_object(operation, kind, schema)
-    details = "; or ".join(", ".join(group) for group in problems)
+    details = "; or ".join(", ".join(problems) for problems in problems_by_key)
     raise UnaccountedIdentityComponentError(
         f"Cannot create {name} because its key is incomplete: {details}.",
         checked=f"the key values of create {name} ({operation.operation_id})",
@@ -113,12 +114,18 @@ def is_unique_by(kind: Kind, fields: Container[str]) -> bool:
 
 
 def _reduce_key(kind: Kind, key: Key, given: Container[str] | None) -> Key:
+    """Replace the computed parts of a key by their inputs, and drop those that are left to their defaults."""
     parts: list[KeyPath] = []
     for path in key:
-        inputs = kind.attributes[path.field].computed_from if path.field in kind.attributes else ()
-        parts += [parse_key_path(name, kind.relationships) for name in inputs] or [path]
-    required = [path for path in parts if given is None or path.field in given or not _has_default(kind, path.field)]
-    return tuple(required or parts)
+        attribute = kind.attributes.get(path.field)
+        if attribute is not None and attribute.computed_from:
+            parts += [parse_key_path(name, kind.relationships) for name in attribute.computed_from]
+        else:
+            parts.append(path)
+    if given is None:
+        return tuple(parts)
+    required = [path for path in parts if path.field in given or not _has_default(kind, path.field)]
+    return tuple(required or parts)  # An empty key would match every object.
 
 
 def _has_default(kind: Kind, name: str) -> bool:

@@ -122,12 +122,12 @@ def require_known_kind(operation: PlannedOperation, schema: DestinationSchema) -
     kind = schema.node(operation.kind)
     if kind is not None:
         return kind
+    explanation = "a generic" if operation.kind in schema.kinds else "which the schema does not have"
     raise SchemaMismatchError(
         f"The destination's schema has no writable kind {quote_name(operation.kind)}.",
         checked=f"the kind of {operation.action} {operation.operation_id}",
         expected="a concrete kind in the destination's schema",
-        found=quote_name(operation.kind)
-        + (", a generic" if operation.kind in schema.kinds else ", which the schema does not have"),
+        found=f"{quote_name(operation.kind)}, {explanation}",
         next_action="load the schema that this plan was made for, or make a new plan",
         remedy=Remedy.RETRY,
     )
@@ -193,9 +193,11 @@ def _check_peer_count(
     subject: _Subject, reference: RelationshipReference, relationship: Relationship
 ) -> list[ApplyLedgerError]:
     errors: list[ApplyLedgerError] = []
-    count, min_count, max_count = len(reference.peers), relationship.min_count, relationship.max_count
-    if not relationship.optional and count < max(min_count, 1):  # Infrahub ignores the minimum of an optional one.
-        errors.append(subject.mismatch_error(reference.field, f"at least {max(min_count, 1)} peers", str(count)))
+    count = len(reference.peers)
+    min_count = max(relationship.min_count, 1)
+    max_count = relationship.max_count  # 0 means no limit.
+    if not relationship.optional and count < min_count:  # Infrahub ignores the minimum of an optional one.
+        errors.append(subject.mismatch_error(reference.field, f"at least {min_count} peers", str(count)))
     if max_count and count > max_count:
         errors.append(subject.mismatch_error(reference.field, f"at most {max_count} peers", str(count)))
     return errors
