@@ -1,30 +1,29 @@
 """Plan, approve, apply and audit two real inventories with the Python API, and check every step."""
 
 from __future__ import annotations
-
-import asyncio
-import logging
-import time
-from pathlib import Path
-
-from pydantic import SecretStr
-
-from examples.demo.environment import (
-    CONFIGS,
-    Sandbox,
-    console,
-    create_parser,
-    print_line,
-    print_step,
-    require,
-    start_installation,
-)
-from ledger.app import Application, ApplyLedgerError, Policy, audit
+from examples.demo.environment import CONFIGS
+from examples.demo.environment import Sandbox
+from examples.demo.environment import console
+from examples.demo.environment import create_parser
+from examples.demo.environment import print_line
+from examples.demo.environment import print_step
+from examples.demo.environment import require
+from examples.demo.environment import start_installation
+from ledger.app import Application
+from ledger.app import ApplyLedgerError
+from ledger.app import Policy
+from ledger.app import audit
 from ledger.app.inputs import ConfigSource
 from ledger.app.plans import Plan
 from ledger.app.submit import decide_plan
-from ledger.app.tokens import Role, create_token
+from ledger.app.tokens import Role
+from ledger.app.tokens import create_token
+from pathlib import Path
 from producers.planner.request import PlanOptions
+from pydantic import SecretStr
+import asyncio
+import logging
+import time
 
 NETBOX = CONFIGS / "netbox-demo.config.yml"
 LIBRARY = CONFIGS / "overlap-devicetype-library.config.yml"
@@ -110,8 +109,22 @@ async def apply_with_approval(app: Application, plan: Plan, sandbox: Sandbox) ->
     print_line(f"History of IpamASN 65013: deleted by {last.actor}, approved by {approver}")
 
 
+async def apply_during_merge(app: Application, sandbox: Sandbox) -> None:
+    print_step("5. Add a second source, the community's device-type library, while a merge locks Infrahub")
+    plan = await app.plan(LIBRARY)
+    print_plan(plan)
+    with sandbox.reject_writes(nth=21):
+        run = await app.acting_as("grace").apply(
+            plan.run, expected_checksum=plan.plan_checksum, reason="CHG-1003 Add device types"
+        )
+    require(run.applied == 20 and run.is_resumable, f"run {run.run_id} did not stop at the rejected write.")
+    print_line(
+        f"Stopped at a write that Infrahub rejected: {run.applied} applied, {run.not_attempted:,} not attempted", "red"
+    )
+
+
 async def add_library(app: Application) -> None:
-    print_step("5. Add a second source: the community's device-type library")
+    print_step("6. The merge is over: plan and apply the rest")
     plan = await app.plan(LIBRARY)
     print_plan(plan)
     await apply(app, plan, "grace", "CHG-1003 Add device types")
@@ -127,12 +140,12 @@ def add_setting(settings_file: Path, line: str) -> None:
 
 
 async def resolve_conflicts(app: Application, sandbox: Sandbox) -> None:
-    print_step("6. Give the library precedence for device types, and plan it again")
+    print_step("7. Give the library precedence for device types, and plan it again")
     print_line(f"apply-ledger.toml: {PRECEDENCE}")
     plan = await app.plan(LIBRARY)
     print_plan(plan)
 
-    print_step("7. Apply that plan with one changed byte, and then as reviewed")
+    print_step("8. Apply that plan with one changed byte, and then as reviewed")
     await apply_modified_plan(app, plan, sandbox)
     await apply(app, plan, "grace", "CHG-1004 Prefer the library")
     require(not await app.conflicts(), "precedence left conflicts open.")
@@ -140,7 +153,7 @@ async def resolve_conflicts(app: Application, sandbox: Sandbox) -> None:
 
 
 async def blame(app: Application) -> None:
-    print_step("8. Blame: who set the slug of the Juniper MX480, and why?")
+    print_step("9. Blame: who set the slug of the Juniper MX480, and why?")
     [blamed] = await app.blame("DcimDeviceType", "Juniper / MX480")
     [history] = await app.history("DcimDeviceType", "Juniper / MX480")
     last, first = blamed.get_field("slug").last_change, history.entries[-1]
@@ -168,7 +181,7 @@ async def apply_modified_plan(app: Application, plan: Plan, sandbox: Sandbox) ->
 
 
 async def verify(app: Application) -> None:
-    print_step("9. Verify the ledger")
+    print_step("10. Verify the ledger")
     verification = await audit.verify(app)
     require(verification.is_intact, "the ledger failed verification.")
     print_line(
@@ -181,6 +194,7 @@ async def run_demo(sandbox: Sandbox, settings_file: Path) -> None:
     add_setting(settings_file, APPROVAL)
     async with Application.open() as app:
         await sync_netbox(app, sandbox)
+        await apply_during_merge(app, sandbox)
         await add_library(app)
     add_setting(settings_file, PRECEDENCE)
     async with Application.open() as app:

@@ -10,7 +10,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -96,10 +96,16 @@ class Sandbox:
         journal = httpx.get(f"{self.url}/sandbox/journal", headers=self._headers, timeout=60).json()
         return sum(entry["branch"] == branch for entry in journal)
 
-    @contextmanager
-    def withhold_response(self, branch: str, nth: int) -> Iterator[None]:
+    def withhold_response(self, branch: str, nth: int) -> AbstractContextManager[None]:
         """Execute the ``nth`` write to a branch, but do not answer it before the block ends."""
-        rule = {"branch": branch, "nth": nth, "hold": "before-answer"}
+        return self._inject_fault({"branch": branch, "nth": nth, "hold": "before-answer"})
+
+    def reject_writes(self, nth: int) -> AbstractContextManager[None]:
+        """Reject the ``nth`` write and all later ones until the block ends, as Infrahub does during a merge."""
+        return self._inject_fault({"nth": nth, "count": None, "answer": "merge-in-progress"})
+
+    @contextmanager
+    def _inject_fault(self, rule: dict[str, Any]) -> Iterator[None]:
         httpx.post(f"{self.url}/sandbox/faults", headers=self._headers, json=rule, timeout=60).raise_for_status()
         yield
         httpx.delete(f"{self.url}/sandbox/faults", headers=self._headers, timeout=60).raise_for_status()
