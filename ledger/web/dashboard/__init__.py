@@ -1,7 +1,7 @@
 """The dashboard, which ``apply-ledger serve`` serves next to the API.
 
 Pages are rendered with Jinja2 from the same read models as the API. They work without JavaScript, which only adds
-periodic refreshes and keyboard shortcuts.
+the chart, periodic refreshes and keyboard shortcuts.
 
 To add a page:
 
@@ -18,9 +18,9 @@ from __future__ import annotations
 from fastapi import APIRouter, Depends
 
 from ledger.web.auth import authenticate_page
-from ledger.web.dashboard import audit, commands, login, objects, overview, reviews, runs
+from ledger.web.dashboard import commands, home, login, objects, reviews, runs, status
 
 router = APIRouter()
 router.include_router(login.router)
-for _pages in (overview, runs, reviews, commands, objects, audit):
+for _pages in (home, runs, reviews, commands, objects, status):
     router.include_router(_pages.router, dependencies=[Depends(authenticate_page)])

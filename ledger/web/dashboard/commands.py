@@ -21,7 +21,7 @@ from ledger.events.commit import Policy
 from ledger.projections.run import Run
 from ledger.web.auth import CAN_OPERATE, CSRF_CHECK, get_caller
 from ledger.web.dashboard.rendering import render
-from ledger.web.dashboard.templating import href
+from ledger.web.dashboard.templating import build_run_url, href
 from ledger.web.parameters import BindingId, RunId
 from ledger.web.problems import build_problem, build_validation_error, get_http_status
 from ledger.web.requests import CommitRequest, ResumeRequest, StopRequest, derive_command_id
@@ -248,7 +248,4 @@ def _generate_key() -> str:
 
 
 def _redirect_to_run(binding_id: int, run_id: str, submitted: str) -> Response:
-    url = href(
-        "/bindings/{binding_id}/runs/{run_id}", {"binding_id": binding_id, "run_id": run_id}, submitted=submitted
-    )
-    return RedirectResponse(url, status_code=303)
+    return RedirectResponse(href(build_run_url(binding_id, run_id), submitted=submitted), status_code=303)

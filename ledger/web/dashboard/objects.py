@@ -1,51 +1,97 @@
-"""The pages of objects: search, blame and history, and conflicts between sources."""
+"""The search, the pages of objects, and the conflicts between sources."""
 
 from __future__ import annotations
 
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated
 
 from fastapi import APIRouter, Query, Request
 from pydantic import Field
 from starlette.responses import Response
 
 from ledger.app.drift import list_conflicts, list_not_converging
-from ledger.plan.canonical import object_key
-from ledger.plan.errors import UnserializablePayloadValueError
-from ledger.plan.model import get_node_id
-from ledger.web.auth import CAN_READ
-from ledger.web.dashboard.rendering import PageQuery, render
+from ledger.audit.bounds import parse_bound, resolve_upper_bound
+from ledger.audit.history import get_blame, get_history
+from ledger.audit.lookup import get_node, search_nodes
+from ledger.web.auth import CAN_AUDIT, CAN_READ
+from ledger.web.dashboard.rendering import PageQuery, SearchText, render
+from ledger.web.parameters import MAX_BIGINT, BindingId, ObjectKey
 from ledger.web.service import Service
 
 router = APIRouter(dependencies=[CAN_READ])
 
+MAX_RESULTS = 50
+ENTRIES_PER_PAGE = 20
 CONFLICTS_PER_PAGE = 50
 
 
-class Peer(NamedTuple):
-    """The target of a reference. ``key`` identifies its page."""
+class SearchQuery(PageQuery):
+    """The text in the search box."""
 
-    kind: str
-    identity: dict[str, Any]
-    key: str
+    q: SearchText = ""
 
 
-def parse_reference(value: Any) -> Peer | None:
-    """Return the target if ``value`` is a reference."""
-    if not isinstance(value, dict) or value.keys() != {"identity", "peer_kind"}:
-        return None
-    kind, identity = value["peer_kind"], value["identity"]
-    if not isinstance(kind, str) or not isinstance(identity, dict):
-        return None
-    try:
-        return Peer(kind=kind, identity=identity, key=get_node_id(identity) or object_key(kind, identity).hex())
-    except UnserializablePayloadValueError:
-        return None
+class ObjectQuery(PageQuery):
+    """``at`` is the time or position whose state to show. The timeline continues ``before`` a position."""
+
+    at: Annotated[str | None, Field(max_length=64)] = None
+    before: Annotated[int | None, Field(ge=1, le=MAX_BIGINT)] = None
 
 
 class ConflictsQuery(PageQuery):
     """The number of entries to skip in each list."""
 
     start: Annotated[int, Field(ge=0, le=2**31)] = 0
+
+
+@router.get("/search")
+async def search(request: Request, service: Service, query: Annotated[SearchQuery, Query()]) -> Response:
+    """Find objects by a part of a present or former name, and runs by change number, person or ID."""
+    text = query.q.strip()
+    return render(
+        request,
+        "search.html",
+        title="Search",
+        search_text=text,
+        matches=await search_nodes(service.ledger, text, limit=MAX_RESULTS) if text else [],
+        runs=await service.ledger.search_runs(text, limit=MAX_RESULTS) if text else [],
+        limit=MAX_RESULTS,
+    )
+
+
+@router.get("/objects")
+async def list_objects(request: Request, service: Service) -> Response:
+    """Show the objects that changed last."""
+    nodes = await service.ledger.list_recent_nodes(MAX_RESULTS)
+    return render(request, "objects.html", title="Objects", current="/objects", nodes=nodes)
+
+
+@router.get("/bindings/{binding_id}/objects/{object_key}", dependencies=[CAN_AUDIT])
+async def show_object(
+    request: Request,
+    service: Service,
+    binding_id: BindingId,
+    object_key: ObjectKey,
+    query: Annotated[ObjectQuery, Query()],
+) -> Response:
+    """Show the fields of an object, now or at an earlier time, and its timeline."""
+    ledger = service.ledger
+    node = await get_node(ledger, binding_id, object_key)
+    position, shown_at = None, None
+    if query.at is not None:
+        bound = parse_bound(query.at, option="'at'", upper=True)
+        position = await resolve_upper_bound(ledger, await service.get_binding_row(binding_id), bound)
+        shown_at = await ledger.get_recorded_at(binding_id, position) if isinstance(bound, int) else bound
+    return render(
+        request,
+        "object.html",
+        title=node.name,
+        current="/objects",
+        node=node,
+        blame=await get_blame(ledger, node, at=position),
+        history=await get_history(ledger, node, before=query.before, limit=ENTRIES_PER_PAGE),
+        query=query,
+        shown_at=shown_at,
+    )
 
 
 @router.get("/conflicts")
@@ -66,5 +112,4 @@ async def show_conflicts(request: Request, service: Service, query: Annotated[Co
         repeated=repeated,
         start=query.start,
         end=query.start + CONFLICTS_PER_PAGE,
-        peer=parse_reference,
     )

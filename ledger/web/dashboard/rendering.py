@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Any
+from typing import Annotated, Any
 from urllib.parse import quote
 
 from fastapi import Request
-from pydantic import BaseModel, ConfigDict, model_validator
+from pydantic import BaseModel, ConfigDict, Field, model_validator
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
 from ledger.app.tokens import Caller, Permission, redact_tokens
@@ -28,6 +28,8 @@ _ERROR_TITLES = {
     500: "Server error",
     503: "The ledger cannot be reached",
 }
+
+SearchText = Annotated[str, Field(max_length=200, pattern=r"^[^\x00]*$")]
 
 
 class PageQuery(BaseModel):
@@ -85,7 +87,7 @@ def render(
         status: The HTTP status.
         values: The template variables.
     """
-    if fragment is not None and _is_htmx(request):
+    if fragment is not None and is_refresh(request):
         template = fragment
     session = getattr(request.state, "session", None)
     frame = Frame(
@@ -131,7 +133,7 @@ def _redirect_to_login(request: Request) -> Response:
     if request.method == "GET":
         next_url = sanitize_local_url(redact_tokens(_get_request_url(request)))
     login_url = href("/login", next=None if next_url == "/" else next_url)
-    if _is_htmx(request):
+    if is_refresh(request):
         return Response(status_code=401, headers={"HX-Redirect": login_url})
     return RedirectResponse(login_url, status_code=303)
 
@@ -141,5 +143,6 @@ def _get_request_url(request: Request) -> str:
     return f"{path}?{request.url.query}" if request.url.query else path
 
 
-def _is_htmx(request: Request) -> bool:
+def is_refresh(request: Request) -> bool:
+    """Return whether a page is asking for its live fragment."""
     return request.headers.get("hx-request") == "true"

@@ -13,6 +13,9 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from ledger.core.errors import format_sentence
 from ledger.core.text import escape_text, shorten_text
+from ledger.plan.canonical import object_key
+from ledger.plan.describe import format_name, is_reference
+from ledger.plan.model import get_node_id
 
 Tone = Literal["good", "busy", "warn", "bad", "quiet"]
 
@@ -55,24 +58,16 @@ STATES: Mapping[str, State] = {
     "kept": State("quiet", "kept", "Not in the source. It stays at the destination."),
     # Operations
     "skipped": State("quiet", "skipped", "A delete that is recorded but not executed"),
-    "unknown": State("bad", "unknown", "The response was lost, so the operation may have written"),
+    "unknown": State("warn", "unknown", "The write was not confirmed, so it may have happened"),
+    "write_rejected": State("bad", "rejected", "Infrahub answered with an error, which does not rule out a write"),
     "not_attempted": State("quiet", "not attempted", "No request was sent"),
-    "but_skipped": State("quiet", "all but skipped", "All operations except skipped deletes"),
-    "had_failed": State("bad", "had a failed attempt", "Includes operations that succeeded later"),
-    "had_unknown": State("bad", "had an unknown attempt", "Includes operations that succeeded later"),
     # Destinations
-    "settled": State("good", "last run applied", "The last run was applied; the destination may have changed since"),
-    "queued": State("busy", "commands queued", "A writer is active and has commands to execute"),
+    "live": State("busy", "writing", "A process holds the lease"),
+    "free": State("quiet", "idle", "No process holds the lease, and no command is queued"),
     "no_writer": State("warn", "no writer", "Commands are queued, but no writer holds the lease"),
-    "new": State("quiet", "new", "Nothing has been applied yet"),
     # Verification
     "intact": State("good", "intact", "The log is consistent with itself"),
     "tampered": State("bad", "verification failed", "Events or plans were changed, removed or added"),
-    # Commands and leases
-    "done": State("quiet", "closed", "The command is finished; see the run for the result"),
-    "executing": State("busy", "executing", "A writer is executing the command"),
-    "live": State("good", "live", "A process holds the lease"),
-    "free": State("quiet", "free", "No process holds the lease"),
 }
 
 
@@ -82,8 +77,6 @@ def get_state(name: str) -> State:
 
 
 PLACEHOLDER = "–"
-MAX_EXPANDED_LENGTH = 200_000
-"""Maximum number of characters of an expanded value. The API returns longer values in full."""
 
 
 def _create_environment() -> Environment:
@@ -96,7 +89,7 @@ def _create_environment() -> Environment:
         lstrip_blocks=True,
         auto_reload=False,
     )
-    environment.tests["timestamp"] = is_timestamp
+    environment.tests["reference"] = is_reference
     environment.filters |= {
         "number": format_number,
         "timestamp": format_timestamp,
@@ -104,7 +97,7 @@ def _create_environment() -> Environment:
         "duration": format_duration,
         "local": format_datetime_input,
         "shorten": shorten_text,
-        "expanded": format_expanded,
+        "object_name": format_name,
         "sentence": format_sentence,
         "without_next_action": strip_next_action,
         "value": format_value,
@@ -112,7 +105,14 @@ def _create_environment() -> Environment:
         "label": lambda name: get_state(name).label,
         "meaning": lambda name: get_state(name).meaning,
     }
-    environment.globals |= {"href": href, "format_command": format_command, "ago": format_age, "elapsed": get_elapsed}
+    environment.globals |= {
+        "href": href,
+        "run_url": build_run_url,
+        "object_url": build_object_url,
+        "object_key": get_object_key,
+        "format_command": format_command,
+        "ago": format_age,
+    }
     return environment
 
 
@@ -121,46 +121,27 @@ def format_number(value: int | None) -> str:
     return PLACEHOLDER if value is None else f"{value:,}"
 
 
-def parse_timestamp(value: datetime | str) -> datetime:
-    """Return a ledger timestamp as a UTC datetime."""
-    return (datetime.fromisoformat(value) if isinstance(value, str) else value).astimezone(UTC)
-
-
-def is_timestamp(value: str | None) -> bool:
-    """Return whether text supplied by a client can be displayed as a timestamp."""
-    try:
-        parse_timestamp(value or "")
-    except (ValueError, OverflowError):
-        return False
-    return True
-
-
-def format_timestamp(value: datetime | str) -> str:
+def format_timestamp(value: datetime) -> str:
     """Format a timestamp to the second, in UTC."""
-    return parse_timestamp(value).strftime("%Y-%m-%d %H:%M:%S UTC")
+    return value.astimezone(UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
 
 
-def format_iso(value: datetime | str) -> str:
+def format_iso(value: datetime) -> str:
     """Format a timestamp as ISO 8601 with microseconds."""
-    return parse_timestamp(value).isoformat(timespec="microseconds")
+    return value.astimezone(UTC).isoformat(timespec="microseconds")
 
 
 def format_datetime_input(value: datetime) -> str:
     """Format a timestamp in UTC for a ``datetime-local`` input, which holds at most milliseconds."""
-    when = parse_timestamp(value).replace(tzinfo=None)
+    when = value.astimezone(UTC).replace(tzinfo=None)
     if when.microsecond:
         return when.isoformat(timespec="milliseconds")
     return when.isoformat(timespec="seconds" if when.second else "minutes")
 
 
-def get_elapsed(begin: datetime | str, end: datetime | str) -> float:
-    """Return the seconds between two timestamps."""
-    return max(0.0, (parse_timestamp(end) - parse_timestamp(begin)).total_seconds())
-
-
-def format_age(value: datetime | str, now: datetime) -> str:
+def format_age(value: datetime, now: datetime) -> str:
     """Format the age of a timestamp. A timestamp in the future reads "just now"."""
-    seconds = max(0.0, (now - parse_timestamp(value)).total_seconds())
+    seconds = (now - value).total_seconds()
     return "just now" if seconds < 1 else f"{format_duration(seconds)} ago"
 
 
@@ -186,11 +167,6 @@ def format_duration(seconds: float | None) -> str:
     return " ".join(part for part in parts if part)
 
 
-def format_expanded(text: str) -> str:
-    """Escape invisible characters and limit the text to ``MAX_EXPANDED_LENGTH``."""
-    return shorten_text(text, MAX_EXPANDED_LENGTH)
-
-
 def format_value(value: Any) -> str:
     """Return a string unchanged and any other value as JSON."""
     return value if isinstance(value, str) else escape_text(json.dumps(value, ensure_ascii=False))
@@ -208,10 +184,23 @@ def strip_next_action(message: str, next_action: str | None) -> str:
     return message.replace(f" {format_sentence(next_action)}", "", 1)
 
 
-def href(path: str, segments: Mapping[str, Any] | None = None, **query: Any) -> str:
-    """Build a URL by filling the ``{placeholders}`` of ``path`` and appending the non-empty query parameters."""
-    for key, value in (segments or {}).items():
-        path = path.replace("{" + key + "}", quote(str(value), safe=""))
+def build_run_url(binding_id: int, run_id: str) -> str:
+    """Return the path of a run's page."""
+    return f"/bindings/{binding_id}/runs/{quote(run_id, safe='')}"
+
+
+def build_object_url(binding_id: int, key: str) -> str:
+    """Return the path of an object's page. ``key`` is a node ID or the result of :func:`get_object_key`."""
+    return f"/bindings/{binding_id}/objects/{quote(key, safe='')}"
+
+
+def get_object_key(kind: str, identity: Mapping[str, Any]) -> str:
+    """Return the key of an object whose node ID is not at hand. It selects the node that last had this identity."""
+    return get_node_id(identity) or object_key(kind, identity).hex()
+
+
+def href(path: str, **query: Any) -> str:
+    """Append the query parameters that are not empty to a path."""
     parameters = {key: _format_parameter(value) for key, value in query.items() if value not in (None, "")}
     return f"{path}?{urlencode(parameters)}" if parameters else path
 

@@ -93,7 +93,6 @@
     announce(document.querySelector("[data-announce]")?.dataset.announce ?? "");
     for (const details of findDetails("details:not([open])")) details.open = opened.has(getSummary(details));
     updateAges();
-    document.dispatchEvent(new CustomEvent("drawn"));
   });
   document.addEventListener("visibilitychange", refresh);
 

@@ -1,4 +1,4 @@
-// Keyboard shortcuts: j and k move between rows, "/" focuses the filter and "?" opens the help.
+// Keyboard shortcuts: j and k move between rows, "/" focuses the search box and "?" opens the help.
 // They can be disabled, because single-key shortcuts interfere with speech input (WCAG 2.1.4).
 "use strict";
 
@@ -18,10 +18,10 @@
     links[next]?.focus();
     links[next]?.scrollIntoView({ block: "nearest" });
   };
-  const focusFilter = () => document.querySelector("main form[role=search] :is(input:not([type=hidden]), select)")?.focus();
+  const focusSearch = () => document.getElementById("search")?.focus();
   const showHelp = () => document.getElementById("keys")?.showModal();
 
-  const ACTIONS = { j: () => move(1), k: () => move(-1), "/": focusFilter, "?": showHelp };
+  const ACTIONS = { j: () => move(1), k: () => move(-1), "/": focusSearch, "?": showHelp };
   document.addEventListener("keydown", (event) => {
     if (event.ctrlKey || event.metaKey || event.altKey || event.isComposing || isEditable(event.target)) return;
     if (document.querySelector("dialog[open]")) return;

@@ -1,44 +1,51 @@
-"""The pages that show the state of the system: syncs, destinations, workers, the inbox and refusals."""
+"""The home page, and the controls of its syncs."""
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
 from typing import Annotated, Literal
 
-from fastapi import APIRouter, Form, Request
+from fastapi import APIRouter, Form, Query, Request
 from starlette.responses import RedirectResponse, Response
 
 from ledger.app.bindings import list_bindings
 from ledger.app.schedules import pause_sync, trigger_sync, unpause_sync
-from ledger.projections.run import Run
-from ledger.store.runs import RunFilter
 from ledger.web.auth import CAN_OPERATE, CAN_READ, CSRF_CHECK, CurrentCaller
-from ledger.web.dashboard.rendering import render
-from ledger.web.pagination import paginate_runs
+from ledger.web.dashboard.activity import Period, load_activity
+from ledger.web.dashboard.rendering import PageQuery, is_refresh, render
 from ledger.web.parameters import SyncName
-from ledger.web.service import Service, WebService
+from ledger.web.service import Service
 
 router = APIRouter(dependencies=[CAN_READ])
 
-LISTED_RUNS = 10
-COMMANDS_PER_PAGE = 50
-COMMANDS_PER_PREVIEW = 10
-REFUSED_PER_PAGE = 20
+LATEST_RUNS = 10
+
+
+class HomeQuery(PageQuery):
+    """The period of the chart."""
+
+    period: Period | None = None
 
 
 @router.get("/")
-async def show_home(request: Request, service: Service, caller: CurrentCaller) -> Response:
-    """Show every sync, what needs attention and the latest runs."""
+async def show_home(
+    request: Request, service: Service, caller: CurrentCaller, query: Annotated[HomeQuery, Query()]
+) -> Response:
+    """Show what needs attention, the chart of operations, every sync and the latest runs."""
+    ledger = service.ledger
     syncs = await service.list_syncs()
-    bindings = await list_bindings(service.ledger)
+    # A refresh leaves the chart as it is.
+    activity = None if is_refresh(request) else await load_activity(ledger, query.period, datetime.now(UTC))
     return render(
         request,
         "home.html",
         fragment="_home.html",
-        title="Syncs",
+        title="Overview",
         current="/",
+        activity=activity,
         syncs=syncs if caller.can_read_events else [sync.redact() for sync in syncs],
-        unserved=[binding for binding in bindings if binding.open_commands and not binding.writer.live],
-        recent=await _list_recent(service, None),
+        bindings=await list_bindings(ledger),
+        runs=await ledger.list_runs(limit=LATEST_RUNS),
     )
 
 
@@ -58,7 +65,3 @@ async def control_sync(
     else:
         await trigger_sync(context, name)
     return RedirectResponse("/", status_code=303)
-
-
-async def _list_recent(service: WebService, binding_id: int | None) -> list[Run]:
-    return (await paginate_runs(service.ledger, RunFilter(binding_id), None, LISTED_RUNS)).items

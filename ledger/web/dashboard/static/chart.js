@@ -1,0 +1,90 @@
+// Draws the two charts of the home page from the data of _activity.html.
+// Failures have a chart and a scale of their own, so that one of them is visible beside thousands of writes.
+"use strict";
+
+(() => {
+  const container = document.querySelector("[data-chart]");
+  if (container === null) return;
+  const { sources, bars } = JSON.parse(container.dataset.chart);
+  const SERIES_COLOURS = 6;
+  const AXIS_WIDTH = 56;
+
+  // A canvas cannot resolve the style sheet's light-dark() colours, but an element can.
+  const getColour = (name) => {
+    container.style.borderColor = `var(--${name})`;
+    return getComputedStyle(container).borderColor;
+  };
+
+  // A count of zero becomes null, which has no bar. Any other count gets a visible one.
+  const buildDataset = (label, source, colour, count) => ({
+    label,
+    data: bars.map((bar) => (Object.hasOwn(bar.sources, source) && count(bar.sources[source])) || null),
+    backgroundColor: getColour(colour),
+    minBarLength: 3,
+    maxBarThickness: 40,
+  });
+
+  const findBar = (chart, event) => {
+    const [element] = chart.getElementsAtEventForMode(event, "index", { intersect: false }, false);
+    const bar = bars[element?.index];
+    return bar && Object.keys(bar.sources).length > 0 ? bar : null;
+  };
+
+  const drawChart = (id, datasets, { showTimes, maxTicks }) => {
+    const ticks = { color: getColour("text-soft") };
+    Chart.getChart(id)?.destroy();
+    new Chart(id, {
+      type: "bar",
+      data: { labels: bars.map((bar) => bar.label), datasets },
+      options: {
+        animation: false,
+        locale: "en",
+        maintainAspectRatio: false,
+        // The whole column responds, because a bar may be only a few pixels high.
+        interaction: { mode: "index", intersect: false },
+        onHover: (event, _, chart) => { chart.canvas.style.cursor = findBar(chart, event) ? "pointer" : ""; },
+        onClick: (event, _, chart) => {
+          const bar = findBar(chart, event);
+          if (bar) location.assign(bar.url);
+        },
+        plugins: { legend: { display: false }, tooltip: { filter: (item) => item.raw !== null } },
+        // Fixed margins keep the columns of the two charts aligned.
+        layout: { autoPadding: false, padding: { right: 24, top: 8, bottom: showTimes ? 0 : 8 } },
+        scales: {
+          x: {
+            stacked: true,
+            grid: { display: false },
+            border: { color: getColour("line-strong") },
+            ticks: { ...ticks, display: showTimes, maxRotation: 0, autoSkipPadding: 24 },
+            afterFit: (scale) => { scale.paddingLeft = scale.paddingRight = 0; },
+          },
+          y: {
+            stacked: true,
+            suggestedMax: 1,
+            grid: { color: getColour("line") },
+            border: { display: false },
+            ticks: { ...ticks, precision: 0, maxTicksLimit: maxTicks },
+            afterFit: (scale) => { scale.width = AXIS_WIDTH; },
+          },
+        },
+      },
+    });
+  };
+
+  const draw = () => {
+    const applied = sources.map((source, index) =>
+      buildDataset(source, source, `series-${index % SERIES_COLOURS}`, (counts) => counts.applied));
+    const failed = sources.flatMap((source) => [
+      buildDataset(`${source}, failed or rejected`, source, "failure", (counts) => counts.failed + counts.rejected),
+      buildDataset(`${source}, unknown`, source, "doubt", (counts) => counts.unknown),
+    ]);
+    drawChart("applied-chart", applied, { showTimes: false, maxTicks: 5 });
+    drawChart("failed-chart", failed, { showTimes: true, maxTicks: 3 });
+  };
+
+  container.hidden = false;
+  Chart.defaults.font.family = getComputedStyle(container).fontFamily;
+  draw();
+  matchMedia("(prefers-color-scheme: dark)").addEventListener("change", draw);
+  new MutationObserver(draw).observe(document.documentElement, { attributeFilter: ["data-theme"] });
+})();
