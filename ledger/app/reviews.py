@@ -24,6 +24,7 @@ from ledger.plan.manifest import PlanManifest, decode_manifest, parse_manifest
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import raise_for_findings
 from ledger.projections.run import Run
+from ledger.review.groups import ChangeGroup
 from ledger.review.listing import CATEGORIES, Category, Change, ChangeList
 from ledger.store.ledger import Ledger
 from ledger.store.runs import OperationFilter
@@ -58,6 +59,7 @@ class PlanReview(View):
     warnings: Sequence[str] = ()
     counts: dict[str, dict[Category, int]] = Field(description="Objects by kind and category, cascades included.")
     totals: dict[Category, int]
+    groups: list[ChangeGroup] = Field(description="The equal changes of all updates, the largest group first.")
     matches: int = Field(description="The number of changes that pass the filters.")
     changes: list[Change]
 
@@ -151,6 +153,7 @@ def _select_page(changes: ChangeList, filters: ReviewFilter) -> dict[str, Any]:
     return {
         "counts": counts,
         "totals": {name: totals[name] for name in CATEGORIES if name in totals},
+        "groups": changes.group_changes(),
         "matches": len(matches),
         "changes": [changes.build_change(resource) for resource in page],
     }

@@ -164,10 +164,10 @@ class RunQueries(Projector, PlanQueries, WorkerQueries):
         rows = await self._session.fetch_all("count_operations", since, bucket, until, binding_id)
         return [OperationCount(*row) for row in rows]
 
-    async def get_first_operation_time(self) -> datetime | None:
-        """Return the earliest time at which :meth:`count_operations` counts anything, or None."""
-        time: datetime | None = await self._session.fetch_value("first_operation_time")
-        return time
+    async def get_activity_span(self) -> tuple[datetime, datetime] | None:
+        """Return the first and the last time at which :meth:`count_operations` counts anything, or None."""
+        [(first, last)] = await self._session.fetch_all("activity_span")
+        return None if first is None else (first, last)
 
     async def count_run_operations(self, run: Run) -> list[KindCount]:
         """Count what a run has applied, by kind and action."""

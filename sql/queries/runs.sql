@@ -72,8 +72,8 @@ group by 1, 2
 having sum(applied + failed + unknown) > 0
 order by 1, 2;
 
--- name: first_operation_time
-select min(last_outcome_at) from ledger.run;
+-- name: activity_span
+select min(last_outcome_at), max(last_outcome_at) from ledger.run;
 
 -- name: count_run_operations
 -- The objects that run $2 has written, by kind and action.

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from tests.web.scenario import ENDLESS, OBJECT_PAGES, REVERSED, SCRIPT, SITE_PAGE
+from urllib.parse import quote
+
+from tests.web.scenario import ENDLESS, OBJECT_PAGES, PICTURE, REVERSED, SCRIPT, SITE_PAGE
 
 _RUN = "/bindings/1/runs/run-hostile"
 
 PAGES = {
     "home": "/",
-    "binding": "/bindings/1",
-    "binding-hostile": "/bindings/2",
+    "home-month": "/?period=30d",
+    "search": "/search?q=r",
+    "search-hostile": f"/search?q={quote(PICTURE + REVERSED)}",
     "runs": "/runs",
     "run-failed": _RUN,
     "run-refused": "/bindings/1/runs/run-refused",
@@ -24,20 +27,16 @@ PAGES = {
     "review-unverified": "/bindings/2/runs/run-lost/review",
     "plans": "/plans",
     "objects": "/objects",
-    "objects-found": "/objects?kind=BuiltinTag&identity=name%3Dred",
     "object": f"/bindings/1/objects/{OBJECT_PAGES['red']}",
+    "object-earlier": f"/bindings/1/objects/{OBJECT_PAGES['red']}?at=8",
     "object-deleted": f"/bindings/1/objects/{OBJECT_PAGES['green']}",
     "object-script": f"/bindings/1/objects/{OBJECT_PAGES[SCRIPT]}",
     "object-reversed": f"/bindings/1/objects/{OBJECT_PAGES[REVERSED]}",
     "object-endless": f"/bindings/1/objects/{OBJECT_PAGES[ENDLESS]}",
     "object-reference": f"/bindings/1/objects/{SITE_PAGE}",
-    "inbox": "/inbox",
-    "inbox-of-one": "/inbox?binding=1",
-    "refused": "/refused",
-    "verification": "/verification",
     "conflicts": "/conflicts",
-    "workers": "/workers",
-    "events": "/bindings/1/events",
-    "checkpoints": "/bindings/1/events?kind=checkpoint.published",
-    "event": "/bindings/1/events/24",
+    "status": "/status",
 }
+
+EMPTY_PAGES = ("home", "search", "runs", "plans", "objects", "conflicts", "status")
+"""The pages that exist in an empty ledger."""

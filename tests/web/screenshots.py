@@ -1,10 +1,11 @@
-"""Takes screenshots of the dashboard's pages: ``python -m tests.web.screenshots --to FOLDER [NAME ...]``."""
+"""Takes screenshots of the dashboard's pages: ``python -m tests.web.screenshots --to FOLDER [--empty] [NAME ...]``."""
 
 from __future__ import annotations
 
 import argparse
 import asyncio
 from collections.abc import Sequence
+from contextlib import nullcontext
 from pathlib import Path
 
 from playwright.async_api import Page
@@ -16,7 +17,7 @@ from tests.support.servers.postgres import PostgresServer
 from tests.support.web.api import listening, served
 from tests.web.browser import NARROW, SCHEMES, WIDE, chromium, open_window
 from tests.web.conftest import copy_database
-from tests.web.pages import PAGES
+from tests.web.pages import EMPTY_PAGES, PAGES
 
 
 async def take_screenshots(dsns: dict[str, str], names: Sequence[str], folder: Path) -> None:
@@ -46,16 +47,19 @@ def main() -> None:
     """Record the scenario in a temporary database, and take the screenshots."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--to", type=Path, required=True, help="folder for the pictures")
-    parser.add_argument("names", nargs="*", default=list(PAGES), help="pages; default: all")
+    parser.add_argument("--empty", action="store_true", help="show an empty ledger")
+    parser.add_argument("names", nargs="*", help="pages; default: all")
     arguments = parser.parse_args()
     arguments.to.mkdir(parents=True, exist_ok=True)
+    names = arguments.names or list(EMPTY_PAGES if arguments.empty else PAGES)
     server = PostgresServer.start("18")
     try:
-        with copy_database(server) as dsns:
-            asyncio.run(take_screenshots(dsns, arguments.names, arguments.to))
+        database = nullcontext(server.get_dsns(server.create_ledger())) if arguments.empty else copy_database(server)
+        with database as dsns:
+            asyncio.run(take_screenshots(dsns, names, arguments.to))
     finally:
         server.stop()
-    print(f"Saved {len(arguments.names)} pages in {arguments.to}")
+    print(f"Saved {len(names)} pages in {arguments.to}")
 
 
 if __name__ == "__main__":

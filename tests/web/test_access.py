@@ -12,9 +12,9 @@ from fastapi.routing import APIRoute
 from ledger.app.settings import ApiSettings, Settings
 from ledger.app.tokens import Caller, Role, generate_token
 from ledger.store.ledger import Ledger
+from ledger.web import dashboard
 from ledger.web.application import MAX_BODY_BYTES, SECURITY_HEADERS
 from ledger.web.auth import MAX_SESSIONS_PER_TOKEN, Sessions
-from ledger.web.dashboard import audit, commands, objects, overview, reviews, runs
 from tests.support.web.api import BASE, Served, served
 from tests.support.web.visitors import visitor
 from tests.web.conftest import SHARED_LOOP, WritableSite
@@ -33,7 +33,7 @@ def _get_expected_roles(method: str, path: str) -> set[Role]:
         return {Role.APPROVER}
     if re.search(r"/events|/objects/|/drift|/refused-messages|/verify", path):
         return AUDITORS
-    if (method, path) == ("POST", "/verification"):
+    if (method, path) == ("POST", "/status"):
         return AUDITORS
     if method == "POST" or path.endswith(("/resume", "/stop")):
         return {Role.OPERATOR}
@@ -69,13 +69,13 @@ async def test_each_endpoint_admits_exactly_its_roles(writable: WritableSite) ->
 
 async def test_each_page_admits_exactly_its_roles(writable: WritableSite) -> None:
     endpoints: list[tuple[str, str]] = []
-    for module in (audit, commands, objects, overview, reviews, runs):
-        routes = [route for route in module.router.routes if isinstance(route, APIRoute)]
+    for module in ("commands", "home", "objects", "reviews", "runs", "status"):
+        routes = [route for route in getattr(dashboard, module).router.routes if isinstance(route, APIRoute)]
         endpoints += [(min(route.methods or ()), route.path) for route in routes]
     fields = {"decision": "reject", "expected_checksum": "0" * 64}
     for role in (None, *sorted(READERS)):
         async with visitor(writable.server, role) as user:
-            form = await user.form("/workers") | fields
+            form = await user.form("/status") | fields
             for method, path in endpoints:
                 url = _fill(path)
                 response = await (user.get(url) if method == "GET" else user.send(url, form))
@@ -169,7 +169,7 @@ async def test_trigger_token_cannot_log_in(site: Served) -> None:
 async def test_logout_invalidates_the_cookie(site: Served) -> None:
     async with visitor(site, Role.READER) as user:
         cookie = user.client.cookies["apply-ledger"]
-        await user.send("/logout", await user.form("/workers"))
+        await user.send("/logout", await user.form("/status"))
         assert (await user.get("/runs", headers={"Cookie": f"apply-ledger={cookie}"})).status_code == 303
 
 
@@ -211,7 +211,7 @@ async def test_local_mode_rejects_other_hosts_and_sites(scenario_dsns: dict[str,
         for origin in ("https://evil.example", "null", "http://localhost.evil"):
             response = await user.client.post(f"{BASE}/bindings/1/verify", headers={"Origin": origin})
             assert response.status_code == 403, origin
-        assert (await user.send("/verification", {"binding_id": "1"})).status_code == 403
+        assert (await user.send("/status", {"binding_id": "1"})).status_code == 403
 
 
 async def test_tls_proxy_settings_secure_the_cookie_and_host(site: Served, scenario_dsns: dict[str, str]) -> None:

@@ -18,6 +18,16 @@ from tests.web.pages import PAGES
 pytestmark = [pytest.mark.browser, SHARED_LOOP]
 expect.set_options(timeout=TIMEOUT)
 
+_FIND_BAR = """
+(label) => {
+  const chart = Chart.getChart("failed-chart");
+  const index = chart.data.datasets.findIndex((dataset) => dataset.label === label);
+  const { x, y, height } = chart.getDatasetMeta(index).data[chart.data.datasets[index].data.findIndex(Boolean)];
+  return { x, y, height };
+}
+"""
+"""Returns the position and height of the first bar of a series in the chart of failures."""
+
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
 async def window(writable: WritableSite) -> AsyncIterator[MonitoredPage]:
@@ -27,7 +37,7 @@ async def window(writable: WritableSite) -> AsyncIterator[MonitoredPage]:
         yield opened
 
 
-@pytest.mark.parametrize("name", ["home", "run-failed", "review", "resume", "object", "verification"])
+@pytest.mark.parametrize("name", ["home", "run-failed", "review", "resume", "object", "search", "status"])
 async def test_page_is_accessible_and_runs_no_recorded_script(window: MonitoredPage, name: str) -> None:
     page = window.page
     await window.open(PAGES[name])
@@ -42,19 +52,57 @@ async def test_page_is_accessible_and_runs_no_recorded_script(window: MonitoredP
     await window.require_clean()
 
 
+async def test_chart_shows_a_failure_and_a_bar_leads_to_its_runs(window: MonitoredPage) -> None:
+    page = window.page
+    await window.open("/?period=30d")
+    async with page.expect_response(window.origin + "/"):  # The chart must outlive a refresh.
+        pass
+    bar = await page.evaluate(_FIND_BAR, "library, failed or rejected")
+    assert bar["height"] >= 3
+    await page.locator("#failed-chart").click(position={"x": bar["x"], "y": bar["y"] + 1})
+    await page.wait_for_url("**/runs?active_since=*")
+    await expect(page.get_by_role("link", name="library: 1 updated, 1 failed")).to_be_visible()
+    await window.require_clean()
+
+
+async def test_search_leads_to_an_object(window: MonitoredPage) -> None:
+    page = window.page
+    await window.open("/runs")
+    await page.keyboard.press("/")
+    await page.keyboard.type("BLU")
+    await page.keyboard.press("Enter")
+    await page.get_by_role("link", name="blue", exact=True).click()
+    await expect(page.locator("h1")).to_have_text("blue")
+    await window.require_clean()
+
+
+async def test_approver_approves_a_plan(window: MonitoredPage, writable: WritableSite) -> None:
+    plan = make_plan("run-approved")
+    await writable.recording.commit(plan)
+    await writable.recording.requested(plan)
+    browser = window.page.context.browser
+    assert browser is not None
+    async with open_window(browser, window.origin) as approver:
+        await approver.log_in(writable.server.tokens[Role.APPROVER], "/bindings/1/runs/run-approved/review")
+        await approver.page.get_by_label("Reason").fill("checked with the NOC")
+        await approver.page.get_by_role("button", name="Approve and apply").click()
+        await expect(approver.page.locator("main")).to_contain_text("Approved by the approver")
+        await approver.require_clean()
+
+
 @pytest.mark.rules("G5")
 async def test_run_is_followed_and_resumed_by_keyboard(window: MonitoredPage, writable: WritableSite) -> None:
     page, recording, plan = window.page, writable.recording, make_plan("run-watched")
     await recording.commit(plan)
     await window.open("/bindings/1/runs/run-watched")
-    await page.get_by_text("Timeline and technical details").click()
+    await page.locator("summary").last.click()  # The checksum of the plan.
     await window.tab_to("Stop…")
 
     # The page updates without a reload, and keeps the focus and the expanded details.
     await recording.started(plan)
     await expect(page.locator(".chip").first).to_have_text("running")
     await expect(page.get_by_role("link", name="Stop…")).to_be_focused()
-    await expect(page.get_by_role("heading", name="Timeline")).to_be_visible()
+    await expect(page.get_by_text(plan.checksum)).to_be_visible()
 
     await recording.outcome(plan, 0, "unknown")
     await recording.ended(plan, "run.interrupted")
@@ -79,7 +127,7 @@ async def test_failed_refresh_keeps_the_page_and_marks_it_stale(window: Monitore
     await window.open(PAGES["run-waits"])
     await page.route("**/runs/run-waits", lambda route: route.fulfill(status=503, body="down"))
     await expect(page.get_by_text("these figures may be out of date")).to_be_visible()
-    await expect(page.locator("h1")).to_have_text("Run run-waits")
+    await expect(page.locator("h1")).to_contain_text("1 operation planned")
     await page.unroute_all()
     await expect(page.get_by_text("these figures may be out of date")).to_be_hidden()
 

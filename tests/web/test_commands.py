@@ -73,7 +73,7 @@ async def test_commit_with_two_checksums_is_rejected(writable: WritableSite) -> 
     document = "{" + ",".join(f'"{name}":"{value}"' for name, value in pairs) + "}"
     async with writable.server.client() as client, visitor(writable.server, Role.OPERATOR) as user:
         as_json = await client.post(f"{BASE}/commits", content=document, headers={"Content-Type": "application/json"})
-        form = urlencode([*pairs, *(await user.form("/workers")).items()])
+        form = urlencode([*pairs, *(await user.form("/status")).items()])
         headers = {"Content-Type": "application/x-www-form-urlencoded"}
         as_form = await user.client.post("/commit", content=form, headers=headers)
     assert (as_json.status_code, as_form.status_code) == (422, 422)

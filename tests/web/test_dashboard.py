@@ -5,21 +5,24 @@ from __future__ import annotations
 import html
 import re
 import unicodedata
-from datetime import UTC, datetime
+from collections import Counter
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
 from ledger.app.tokens import Role
 from ledger.core.errors import Finding, Remedy
 from ledger.events.catalog import OperationFailed, PlanRefused
+from ledger.web.dashboard.activity import MAX_BARS, Period, load_activity
 from ledger.web.dashboard.templating import format_datetime_input, format_duration
+from tests.support.ledgers.audit_scenario import changed_tag, commit, make_covered_plan
 from tests.support.ledgers.recorded_runs import make_plan
 from tests.support.ledgers.store import connection_to
 from tests.support.servers.postgres import PostgresServer
 from tests.support.web.api import BASE, Served, served
 from tests.support.web.visitors import visitor
 from tests.web.conftest import SHARED_LOOP, WritableSite, copy_database
-from tests.web.pages import PAGES
+from tests.web.pages import EMPTY_PAGES, PAGES
 from tests.web.scenario import OBJECT_PAGES, PICTURE, SCRIPT, record_outcome
 
 pytestmark = SHARED_LOOP
@@ -46,7 +49,7 @@ async def test_every_page_escapes_recorded_text(writable: WritableSite) -> None:
 
 async def test_reader_gets_no_link_to_a_forbidden_page(site: Served) -> None:
     async with visitor(site, Role.READER) as user:
-        for path in ("/", "/objects", "/refused", "/workers", "/verification", PAGES["run-failed"], PAGES["operation"]):
+        for path in ("/", "/objects", PAGES["search"], "/status", PAGES["run-failed"], PAGES["operation"]):
             links = re.findall(r'href="(/[^"]*)"', (await user.get(path)).text)
             assert links, path
             assert [link for link in links if re.search(r"/events|/objects/|/resume|/stop", link)] == [], path
@@ -66,10 +69,8 @@ async def test_reader_does_not_see_the_destinations_message(site: Served) -> Non
         ("/bindings/1/runs/run-update", ["It is proven that nothing was written", "eve", "looked, it is safe"]),
         ("/bindings/1/runs/run-refused", ["Refused before anything was written", "It failed.", "48 more"]),
         ("/bindings/1/runs/run-update/operations/0", ["warm", "ReadTimeout"]),
-        (f"/bindings/1/objects/{OBJECT_PAGES['red']}", ["run-create", "first import", "resumed by eve"]),
-        ("/objects?kind=BuiltinTag&identity=red", ["red"]),
-        ("/refused", ["run-refused", "It failed.", "plan-commits"]),
-        ("/workers", ["worker-1"]),
+        (f"/bindings/1/objects/{OBJECT_PAGES['red']}", ["first import", "resumed by eve", "ticket 7"]),
+        ("/status", ["worker-1", "run-waits", "It failed.", "plan-commits"]),
     ],
 )
 async def test_page_explains_what_was_recorded(site: Served, path: str, texts: list[str]) -> None:
@@ -90,12 +91,56 @@ async def test_runs_are_filtered(site: Served, query: str, expected: set[str]) -
     assert {run_id for run_id in ("run-create", "run-update", "run-doubt", "run-delete") if run_id in page} == expected
 
 
-async def test_attempt_filter_finds_an_operation_that_succeeded_later(site: Served) -> None:
-    path = "/bindings/1/runs/run-update/operations?outcome="
-    async with visitor(site, Role.READER) as user:
-        for outcome, ordinals in (("had_unknown", "0"), ("had_failed", "1"), ("unknown", ""), ("but_skipped", "01")):
-            page = (await user.get(path + outcome)).text
-            assert set(re.findall(r"/operations/(\d)", page)) == set(ordinals), outcome
+@pytest.mark.parametrize(
+    ("text", "found", "not_found"),
+    [("REE", "green", "blue"), ("colours", "run-update", "run-create"), ("bob", "run-update", "run-doubt")],
+)
+async def test_search_finds_objects_and_runs(site: Served, text: str, found: str, not_found: str) -> None:
+    page = await _read(site, f"/search?q={text}")
+    assert (found in page, not_found in page) == (True, False)
+
+
+async def test_object_is_shown_as_it_was_at_an_earlier_time(site: Served) -> None:
+    async def read_fields(at: object) -> str:
+        page = await _read(site, f"{PAGES['object']}?at={at}")
+        return page.partition("Fields")[2].partition("Timeline")[0]
+
+    created, updated = await site.service.get_run(1, "run-create"), await site.service.get_run(1, "run-update")
+    assert "No run had written this object" in await read_fields("2001-01-01T00:00")
+    assert "first import" in await read_fields(created.position)
+    assert "warm" not in await read_fields(created.position)
+    assert "warm" in await read_fields(updated.position)
+
+
+async def test_large_run_starts_with_its_kinds_and_groups(writable: WritableSite) -> None:
+    names = [f"tag-{number}" for number in range(12)]
+    updates = [changed_tag(name, description="active") for name in names]
+    plan = make_covered_plan("run-grouped", "cmdb", updates, {name: {"description": "planned"} for name in names})
+    await commit(writable.recording, plan, actor="ada", reason="")
+    page = await _read(writable.server, "/bindings/1/runs/run-grouped")
+    assert 'description: "planned" → "active" 12 BuiltinTag' in page
+    assert page.index("BuiltinTag 12") < page.index("tag-0")
+
+
+@pytest.mark.parametrize(
+    ("days_later", "chosen", "period", "applied"),
+    [(0, None, "all", 1), (0, "24h", "24h", 1), (2, "24h", "24h", 0), (2, "30d", "30d", 1), (400, None, "all", 1)],
+)
+async def test_chart_counts_the_operations_of_its_period(
+    site: Served, days_later: int, chosen: Period | None, period: Period, applied: int
+) -> None:
+    await site.service.projector.catch_up()
+    activity = await load_activity(site.service.ledger, chosen, datetime.now(UTC) + timedelta(days=days_later))
+    assert activity is not None
+    library = activity.sum_by_source().get("library", Counter())
+    assert (activity.period, library["applied"], library["failed"]) == (period, applied, applied)
+    assert len(activity.bars) <= MAX_BARS + 1
+
+
+async def test_empty_ledger_has_every_page(private_dsns: dict[str, str]) -> None:
+    async with served(private_dsns) as site:
+        pages = [await _read(site, PAGES[name]) for name in EMPTY_PAGES]
+    assert "No syncs yet" in pages[0]
 
 
 async def test_only_applicable_commands_are_offered(writable: WritableSite) -> None:
@@ -137,10 +182,10 @@ async def test_new_plan_is_offered_after_a_final_failure(writable: WritableSite)
     ("path", "status"),
     [
         ("/nothing", 404),
-        ("/bindings/9", 404),
+        ("/bindings/1/objects/missing", 404),
         ("/runs?sate=open", 422),
-        ("/objects?kind=BuiltinTag&identity=%3Dred", 422),
-        ("/bindings/1/events?kind=nonsense", 422),
+        ("/search?q=%00", 422),
+        (PAGES["object"] + "?at=yesterday", 422),
     ],
 )
 async def test_error_is_a_page_with_a_next_action(site: Served, path: str, status: int) -> None:
@@ -154,18 +199,15 @@ async def test_error_is_a_page_with_a_next_action(site: Served, path: str, statu
 async def test_verification_reports_an_edited_event(postgres: PostgresServer) -> None:
     with copy_database(postgres) as dsns:
         async with served(dsns) as site, site.client() as client, visitor(site, Role.AUDITOR) as user:
-            form = await user.form("/verification") | {"binding_id": "2"}
-            assert "verification failed" not in (await user.send("/verification", form)).text
-            intact_event = await _read(site, "/bindings/2/events/1")
+            form = await user.form("/status") | {"binding_id": "2"}
+            assert "verification failed" not in (await user.send("/status", form)).text
 
             async with connection_to(dsns["admin"]) as admin:
                 await admin.execute("alter table ledger.event disable trigger all")
                 await admin.execute("update ledger.event set recorded_at = '2020-01-01' where binding_id = 2")
 
-            assert "verification failed" in (await user.send("/verification", form)).text
+            assert "verification failed" in (await user.send("/status", form)).text
             assert (await client.post(f"{BASE}/bindings/2/verify")).json()["is_intact"] is False
-            assert "does not match" in await _read(site, "/bindings/2/events/1")
-            assert "does not match" not in intact_event
 
 
 async def test_times_are_formatted_for_people() -> None:

@@ -77,7 +77,7 @@ async def test_revert_does_not_contact_an_undeclared_destination(
 ) -> None:
     monkeypatch.setenv("INFRAHUB_API_TOKEN", "for-another-server")
     async with visitor(writable.server, Role.OPERATOR) as user:
-        response = await user.send("/bindings/2/runs/run-lost/revert", await user.form("/workers"))
+        response = await user.send("/bindings/2/runs/run-lost/revert", await user.form("/status"))
     assert (response.status_code, "declared" in response.text) == (409, True)
 
 
