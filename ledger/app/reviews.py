@@ -153,7 +153,7 @@ def _select_page(changes: ChangeList, filters: ReviewFilter) -> dict[str, Any]:
     return {
         "counts": counts,
         "totals": {name: totals[name] for name in CATEGORIES if name in totals},
-        "groups": changes.group_changes(),
+        "groups": changes.groups,
         "matches": len(matches),
         "changes": [changes.build_change(resource) for resource in page],
     }

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Sequence
+from functools import cached_property
 from typing import Any, Literal, get_args
 
 from pydantic import BaseModel, Field
@@ -75,8 +76,9 @@ class ChangeList:
                 counts[dependant.kind]["delete"] += 1
         return counts
 
-    def group_changes(self) -> list[ChangeGroup]:
-        """Return the changes of the updates, with equal ones grouped."""
+    @cached_property
+    def groups(self) -> list[ChangeGroup]:
+        """The changes of the updates, with equal ones grouped."""
         return group_changes(self._resources)
 
     def filter(self, text: str, kind: str | None, category: Category | Literal["write"] | None) -> list[Resource]:
