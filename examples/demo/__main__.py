@@ -1,29 +1,30 @@
 """Plan, approve, apply and audit two real inventories with the Python API, and check every step."""
 
 from __future__ import annotations
-from examples.demo.environment import CONFIGS
-from examples.demo.environment import Sandbox
-from examples.demo.environment import console
-from examples.demo.environment import create_parser
-from examples.demo.environment import print_line
-from examples.demo.environment import print_step
-from examples.demo.environment import require
-from examples.demo.environment import start_installation
-from ledger.app import Application
-from ledger.app import ApplyLedgerError
-from ledger.app import Policy
-from ledger.app import audit
-from ledger.app.inputs import ConfigSource
-from ledger.app.plans import Plan
-from ledger.app.submit import decide_plan
-from ledger.app.tokens import Role
-from ledger.app.tokens import create_token
-from pathlib import Path
-from producers.planner.request import PlanOptions
-from pydantic import SecretStr
+
 import asyncio
 import logging
 import time
+from pathlib import Path
+
+from pydantic import SecretStr
+
+from examples.demo.environment import (
+    CONFIGS,
+    Sandbox,
+    console,
+    create_parser,
+    print_line,
+    print_step,
+    require,
+    start_installation,
+)
+from ledger.app import Application, ApplyLedgerError, Policy, audit
+from ledger.app.inputs import ConfigSource
+from ledger.app.plans import Plan
+from ledger.app.submit import decide_plan
+from ledger.app.tokens import Role, create_token
+from producers.planner.request import PlanOptions
 
 NETBOX = CONFIGS / "netbox-demo.config.yml"
 LIBRARY = CONFIGS / "overlap-devicetype-library.config.yml"

@@ -51,12 +51,17 @@ OBJECT_PAGES = {name: object_key(TAG, {"name": name}).hex() for name in ("red", 
 SITE_PAGE = object_key("LocationSite", {"name": SCRIPT}).hex()
 
 
+def make_small_plan(run_id: str) -> RecordedPlan:
+    """Build a plan that creates one tag, with the coverage that the pages of its run need."""
+    return make_covered_plan(run_id, "netbox", [tag(f"tag of {run_id}")])
+
+
 async def record_dashboard_scenario(recording: Recorder) -> None:
     """Record the scenario."""
     await record_audit_scenario(recording)
     await _record_hostile_run(recording)
     await _record_refused_run(recording)
-    await commit(recording, make_plan("run-waits", creates=1), actor="ada", reason="when somebody comes")
+    await commit(recording, make_small_plan("run-waits"), actor="ada", reason="when somebody comes")
     ledger = recording.ledger
     other_binding = DestinationBinding(
         url="http://other.example/instance", branch=f"{SCRIPT} {PICTURE} {REVERSED}"[:200]

@@ -9,11 +9,11 @@ import pytest_asyncio
 from playwright.async_api import expect
 
 from ledger.app.tokens import Role
-from tests.support.ledgers.recorded_runs import make_plan
 from tests.support.web.api import listening
 from tests.web.browser import NARROW, TIMEOUT, WIDE, MonitoredPage, chromium, open_window
 from tests.web.conftest import SHARED_LOOP, WritableSite
 from tests.web.pages import PAGES
+from tests.web.scenario import make_small_plan
 
 pytestmark = [pytest.mark.browser, SHARED_LOOP]
 expect.set_options(timeout=TIMEOUT)
@@ -77,7 +77,7 @@ async def test_search_leads_to_an_object(window: MonitoredPage) -> None:
 
 
 async def test_approver_approves_a_plan(window: MonitoredPage, writable: WritableSite) -> None:
-    plan = make_plan("run-approved")
+    plan = make_small_plan("run-approved")
     await writable.recording.commit(plan)
     await writable.recording.requested(plan)
     browser = window.page.context.browser
@@ -92,7 +92,7 @@ async def test_approver_approves_a_plan(window: MonitoredPage, writable: Writabl
 
 @pytest.mark.rules("G5")
 async def test_run_is_followed_and_resumed_by_keyboard(window: MonitoredPage, writable: WritableSite) -> None:
-    page, recording, plan = window.page, writable.recording, make_plan("run-watched")
+    page, recording, plan = window.page, writable.recording, make_small_plan("run-watched")
     await recording.commit(plan)
     await window.open("/bindings/1/runs/run-watched")
     await page.locator("summary").last.click()  # The checksum of the plan.

@@ -16,14 +16,13 @@ from ledger.events.catalog import OperationFailed, PlanRefused
 from ledger.web.dashboard.activity import MAX_BARS, Period, load_activity
 from ledger.web.dashboard.templating import format_datetime_input, format_duration
 from tests.support.ledgers.audit_scenario import changed_tag, commit, make_covered_plan
-from tests.support.ledgers.recorded_runs import make_plan
 from tests.support.ledgers.store import connection_to
 from tests.support.servers.postgres import PostgresServer
 from tests.support.web.api import BASE, Served, served
 from tests.support.web.visitors import visitor
 from tests.web.conftest import SHARED_LOOP, WritableSite, copy_database
 from tests.web.pages import EMPTY_PAGES, PAGES
-from tests.web.scenario import OBJECT_PAGES, PICTURE, SCRIPT, record_outcome
+from tests.web.scenario import OBJECT_PAGES, PICTURE, SCRIPT, make_small_plan, record_outcome
 
 pytestmark = SHARED_LOOP
 
@@ -158,7 +157,7 @@ async def test_only_applicable_commands_are_offered(writable: WritableSite) -> N
 @pytest.mark.rules("G11")
 @pytest.mark.parametrize("remedy", Remedy)
 async def test_new_plan_is_offered_by_remedy_not_by_wording(writable: WritableSite, remedy: Remedy) -> None:
-    plan = make_plan(f"run-{remedy}")
+    plan = make_small_plan(f"run-{remedy}")
     finding = Finding(code="RefusalError", message="No.", next_action="make a new plan", remedy=remedy)
     await writable.recording.commit(plan)
     await writable.recording.event("plan.refused", PlanRefused(findings=[finding]), plan.run_id, n=0)
@@ -168,7 +167,7 @@ async def test_new_plan_is_offered_by_remedy_not_by_wording(writable: WritableSi
 
 @pytest.mark.rules("G11")
 async def test_new_plan_is_offered_after_a_final_failure(writable: WritableSite) -> None:
-    plan, recording = make_plan("run-final"), writable.recording
+    plan, recording = make_small_plan("run-final"), writable.recording
     await recording.commit(plan)
     await recording.started(plan)
     failed = OperationFailed(error="StaleDestinationIdError", message="Gone.", next_action="look", remedy=Remedy.REPLAN)
