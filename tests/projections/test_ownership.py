@@ -1,29 +1,41 @@
 """The ownership projection: its rules, its store and its rebuild."""
 
 from __future__ import annotations
-
-import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
-
-import pytest
-
 from ledger.app import ownership as projector
 from ledger.core.errors import TamperingError
-from ledger.events.catalog import OwnershipTransferred, PolicyChanged, new_event
+from ledger.events.catalog import OwnershipTransferred
+from ledger.events.catalog import PolicyChanged
+from ledger.events.catalog import new_event
 from ledger.events.policy import Precedence
-from ledger.ownership.model import Conflict, ObjectOwnership
-from ledger.plan.claims import Claim, ClaimChange
+from ledger.ownership.model import Conflict
+from ledger.ownership.model import ObjectOwnership
+from ledger.plan.claims import Claim
+from ledger.plan.claims import ClaimChange
 from ledger.plan.model import PlannedOperation
 from ledger.store.ledger import Ledger
 from ledger.store.projection_rebuild import rebuild
 from ledger.store.projections import ProjectionStore
-from tests.support.ledgers.audit_scenario import TAG, changed_tag, make_covered_plan, tag
-from tests.support.ledgers.events import BRANCH, URL
-from tests.support.ledgers.recorded_runs import RecordedPlan, Recorder, recorder
+from tests.support.ledgers.audit_scenario import TAG
+from tests.support.ledgers.audit_scenario import changed_tag
+from tests.support.ledgers.audit_scenario import make_covered_plan
+from tests.support.ledgers.audit_scenario import tag
+from tests.support.ledgers.events import BRANCH
+from tests.support.ledgers.events import URL
+from tests.support.ledgers.recorded_runs import RecordedPlan
+from tests.support.ledgers.recorded_runs import Recorder
+from tests.support.ledgers.recorded_runs import recorder
 from tests.support.ledgers.store import connection_to
-from tests.support.plans.operations import create, many, one, step, update
+from tests.support.plans.operations import create
+from tests.support.plans.operations import many
+from tests.support.plans.operations import one
+from tests.support.plans.operations import step
+from tests.support.plans.operations import update
+from typing import Any
+import asyncio
+import pytest
 
 RED = "node-red"
 B_FIRST = new_event(
@@ -133,15 +145,13 @@ async def test_fields_wait_for_steps_and_new_peers(scenario: Scenario) -> None:
 
 async def test_plan_without_claims_owns_what_it_writes(scenario: Scenario) -> None:
     links = one("parent", TAG, name="blue"), many("related", TAG, {"name": "blue"}, {"name": "unknown"})
-    await scenario.run(
-        "a", create(TAG, {"name": "red"}, {"name": "red", "color": "1", "size": 1}, *links), unchanged=["blue"]
-    )
+    await scenario.run("a", tag("blue"))
+    await scenario.run("a", create(TAG, {"name": "red"}, {"name": "red", "color": "1", "size": 1}, *links))
     await scenario.run("b", changed_tag("red", color="2", size=None), observed={"red": {"color": "1", "size": 1}})
     await scenario.run("a")
     objects = await scenario.read()
     assert objects[RED].owners == {"name": "a", "color": "b", "size": "a", "parent": "a"}
     assert objects[RED].claims["a"].peers == {"related": ["node-blue"]}
-    assert objects["node-blue"] == ObjectOwnership(kind=TAG, claims={"a": Claim(identity={"name": "blue"})})
     assert list((await scenario.reader.read_ownership(1, [RED, "other"], [TAG])).objects) == [RED]
     assert not (await scenario.reader.read_ownership(1, kinds=["Other"])).objects
 

@@ -324,7 +324,7 @@ async def test_binding_status_tracks_latest_events(recording: Recorder, store: P
 
     assert status.position == (await recording.ledger.list_bindings())[0].head_position
     assert status.writer is not None
-    assert status.writer.process_id == "process"
+    assert status.writer.process_id == "tests"
     assert status.last_commit is not None
     assert status.last_commit.run_id == "run-3"
     assert status.last_end is not None

@@ -135,9 +135,8 @@ async def _edit(store: DocumentStore, nodes: Collection[str], names: Iterable[_N
 
 
 class _Match(BaseModel):
-    """The coverage line of an object that existed when the plan was made."""
+    """The coverage line of an object that the plan updates."""
 
-    action: str
     kind: str
     identity: dict[str, Any]
     destination_id: str
@@ -225,14 +224,6 @@ class _RunFold:
         for match, name in zip(matches, names, strict=True):
             if not self.run.folded_to or name.key not in batch.identities:
                 batch.add_identity(name, match.destination_id)
-            if match.action == "none":
-                owned = self._get_object(batch, match.destination_id, match.kind)
-                claim = owned.claims.get(self.run.source) or Claim()
-                if claim.identity != match.identity:
-                    # A match asserts no value, so no field changes its owner.
-                    owned.claims[self.run.source] = claim.model_copy(update={"identity": match.identity})
-                    owned.orphan_of = None
-                    batch.put(match.destination_id, owned)
 
     async def _fold_claims(self) -> None:
         async for changes in iter_records(self.log.iter_claim_lines(self.run.checksum), ClaimChange):

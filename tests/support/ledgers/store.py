@@ -17,7 +17,6 @@ from ledger.events.catalog import (
     OperationApplied,
     OperationUnknown,
     RunEnded,
-    RunResumed,
     RunStarted,
     RunStopped,
     new_event,
@@ -93,12 +92,6 @@ def run_started(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
     """Build ``run.started``."""
     body = RunStarted(plan_checksum="c" * 64, operations_count=3, policy=Policy(), source="netbox")
     return new_event("run.started", body, url=lease.url, branch=lease.branch, run_id=run_id, key=n)
-
-
-def run_resumed(lease: Lease, *, run_id: str = RUN, n: int) -> NewEvent:
-    """Build ``run.resumed``."""
-    body = RunResumed(actor="somebody", reason="test", from_ordinal=1, policy=Policy())
-    return new_event("run.resumed", body, url=lease.url, branch=lease.branch, run_id=run_id, key=n)
 
 
 def run_stopped(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
@@ -228,9 +221,3 @@ async def assert_chain_intact(ledger: Ledger, binding_id: int) -> int:
     row = next(row for row in await ledger.list_bindings() if row.id == binding_id)
     assert (row.head_position, row.head_hash) == (position, previous)
     return position
-
-
-async def is_run_open(ledger: Ledger, binding_id: int, run_id: str) -> bool:
-    """Return whether a run was committed, started or resumed, and has not ended since."""
-    kinds = [event.kind async for event in ledger.iter_events(binding_id, run_id=run_id) if event.operation_id is None]
-    return bool(kinds) and kinds[-1] in ("plan.committed", "run.started", "run.resumed")
