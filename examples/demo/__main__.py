@@ -19,9 +19,7 @@ from examples.demo.environment import (
     require,
     start_installation,
 )
-from ledger.app import Application, ApplyLedgerError, Policy, audit
-from ledger.app.history import blame as load_blame
-from ledger.app.history import history as load_history
+from ledger.app import Application, ApplyLedgerError, Policy
 from ledger.app.inputs import ConfigSource
 from ledger.app.plans import Plan
 from ledger.app.submit import decide_plan
@@ -105,7 +103,7 @@ async def apply_with_approval(app: Application, plan: Plan, sandbox: Sandbox) ->
     require(deleted == plan.counts["remove"], f"the deletes of run {run.run_id} differ from its plan.")
     print_line(f"Approved by grace: {run.applied:,} writes, including {deleted} deletes", "green")
 
-    [history] = await load_history(app, "IpamASN", {"asn": 65013})
+    [history] = await app.history("IpamASN", {"asn": 65013})
     last = history.assertions[-1].provenance
     require(last["action"] == "delete" and last["approval"], "history does not show the approved delete.")
     print_line("History of IpamASN 65013: deleted by {actor}, approved by {approval[by]}".format_map(last))
@@ -143,7 +141,7 @@ async def resolve_conflicts(app: Application, sandbox: Sandbox) -> None:
 async def blame(app: Application) -> None:
     print_step("8. Blame: who set the slug of the Juniper MX480, and why?")
     juniper = {"peer_kind": "OrganizationManufacturer", "identity": {"name": "Juniper"}}
-    fields = await load_blame(app, "DcimDeviceType", {"manufacturer": juniper, "name": "MX480"})
+    fields = await app.blame("DcimDeviceType", {"manufacturer": juniper, "name": "MX480"})
     slug = next(field for field in fields if field.name == "slug")
     first = min(slug.earlier, key=lambda write: write.provenance["position"], default=None)
     writes = [write for write in (slug.last, first) if write]
@@ -171,7 +169,7 @@ async def apply_modified_plan(app: Application, plan: Plan, sandbox: Sandbox) ->
 
 async def verify(app: Application) -> None:
     print_step("9. Verify the ledger")
-    verification = await audit.verify(app)
+    verification = await app.verify()
     require(verification.is_intact, "the ledger failed verification.")
     print_line(
         f"{verification.reports[0].head_position:,} events: hash chain, plans, approvals and outcomes are intact.",

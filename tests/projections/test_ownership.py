@@ -1,41 +1,29 @@
 """The ownership projection: its rules, its store and its rebuild."""
 
 from __future__ import annotations
-from collections.abc import AsyncIterator
-from collections.abc import Sequence
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
+from typing import Any
+
+import pytest
+
 from ledger.app import ownership as projector
 from ledger.core.errors import TamperingError
-from ledger.events.catalog import OwnershipTransferred
-from ledger.events.catalog import PolicyChanged
-from ledger.events.catalog import new_event
+from ledger.events.catalog import OwnershipTransferred, PolicyChanged, new_event
 from ledger.events.policy import Precedence
-from ledger.ownership.model import Conflict
-from ledger.ownership.model import ObjectOwnership
-from ledger.plan.claims import Claim
-from ledger.plan.claims import ClaimChange
+from ledger.ownership.model import Conflict, ObjectOwnership
+from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.model import PlannedOperation
 from ledger.store.ledger import Ledger
 from ledger.store.projection_rebuild import rebuild
 from ledger.store.projections import ProjectionStore
-from tests.support.ledgers.audit_scenario import TAG
-from tests.support.ledgers.audit_scenario import changed_tag
-from tests.support.ledgers.audit_scenario import make_covered_plan
-from tests.support.ledgers.audit_scenario import tag
-from tests.support.ledgers.events import BRANCH
-from tests.support.ledgers.events import URL
-from tests.support.ledgers.recorded_runs import RecordedPlan
-from tests.support.ledgers.recorded_runs import Recorder
-from tests.support.ledgers.recorded_runs import recorder
+from tests.support.ledgers.audit_scenario import TAG, changed_tag, make_covered_plan, tag
+from tests.support.ledgers.events import BRANCH, URL
+from tests.support.ledgers.recorded_runs import RecordedPlan, Recorder, recorder
 from tests.support.ledgers.store import connection_to
-from tests.support.plans.operations import create
-from tests.support.plans.operations import many
-from tests.support.plans.operations import one
-from tests.support.plans.operations import step
-from tests.support.plans.operations import update
-from typing import Any
-import asyncio
-import pytest
+from tests.support.plans.operations import create, many, one, step, update
 
 RED = "node-red"
 B_FIRST = new_event(
