@@ -15,8 +15,6 @@ from io import BytesIO
 from pathlib import Path
 from typing import Any
 
-import pyarrow as pa
-import pyarrow.parquet as pq
 from filelock import FileLock, Timeout
 from pydantic import BaseModel, ConfigDict, TypeAdapter, ValidationError
 
@@ -213,6 +211,9 @@ def read_rowcounts(sync_directory: Path) -> dict[str, int] | None:
 
 def write_error_table(run_dir: Path, findings: Sequence[Finding]) -> Path | None:
     """Write findings to ``errors.parquet`` and return its path, or None if there are no findings."""
+    import pyarrow as pa  # Slow to import, and most commands only read run directories.
+    import pyarrow.parquet as pq
+
     if not findings:
         return None
     columns = {name: [getattr(finding, name) for finding in findings] for name in Finding.model_fields}

@@ -155,20 +155,19 @@ async def _require_idle(ledger: Ledger, row: BindingRow, *, since: int | None) -
 async def list_conflicts(ledger: Ledger, row: BindingRow, *, resolved: bool = False) -> list[ConflictView]:
     """Return the open conflicts by kind, identity and field. ``resolved`` adds those that precedence decides."""
     ownership = await ledger.read_conflicts(row.id)
-    found = [
-        (node_id, owned, conflict, status)
-        for node_id, owned in ownership.objects.items()
-        for conflict in owned.iter_conflicts()
-        if (status := conflict.get_status(owned.kind, ownership.precedence)) == "open" or resolved
-    ]
+    found = []
+    nodes = set()
+    for node_id, owned in ownership.objects.items():
+        for conflict in owned.iter_conflicts():
+            status = conflict.get_status(owned.kind, ownership.precedence)
+            if status == "open" or resolved:
+                found.append((node_id, owned, conflict, status))
+                nodes.add(node_id)
+                nodes.update(
+                    claim.links[conflict.field] for claim in owned.claims.values() if conflict.field in claim.links
+                )
     if not found:
         return []
-    nodes = {node_id for node_id, *_ in found} | {
-        claim.links[conflict.field]
-        for _, owned, conflict, _ in found
-        for claim in owned.claims.values()
-        if conflict.field in claim.links
-    }
     names = await name_nodes(ledger, row.id, nodes)
     views = []
     for node_id, owned, conflict, status in found:

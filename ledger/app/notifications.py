@@ -1,4 +1,8 @@
-"""Notifications about the plans, runs, conflicts and syncs that need attention."""
+"""Notifications about the plans, runs, conflicts and syncs that need attention.
+
+Each receiver has an outbox in the database, which any worker fills and delivers through Apprise. Messages leave the
+installation, so they contain no field values and no responses of a server (G12).
+"""
 
 from __future__ import annotations
 
@@ -8,7 +12,7 @@ import json
 import logging
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from threading import Event, Thread
 from typing import TYPE_CHECKING
@@ -24,6 +28,16 @@ from ledger.projections.ownership.fold import FOLDED_KINDS
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
 from ledger.store.syncs import SyncStatus
+
+if TYPE_CHECKING:
+    from apprise import Apprise
+
+_log = structlog.get_logger(__name__)
+
+POLL_INTERVAL = 3
+MAX_RETRY_WAIT = 60
+SEND_TIMEOUT = 45
+LOCK_SECONDS = 60
 
 _FAILURES = {"run.failed": "failed", "run.interrupted": "was interrupted", "plan.refused": "was refused"}
 _KINDS = FOLDED_KINDS | {*_FAILURES, "approval.requested"}
@@ -56,46 +70,47 @@ class Outbox(BaseModel):
     failures: dict[str, str] = {}
     outages: dict[str, datetime | None] = {}
 
-    async def collect(self, ledger: Ledger) -> AsyncIterator[Message]:
-        """Yield a message for each problem that is new since the last call."""
+    async def collect(self, ledger: Ledger) -> list[Message]:
+        """Return a message for each problem that is new since the last call."""
+        messages = []
         for row in await ledger.list_bindings():
-            start = position = self.positions.get(row.id, 0)
-            while events := await ledger.list_events_of_kinds(row.id, position, row.head_position, _KINDS):
-                for event in events:
-                    if event.recorded_at >= self.since and (failure := await self._check_run(ledger, row, event)):
-                        yield failure
-                position = self.positions[row.id] = events[-1].position
-            if position == start:
-                continue
-            for approval in await ledger.list_pending_approvals(row.id):
-                if approval.state == "waiting" and start < approval.requested_position <= position:
-                    reasons = "; ".join(approval.request.reasons)
-                    yield Message(
-                        subject="approval_needed",
-                        about=approval.request.source,
-                        text=f"Run {approval.run_id} on {row.binding} is waiting for approval: {reasons}.",
-                        path=_build_review_path(row.id, approval.run_id),
-                    )
-            if conflicts := await self._check_conflicts(ledger, row):
-                yield conflicts
-        for outage in self._check_syncs(await ledger.list_syncs()):
-            yield outage
+            start = self.positions.get(row.id, 0)
+            messages += await self._check_runs(ledger, row)
+            end = self.positions.get(row.id, 0)
+            if end > start:
+                messages += await _list_approval_requests(ledger, row, start, end)
+                messages += await self._check_conflicts(ledger, row)
+        messages += self._check_syncs(await ledger.list_syncs())
+        return messages
 
     async def drop_obsolete_requests(self, ledger: Ledger) -> None:
         """Remove the unsent approval requests of plans that are no longer waiting."""
         if not any(message.subject == "approval_needed" for message in self.pending):
             return
-        waiting = {  # A message names its run only in its path.
-            _build_review_path(row.id, approval.run_id)
-            for row in await ledger.list_bindings()
-            for approval in await ledger.list_pending_approvals(row.id)
-            if approval.state == "waiting"
-        }
+        waiting = set()  # A message names its run only in its path.
+        for row in await ledger.list_bindings():
+            requests = await _list_approval_requests(ledger, row, 0, row.head_position)
+            waiting.update(message.path for message in requests)
         self.pending = [item for item in self.pending if item.subject != "approval_needed" or item.path in waiting]
+
+    async def _check_runs(self, ledger: Ledger, row: BindingRow) -> list[Message]:
+        """Read a binding's new events, and report the runs that failed."""
+        messages: list[Message] = []
+        while True:
+            events = await ledger.list_events_of_kinds(row.id, self.positions.get(row.id, 0), row.head_position, _KINDS)
+            if not events:
+                return messages
+            for event in events:
+                if event.recorded_at < self.since:
+                    continue
+                if failure := await self._check_run(ledger, row, event):
+                    messages.append(failure)
+            self.positions[row.id] = events[-1].position
 
     async def _check_run(self, ledger: Ledger, row: BindingRow, event: StoredEvent) -> Message | None:
         """Report a failed run, unless the previous run of its source failed in the same way."""
-        if event.run_id is None or (commit := await ledger.get_run_commit(row.id, event.run_id)) is None:
+        commit = await ledger.get_run_commit(row.id, event.run_id) if event.run_id else None
+        if commit is None:
             return None
         key = f"{row.id}/{commit.source}"
         if event.kind in ("run.applied", "approval.requested"):
@@ -113,7 +128,7 @@ class Outbox(BaseModel):
         text, path = f"Run {event.run_id} on {row.binding} {failure}.", f"/bindings/{row.id}/runs/{event.run_id}"
         return Message(subject="run_failed", about=commit.source, text=text, path=path)
 
-    async def _check_conflicts(self, ledger: Ledger, row: BindingRow) -> Message | None:
+    async def _check_conflicts(self, ledger: Ledger, row: BindingRow) -> list[Message]:
         """Report all new conflicts of a destination in one message."""
         ownership, current = await ledger.read_conflicts(row.id), {}
         for node_id, owned in ownership.objects.items():
@@ -124,9 +139,9 @@ class Outbox(BaseModel):
         new = Counter(text for digest, text in current.items() if digest not in self.conflicts.get(row.id, ()))
         self.conflicts[row.id] = set(current)
         if not new:
-            return None
+            return []
         lines = [f"{new.total()} new, {len(current)} open.", *(f"{text} ({n})" for text, n in new.most_common(5))]
-        return Message(subject="new_conflict", about=str(row.binding), text="\n".join(lines), path="/conflicts")
+        return [Message(subject="new_conflict", about=str(row.binding), text="\n".join(lines), path="/conflicts")]
 
     def _check_syncs(self, syncs: Sequence[SyncStatus]) -> Iterator[Message]:
         """Report a failing sync once, and again only after it has succeeded."""
@@ -142,19 +157,20 @@ class Outbox(BaseModel):
                 yield Message(subject="sync_failing", about=sync.name, text=text, path="/")
 
 
-def _build_review_path(binding_id: int, run_id: str) -> str:
-    return f"/bindings/{binding_id}/runs/{run_id}/review"
-
-
-if TYPE_CHECKING:
-    from apprise import Apprise
-
-_log = structlog.get_logger(__name__)
-
-POLL_INTERVAL = 3
-MAX_RETRY_WAIT = 60
-SEND_TIMEOUT = 45
-LOCK_SECONDS = 60
+async def _list_approval_requests(ledger: Ledger, row: BindingRow, start: int, end: int) -> list[Message]:
+    """Report the waiting plans whose approval was requested after position ``start``, up to ``end``."""
+    messages = []
+    for approval in await ledger.list_pending_approvals(row.id):
+        if approval.state == "waiting" and start < approval.requested_position <= end:
+            reasons = "; ".join(approval.request.reasons)
+            message = Message(
+                subject="approval_needed",
+                about=approval.request.source,
+                text=f"Run {approval.run_id} on {row.binding} is waiting for approval: {reasons}.",
+                path=f"/bindings/{row.id}/runs/{approval.run_id}/review",
+            )
+            messages.append(message)
+    return messages
 
 
 class Notifier:
@@ -192,7 +208,8 @@ class Notifier:
             return
         outbox = Outbox.model_validate_json(stored) if version else Outbox(since=self._started)
         await outbox.drop_obsolete_requests(ledger)
-        outbox.pending += [item async for item in outbox.collect(ledger) if item.subject in self._receiver.subjects]
+        messages = await outbox.collect(ledger)
+        outbox.pending += [message for message in messages if message.subject in self._receiver.subjects]
         if not version or outbox != Outbox.model_validate_json(stored):
             await ledger.save_outbox(self._receiver.name, version + 1, outbox.model_dump_json())
 

@@ -43,11 +43,10 @@ from ledger.core.exit_codes import ExitCode
 from ledger.core.logs import configure_logging
 from ledger.core.tracing import export_spans
 from ledger.events.commit import Policy
-from ledger.store.syncs import SyncAction, SyncStatus, SyncTarget
+from ledger.store.syncs import SyncAction, SyncTarget
+from ledger.store.syncs import SyncStatus as SyncStatus
 from producers.errors import SyncBusyError
 from producers.planner.request import PlanOptions
-
-__all__ = ["SyncStatus"]
 
 _log = structlog.get_logger(__name__)
 

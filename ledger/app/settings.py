@@ -1,4 +1,8 @@
-"""Settings of an installation, read from the environment and ``apply-ledger.toml``."""
+"""Settings of an installation, read from the environment and ``apply-ledger.toml``.
+
+A sync's configuration describes what to read. These settings declare which destinations may be written, where the
+ledger is, and what runs on a schedule.
+"""
 
 from __future__ import annotations
 
@@ -40,8 +44,14 @@ from ledger.events.commit import SourceName
 from ledger.events.policy import ApprovalPolicy, ApprovalRules, Precedence
 from ledger.kafka.settings import KafkaSettings
 from ledger.plan.remote import ObjectStore
+from producers.run_directory import CACHE_VARIABLE, get_cache_root
 
-_ALIASES = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
+PREFIX = "APPLY_LEDGER_"
+FILE_NAME = "apply-ledger.toml"
+_SECRET_KEYS = ("dsn", "admin_dsn", "approver_token")
+Subject = Literal["approval_needed", "run_failed", "new_conflict", "sync_failing"]
+
+_CRON_ALIASES = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
 
 
 class SyncSettings(BaseModel):
@@ -64,7 +74,7 @@ class SyncSettings(BaseModel):
     @field_validator("schedule")
     @classmethod
     def _validate_schedule(cls, schedule: str) -> str:
-        schedule = _ALIASES.get(schedule, schedule)
+        schedule = _CRON_ALIASES.get(schedule, schedule)
         try:
             next(CronSim(schedule, datetime.now(UTC)))
         except (CronSimError, StopIteration) as exc:
@@ -76,9 +86,11 @@ class SyncSettings(BaseModel):
     def _validate_input(self) -> Self:
         if (self.config_file is None) == (self.document is None):
             raise ValueError(f"sync '{self.name}' needs either config_file or document")
-        for key in ("prune", "continue_on_error") if self.document else ("url",):
-            if getattr(self, key):
-                raise ValueError(f"{key} does not apply to a {'document' if self.document else 'config_file'}")
+        if self.config_file and self.url:
+            raise ValueError("url does not apply to a config_file")
+        for key in ("prune", "continue_on_error"):
+            if self.document and getattr(self, key):
+                raise ValueError(f"{key} does not apply to a document")
         return self
 
     def resolve_paths(self, folder: Path) -> Self:
@@ -89,9 +101,6 @@ class SyncSettings(BaseModel):
     def get_next_pass(self, now: datetime) -> datetime:
         """Return the first scheduled time after ``now``."""
         return next(CronSim(self.schedule, now.astimezone(self.timezone or UTC))).astimezone(UTC)
-
-
-Subject = Literal["approval_needed", "run_failed", "new_conflict", "sync_failing"]
 
 
 class NotificationSettings(BaseModel):
@@ -116,11 +125,6 @@ class NotificationSettings(BaseModel):
     def read_url(self) -> str:
         """Return the Apprise URL, or "" if it is unset. Raise ``ConfigurationError`` if its file is unreadable."""
         return read_secret_file("url_file", self.url_file) if self.url_file else os.getenv(self.url_env, "").strip()
-
-
-PREFIX = "APPLY_LEDGER_"
-FILE_NAME = "apply-ledger.toml"
-_SECRET_KEYS = ("dsn", "admin_dsn", "approver_token")
 
 
 class DestinationSettings(BaseModel):
@@ -252,8 +256,6 @@ class Settings(BaseSettings):
     @classmethod
     def _expand_cache_dir(cls, path: Path) -> Path:
         """Expand variables and ``~``, and reject a path that contains ``..``."""
-        from producers.run_directory import CACHE_VARIABLE, get_cache_root
-
         return get_cache_root({CACHE_VARIABLE: str(path)})
 
     @field_validator("dashboard_url")
@@ -295,6 +297,10 @@ class Settings(BaseSettings):
         """Whether destinations are declared explicitly, so that a sync's file cannot name another one."""
         return not all(isinstance(destination, ImplicitDestination) for destination in self.destination)
 
+    def find_destination(self, binding: DestinationBinding) -> DestinationSettings | None:
+        """Return the destination that has ``binding`` as its address or as an alias, if there is one."""
+        return next((destination for destination in self.destination if destination.matches(binding)), None)
+
     def find_sync(self, name: str) -> SyncSettings | None:
         """Return the ``[[sync]]`` entry with this name, if there is one."""
         return next((entry for entry in self.sync if entry.name == name), None)
@@ -310,8 +316,8 @@ class Settings(BaseSettings):
 
     def resolve_alias(self, binding: DestinationBinding) -> DestinationBinding:
         """Return the binding under which the ledger records a destination. An undeclared one is only normalised."""
-        bindings = (destination.binding for destination in self.destination if destination.matches(binding))
-        return next(bindings, binding.normalised())
+        declared = self.find_destination(binding)
+        return declared.binding if declared else binding.normalised()
 
     def build_review_url(self, binding_id: int, run_id: str) -> str:
         """Return the address of a run's review in the dashboard."""
@@ -319,11 +325,12 @@ class Settings(BaseSettings):
 
     def get_precedence(self, binding: DestinationBinding) -> Precedence:
         """Return the precedence that is declared for a destination. It is empty if there is none."""
-        return next((item.precedence for item in self.destination if item.matches(binding)), Precedence())
+        declared = self.find_destination(binding)
+        return declared.precedence if declared else Precedence()
 
     def get_declared_policy(self, binding: DestinationBinding) -> dict[str, Any]:
         """Return the fields of ``policy.changed`` that a writer with these settings sets. It keeps the others."""
-        declared = next((item for item in self.destination if item.matches(binding)), None)
+        declared = self.find_destination(binding)
         if declared is None or isinstance(declared, ImplicitDestination):
             return {}
         names = {"precedence"} | (declared.model_fields_set & {"max_deletes", "require_approval"})
@@ -331,9 +338,8 @@ class Settings(BaseSettings):
 
     def get_destination(self, binding: DestinationBinding) -> DestinationSettings:
         """Return the declared destination for ``binding``, or raise ``ConfigurationError`` if there is none."""
-        for destination in self.destination:
-            if destination.matches(binding):
-                return destination
+        if declared := self.find_destination(binding):
+            return declared
         known = ", ".join(str(destination.binding) for destination in self.destination) or "none"
         raise ConfigurationError(
             f"The destination {binding.normalised()} is not declared (declared: {known}).",
@@ -386,7 +392,9 @@ def load_settings(*, config: Path | None = None) -> Settings:
         # Pydantic's own text includes the input, which may be a secret.
         problems = "; ".join(_describe_problem(error["type"], error["loc"], error["msg"]) for error in exc.errors())
         raise _build_settings_error(path, problems) from None
-    except (OSError, UnicodeDecodeError, tomllib.TOMLDecodeError, SettingsError) as exc:
+    except OSError as exc:
+        raise _build_settings_error(path, exc.strerror or str(exc)) from exc
+    except (UnicodeDecodeError, tomllib.TOMLDecodeError, SettingsError) as exc:
         raise _build_settings_error(path, str(exc)) from exc
     folder = path.absolute().parent if path else Path.cwd()
     return settings.model_copy(update={"sync": tuple(entry.resolve_paths(folder) for entry in settings.sync)})
@@ -421,19 +429,18 @@ def _describe_problem(error_type: str, location: tuple[int | str, ...], message:
     if error_type != "extra_forbidden":
         return f"{'.'.join(map(str, location)) or 'settings'}: {message}"
     *tables, key = (str(part) for part in location)
-    known = (_TABLES[tables[0]] if tables and tables[0] in _TABLES else Settings).model_fields
-    if tables[-1:] == ["precedence"]:
-        known = Precedence.model_fields
-    elif "require_approval" in tables:
-        known = ApprovalRules.model_fields
-    return f"{'.'.join([*tables, with_close_match(key, known)])}: unknown key"
+    models = {**_TABLES, "precedence": Precedence, "require_approval": ApprovalRules}
+    model: type[BaseModel] = Settings
+    for table in tables:  # Find the model of the innermost table.
+        model = models.get(table, model)
+    return f"{'.'.join([*tables, with_close_match(key, model.model_fields)])}: unknown key"
 
 
 def _reject_unknown_variables() -> None:
     """Reject unknown variables with our prefix, so that a misspelt setting is not ignored."""
     keys = [*Settings.model_fields, "config", *(f"{key}_file" for key in _SECRET_KEYS)]
-    tables = _TABLES.keys() - {"destination", "sync", "notification"}
-    keys += [f"{table}__{key}" for table in tables for key in _TABLES[table].model_fields]
+    for table in ("writer", "kafka", "api"):
+        keys += [f"{table}__{key}" for key in _TABLES[table].model_fields]
     known = sorted(f"{PREFIX}{key.upper()}" for key in keys if key != "cache_dir")
     unknown = []
     for name in sorted(name for name, value in os.environ.items() if value and name.upper().startswith(PREFIX)):

@@ -340,7 +340,9 @@ async def _wait_and_print(
     wait = WaitOptions(timeout, stop=create_stop_event(signal.SIGINT), detach=create_stop_event(signal.SIGTERM))
     result = await wait_for_run(app, receipt, wait, target)
     write_result(result.model_dump(mode="json"), output, stream="run-summary")
-    show_result(result, run, table=output is OutputFormat.TABLE, fresh=get_replan_command(app.settings.cache_dir, run))
+    show_result(
+        result, run, table=output is OutputFormat.TABLE, plan_command=get_replan_command(app.settings.cache_dir, run)
+    )
     return result.exit_code
 
 

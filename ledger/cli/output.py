@@ -194,28 +194,35 @@ def print_error(error: ApplyLedgerError, *, console: Console = stderr) -> None:
     if closing:
         console.print(Text(" ".join(closing), style="bold"), soft_wrap=True)
     if len(findings) > 1:
-        console.print(Text(f"{error.code}: {len(findings):,} findings", style="dim"), soft_wrap=True)
+        console.print(Text(f"{len(findings):,} problems", style="dim"), soft_wrap=True)
 
 
 def print_findings(findings: Iterable[Finding], *, console: Console = stderr) -> None:
-    """Print the summary and next step of each finding, with the details dimmed below (G11).
-
-    Findings that differ only in what was checked are printed together.
-    """
+    """Print the message and next step of each finding. Findings with the same cause share their next step."""
     groups: dict[tuple[str, ...], list[Finding]] = {}
     for finding in findings:
-        groups.setdefault(
-            (finding.code, finding.expected, finding.found or finding.message, finding.next_action), []
-        ).append(finding)
-    for first, *similar in groups.values():
-        count = f" ({len(similar):,} more like this)" if similar else ""
-        console.print(Text.assemble(("error: ", "bold red"), (first.message, "bold"), count), soft_wrap=True)
-        console.print(Text(f"  {format_sentence(first.next_action)}"), soft_wrap=True)
-        if not first.checked:
+        cause = (finding.code, finding.expected, finding.found, finding.next_action)
+        groups.setdefault(cause, []).append(finding)
+    for group in groups.values():
+        if group[0].checked:
+            _print_refusal(group, console)
             continue
-        details = [("code", first.code), ("checked", first.checked), *(("", other.checked) for other in similar)]
-        for label, text in [*details, ("expected", first.expected), ("found", first.found)]:
-            console.print(Text(f"    {label:<9}{text}", style="dim"), soft_wrap=True)
+        for finding in group:
+            console.print(Text.assemble(("error: ", "bold red"), (finding.message, "bold")))
+        console.print(Text(f"  {format_sentence(group[0].next_action)}"))
+
+
+def _print_refusal(group: Sequence[Finding], console: Console) -> None:
+    """Print findings that differ only in what was checked, with what was expected and found (G11)."""
+    first, *others = group
+    count = f" ({len(others):,} more like this)" if others else ""
+    console.print(Text.assemble(("error: ", "bold red"), (first.message, "bold"), count))
+    console.print(Text(f"  {format_sentence(first.next_action)}"))
+    details = [("code", first.code), ("checked", first.checked)]
+    details += [("", other.checked) for other in others]
+    details += [("expected", first.expected), ("found", first.found)]
+    for label, text in details:
+        console.print(Text(f"    {label:<9}{text}", style="dim"))
 
 
 def print_warning(message: str) -> None:

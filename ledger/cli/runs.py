@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 from rich.text import Text
@@ -12,8 +12,9 @@ from rich.text import Text
 from ledger.app.context import Context, describe_ledger
 from ledger.app.lookup import get_replan_command
 from ledger.app.queries.models import BindingHead
-from ledger.app.queries.runs import RunView
+from ledger.app.queries.runs import Run, RunView
 from ledger.app.runs import get_run, list_bindings, list_runs
+from ledger.approvals import Approval
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import OutputOption, RunArgument
 from ledger.cli.output import (
@@ -23,11 +24,9 @@ from ledger.cli.output import (
     print_findings,
     print_next,
     stderr,
-    write_document,
-    write_records,
+    write_result,
     write_rows,
 )
-from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count, format_rate, shorten_text
 
 COLUMNS = (
@@ -46,73 +45,6 @@ COLUMNS = (
 OPTIONAL_COLUMNS = ("committed_at", "skipped", "destination", "planned")
 """Dropped in this order on a narrow terminal. The time goes first, because run IDs start with a timestamp."""
 
-runs = typer.Typer(help="List runs, newest first; `runs show RUN` shows one.", invoke_without_command=True)
-
-
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    app.add_typer(runs, name="runs")
-
-
-@runs.callback()
-def show_runs(
-    context: typer.Context,
-    limit: Annotated[int, typer.Option("--limit", min=1, help="Maximum number of runs.")] = 20,
-    output: OutputOption = OutputFormat.TABLE,
-) -> int | None:
-    """List runs, newest first."""
-    if context.invoked_subcommand is not None:
-        return None
-    all_runs, bindings = call_app(context, _load_runs_and_bindings)
-    hidden = set() if len(bindings) > 1 else {"destination"}
-    if output is OutputFormat.TABLE:
-        stderr.print(describe_ledger(get_settings(context)), style="dim")
-        for binding in bindings:
-            open_commands = sum(len(run.open_commands) for run in all_runs if run.binding_id == binding.id)
-            stderr.print(format_binding(binding, open_commands))
-        rows = [_build_table_row(run) for run in all_runs[:limit]]
-        if not any(row["queued"] for row in rows):
-            hidden.add("queued")
-    else:
-        rows = [run.model_dump(mode="json") for run in all_runs[:limit]]
-    columns = [column for column in COLUMNS if column not in hidden]
-    write_rows(rows, form=output, stream="runs", columns=columns, total=len(all_runs), spare=OPTIONAL_COLUMNS)
-    for run in all_runs if output is OutputFormat.TABLE else ():
-        if run.review_url:
-            stderr.print(f"Waiting for approval: {run.review_url}", markup=False, soft_wrap=True)
-    if not rows:
-        stderr.print("Nothing has been committed to this ledger yet.")
-        print_next("apply-ledger plan --config-file FILE")
-    return ExitCode.DONE
-
-
-@runs.command("show", short_help="Show the result of a run.")
-def show_run(context: typer.Context, run: RunArgument, output: OutputOption = OutputFormat.TABLE) -> int:
-    """Show a run with its outcome counts, timeline and errors."""
-    result = call_app(context, lambda app: get_run(app, run))
-    if output is OutputFormat.JSON:
-        write_document(result.model_dump(mode="json"))
-    elif output is OutputFormat.NDJSON:
-        write_records([result.model_dump(mode="json")], stream="run-summary")
-    else:
-        show_result(result, run, table=True, fresh=get_replan_command(get_settings(context).cache_dir, run))
-    return ExitCode.DONE
-
-
-async def _load_runs_and_bindings(app: Context) -> tuple[Sequence[RunView], Sequence[BindingHead]]:
-    return await list_runs(app), await list_bindings(app)
-
-
-def _build_table_row(run: RunView) -> dict[str, Any]:
-    queued = ", ".join(f"{item.kind} by {item.actor}" for item in run.queued_commands if item.kind != "commit")
-    return {**dict(run), "state": run.status, "queued": queued, "committed_at": format_timestamp(run.committed_at)}
-
-
-if TYPE_CHECKING:
-    from ledger.app.queries.models import BindingHead
-    from ledger.app.queries.runs import Run
-    from ledger.approvals import Approval
-
 STATUS_STYLES = {
     "applied": "green",
     "open": "yellow",
@@ -126,19 +58,73 @@ STATUS_STYLES = {
     "rejected": "red",
     "superseded": "dim",
 }
-OVERRIDE_OPTIONS = {
-    "StalePlanError": "--allow-stale",
-    "DeletesNotAllowedError": "--allow-deletes",
-    "FieldChangedError": "--freshness none",
-    "ObjectExistsError": "--freshness none",
-    "PlanNotEquivalentError": "--freshness none",
-    "DestinationBindingMismatchError": "--allow-destination-change",
-}
-"""The option of ``resume`` that overrides a finding, by error code."""
-
 COUNTS = ("planned", "applied", "skipped", "failed", "unknown", "not_attempted")
 MAX_ITEMS = 20
 """Maximum number of steps or retried operations to print."""
+
+runs = typer.Typer(help="List runs, newest first; `runs show RUN` shows one.", invoke_without_command=True)
+
+
+def register(app: typer.Typer) -> None:
+    """Add the commands of this module."""
+    app.add_typer(runs, name="runs")
+
+
+@runs.callback()
+def show_runs(
+    context: typer.Context,
+    limit: Annotated[int, typer.Option("--limit", min=1, help="Maximum number of runs.")] = 20,
+    output: OutputOption = OutputFormat.TABLE,
+) -> None:
+    """List runs, newest first."""
+    if context.invoked_subcommand is not None:
+        return
+
+    async def load(app: Context) -> tuple[Sequence[RunView], Sequence[BindingHead]]:
+        return await list_runs(app), await list_bindings(app)
+
+    all_runs, bindings = call_app(context, load)
+    if output is OutputFormat.TABLE:
+        stderr.print(describe_ledger(get_settings(context)), style="dim")
+        _print_run_table(all_runs, bindings, limit)
+    else:
+        rows = [run.model_dump(mode="json") for run in all_runs[:limit]]
+        write_rows(rows, form=output, stream="runs", columns=(), total=len(all_runs))
+    if not all_runs:
+        stderr.print("Nothing has been committed to this ledger yet.")
+        print_next("apply-ledger plan --config-file FILE")
+
+
+@runs.command("show", short_help="Show the result of a run.")
+def show_run(context: typer.Context, run: RunArgument, output: OutputOption = OutputFormat.TABLE) -> None:
+    """Show a run with its outcome counts, timeline and errors."""
+    result = call_app(context, lambda app: get_run(app, run))
+    write_result(result.model_dump(mode="json"), output, stream="run-summary")
+    if output is OutputFormat.TABLE:
+        show_result(result, run, table=True, plan_command=get_replan_command(get_settings(context).cache_dir, run))
+
+
+def _print_run_table(all_runs: Sequence[RunView], bindings: Sequence[BindingHead], limit: int) -> None:
+    for binding in bindings:
+        open_commands = sum(len(run.open_commands) for run in all_runs if run.binding_id == binding.id)
+        stderr.print(format_binding(binding, open_commands))
+    rows = [_build_table_row(run) for run in all_runs[:limit]]
+    columns = list(COLUMNS)
+    if len(bindings) <= 1:
+        columns.remove("destination")
+    if not any(row["queued"] for row in rows):
+        columns.remove("queued")
+    write_rows(
+        rows, form=OutputFormat.TABLE, stream="runs", columns=columns, total=len(all_runs), spare=OPTIONAL_COLUMNS
+    )
+    for run in all_runs:
+        if run.review_url:
+            stderr.print(f"Waiting for approval: {run.review_url}")
+
+
+def _build_table_row(run: RunView) -> dict[str, Any]:
+    queued = ", ".join(f"{item.kind} by {item.actor}" for item in run.queued_commands if item.kind != "commit")
+    return {**dict(run), "state": run.status, "queued": queued, "committed_at": format_timestamp(run.committed_at)}
 
 
 def print_run(run: Run) -> None:
@@ -237,25 +223,26 @@ def _format_time(value: datetime | None) -> str:
     return "?" if value is None else f"{value.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-def show_result(run: Run, name: str, *, table: bool, fresh: str = "apply-ledger plan --config-file FILE") -> None:
+def show_result(run: Run, name: str, *, table: bool, plan_command: str) -> None:
     """Print a run's findings and the suggested next commands to stderr.
 
     Args:
         run: The run.
         name: The name of the run in the suggested commands.
         table: Also print the run itself to stdout.
-        fresh: The command that creates a new plan from the same source.
+        plan_command: The command that creates a new plan from the same source.
     """
     if table:
         print_run(run)
     print_findings(run.findings)
-    if run.ending and isinstance(cut := run.ending.body.get("truncation"), dict):
-        stderr.print(Text(shorten_text(f"These are the first {len(run.findings)} of {cut.get('total')} problems.")))
+    truncation = run.ending.body.get("truncation") if run.ending else None
+    if isinstance(truncation, dict):
+        stderr.print(shorten_text(f"These are the first {len(run.findings)} of {truncation.get('total')} problems."))
     if run.already_finished and run.state == "applied":
         stderr.print(f"This run was already applied at {run.ended_at}; nothing was sent again.")
     if run.already_finished and run.state == "refused":
         stderr.print("This is the result of the earlier commit. Use `resume` to check the plan again.")
-    for command in suggest_commands(run, name, fresh):
+    for command in suggest_commands(run, name, plan_command):
         print_next(command)
 
 
@@ -286,21 +273,20 @@ def suggest_commands(run: Run, name: str, plan_command: str) -> list[str]:
         return [f"apply-ledger replay --run {run.run_id}"]
     if run.duplicate_of:
         return [f"apply-ledger runs show {run.duplicate_of}"]
-    if run.state in ("waiting", "rejected") and (decision := suggest_decision(run.approval, name)):
+    decision = suggest_decision(run.approval, name)
+    if decision is not None:
         return [decision]
-    if not run.is_resumable or (run.approval and run.exit_code == ExitCode.STALE):
-        return [f"{plan_command}   (to create a new plan)"]
+    return _suggest_recovery(run, name, plan_command)
+
+
+def _suggest_recovery(run: Run, name: str, plan_command: str) -> list[str]:
+    """Suggest how to go on after a run that did not complete. Its findings name any option that overrides them."""
     resume = f"apply-ledger resume {name} --reason TEXT"
+    if not run.is_resumable or run.needs_new_plan:
+        return [f"{plan_command}   (to create a new plan)"]
     if run.state in ("interrupted", "stopped"):
         return [resume]
-    codes = {finding.code for finding in run.findings}
-    if codes and codes <= OVERRIDE_OPTIONS.keys():
-        options = " ".join(dict.fromkeys(OVERRIDE_OPTIONS[code] for code in sorted(codes)))
-        return [f"{plan_command}   (to create a new plan)", f"{resume} {options}   (to apply this plan anyway)"]
-    if run.exit_code == ExitCode.STALE:
-        return [f"{plan_command}   (to create a new plan)"]
-    commands = [f"{resume}   (if the cause was fixed outside the plan)", f"{plan_command}   (if the plan is the cause)"]
-    return commands[::-1] if run.needs_new_plan else commands
+    return [f"{resume}   (if the cause was fixed outside the plan)", f"{plan_command}   (if the plan is the cause)"]
 
 
 def format_binding(binding: BindingHead, open_commands: int = 0) -> Text:

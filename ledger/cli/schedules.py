@@ -9,6 +9,7 @@ import typer
 
 from ledger.app import schedules
 from ledger.app.context import require_ledger
+from ledger.app.settings import Settings
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import ActorOption, OutputOption
 from ledger.cli.output import OutputFormat, print_line, print_warning, write_rows
@@ -30,30 +31,38 @@ def list_syncs(context: typer.Context, output: OutputOption = OutputFormat.TABLE
     """Show the state of each sync."""
     if context.invoked_subcommand is not None:
         return
-    settings, table = get_settings(context), output is OutputFormat.TABLE
+    settings = get_settings(context)
     if not settings.sync:
         require_ledger(settings)
-    statuses = call_app(context, lambda app: schedules.list_syncs(app))
-    rows = [
-        {key: f"{value:%Y-%m-%dT%H:%MZ}" if isinstance(value, datetime) else value for key, value in status}
-        if table
-        else status.model_dump(mode="json")
-        for status in statuses
-    ]
+    statuses = call_app(context, schedules.list_syncs)
+    if output is not OutputFormat.TABLE:
+        write_rows([status.model_dump(mode="json") for status in statuses], form=output, stream="syncs", columns=())
+        return
+    rows = [{key: _format_value(value) for key, value in status} for status in statuses]
     write_rows(rows, form=output, stream="syncs", columns=COLUMNS, spare=("url", "schedule", "branch", "next_pass"))
-    for status in statuses if table else ():
-        if status.paused:
-            print_line(f"{status.name}: Paused by {status.paused_by}. {status.pause_reason}")
-        if status.error:
-            print_line(f"{status.name}: {status.error}")
-        if status.binding_id and status.waiting_run:
-            print_line(f"{status.name}: Review {settings.build_review_url(status.binding_id, status.waiting_run)}")
-        if status.skipped:
-            print_line(f"{status.name}: The last pass skipped {status.skipped:,} of its objects.")
-        for warning in status.warnings:
-            print_line(f"{status.name}: Warning: {warning}")
-        if status.schedule and not status.served:
-            print_line(f"{status.name}: {_describe_unserved(status.name)}")
+    for status in statuses:
+        for note in _list_notes(settings, status):
+            print_line(f"{status.name}: {note}")
+
+
+def _format_value(value: object) -> object:
+    return f"{value:%Y-%m-%dT%H:%MZ}" if isinstance(value, datetime) else value
+
+
+def _list_notes(settings: Settings, status: schedules.SyncStatus) -> list[str]:
+    notes = []
+    if status.paused:
+        notes.append(f"Paused by {status.paused_by}. {status.pause_reason}")
+    if status.error:
+        notes.append(status.error)
+    if status.binding_id and status.waiting_run:
+        notes.append(f"Review {settings.build_review_url(status.binding_id, status.waiting_run)}")
+    if status.skipped:
+        notes.append(f"The last pass skipped {status.skipped:,} of its objects.")
+    notes += [f"Warning: {warning}" for warning in status.warnings]
+    if status.schedule and not status.served:
+        notes.append(_describe_unserved(status.name))
+    return notes
 
 
 @syncs.command()

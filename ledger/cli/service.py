@@ -148,7 +148,9 @@ async def _print_status(app: Context) -> None:
 
 def _print_embedded_status(app: Context) -> None:
     server = get_embedded_server(app.settings).status()
-    state = f"runs as process {server.pid}" if server.pid else "is stopped" if server.exists else "does not exist yet"
+    state = "is stopped" if server.exists else "does not exist yet"
+    if server.pid:
+        state = f"runs as process {server.pid}"
     stderr.print(f"The embedded database in {server.folder} {state}.")
     if server.pid and server.reader:
         stderr.print(f"To query it: psql '{server.reader}'")

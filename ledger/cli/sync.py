@@ -118,7 +118,7 @@ def _print_result(app: Context, result: SyncResult, output: OutputFormat) -> int
         name = plan.run.removesuffix(plan.run_id) + result.run.run_id
         if result.outcome == "duplicate":
             stderr.print(f"Run {result.run.run_id} has the same changes, so this plan was not committed.")
-        show_result(result.run, name, table=table, fresh=get_replan_command(app.settings.cache_dir, plan.run))
+        show_result(result.run, name, table=table, plan_command=get_replan_command(app.settings.cache_dir, plan.run))
         return result.run.exit_code
     if result.outcome == "declined":
         stderr.print("Nothing was applied. The plan is saved.")

@@ -177,10 +177,6 @@ class ErrorGroup(ApplyLedgerError):
         return "\n".join(lines)
 
 
-class SecretInTextError(UsageError):
-    """A reason or an actor contains a known token or password."""
-
-
 def get_error_code(error: BaseException) -> str:
     """Return the code of an expected error, or the class name of any other exception."""
     return type(error).__name__

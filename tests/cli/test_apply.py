@@ -132,6 +132,17 @@ def test_stale_plan_exits_6_until_it_is_allowed(cli: CommandLine, planned: dict[
     cli.expect(0, "resume", planned["run"], "--allow-stale", "--freshness", "none")
 
 
+def test_manual_edit_exits_6_unless_freshness_is_turned_off(cli: CommandLine) -> None:
+    tag = cli.sandbox.store.create("BuiltinTag", {"name": "a"}, branch=cli.branch)
+    cli.source(*make_tags("a"))
+    planned = cli.plan()
+    cli.sandbox.store.update(tag, {"description": "by hand"}, branch=cli.branch)
+    refusal = cli.expect(6, "apply", *reviewed(planned))
+    assert '"by hand"' in refusal
+    assert "next: apply-ledger plan --config-file" in refusal
+    assert cli.read(0, "resume", planned["run"], "--freshness", "none")["applied"] == 1
+
+
 def test_timeout_exits_8_and_leaves_the_run_open(cli: CommandLine, planned: dict[str, Any]) -> None:
     assert "did not end within 0 s" in cli.expect(8, "apply", *reviewed(planned), "--wait-timeout", "0")
     assert cli.read(0, "apply", *reviewed(planned))["applied"] == 2

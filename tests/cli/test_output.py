@@ -15,8 +15,17 @@ from ledger.audit.history.lookup import parse_identity
 from ledger.cli import output
 from ledger.cli import runs as run_display
 from ledger.cli.output import OutputFormat, print_error, write_rows
+from ledger.cli.progress import TerminalReporter
 from ledger.cli.runs import MAX_ITEMS, print_run
-from ledger.core.errors import ApplyLedgerError, ConfigurationError, ErrorGroup, Finding, RefusalError, UsageError
+from ledger.core.errors import (
+    ApplyLedgerError,
+    ConfigurationError,
+    ErrorGroup,
+    Finding,
+    RefusalError,
+    Remedy,
+    UsageError,
+)
 from ledger.core.logs import configure_logging
 from tests.support.ledgers.run_documents import make_run
 
@@ -149,6 +158,39 @@ def test_group_does_not_repeat_next_step() -> None:
 
 
 @pytest.mark.rules("G11")
+def test_errors_with_the_same_next_step_share_it() -> None:
+    findings = [Finding(code="RowError", message=f"Row {row} is bad.", next_action="correct it") for row in (1, 2)]
+    assert render(make_group(*findings))[:3] == ["error: Row 1 is bad.", "error: Row 2 is bad.", "  Correct it."]
+
+
+@pytest.mark.parametrize(
+    ("changes", "commands"),
+    [
+        ({"state": "applied"}, ["replay"]),
+        ({"state": "stopped"}, ["resume"]),
+        ({"state": "failed"}, ["resume", "plan"]),
+        (
+            {"state": "refused", "findings": [Finding(code="x", message="", next_action="", remedy=Remedy.REPLAN)]},
+            ["plan"],
+        ),
+        ({"state": "open"}, ["work", "apply"]),
+        ({"state": "open", "served": True}, ["runs"]),
+    ],
+)
+def test_suggested_commands_depend_on_the_state_and_the_remedy(changes: dict[str, Any], commands: list[str]) -> None:
+    suggestions = run_display.suggest_commands(make_run(**changes), "tags/r", "apply-ledger plan")
+    assert [suggestion.split()[1] for suggestion in suggestions] == commands
+
+
+def test_progress_without_a_terminal_is_printed_as_lines(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr("ledger.cli.progress.LINE_INTERVAL", 0)
+    with TerminalReporter().progress("operations") as report:
+        report("applying", 1_200, 5_000)
+    assert capsys.readouterr().err == "applying: 1,200 of 5,000 operations\n"
+
+
 def test_similar_findings_are_grouped_and_all_listed() -> None:
     rows = [f"row {number}" for number in range(1_200)]
     lines = render(make_group(make_finding("other", "null"), *map(make_finding, rows)))
@@ -157,7 +199,7 @@ def test_similar_findings_are_grouped_and_all_listed() -> None:
     assert lines[8:10] == ["    code     RowError", "    checked  row 0"]
     assert [line.strip() for line in lines[10:-4]] == rows[1:]
     assert lines[-4:-2] == ["    expected a value", "    found    nothing"]
-    assert lines[-2:] == ["Rows are invalid. Plan again.", "SeveralError: 1,201 findings"]
+    assert lines[-2:] == ["Rows are invalid. Plan again.", "1,201 problems"]
 
 
 WRITER = {"host": "there", "since": "2026-11-30T02:52:00.000000+00:00", "epoch": 3}

@@ -11,7 +11,12 @@ from types import SimpleNamespace
 from typing import cast
 
 import pytest
+from pydantic import BaseModel
 
+from ledger.app.doctor import CheckResult
+from ledger.app.plans import Plan
+from ledger.app.queries.models import Receipt
+from ledger.app.queries.runs import Run
 from ledger.cli.main import COMMANDS
 from ledger.core.exit_codes import EXIT_CODE_DESCRIPTIONS, ExitCode
 from scripts.paths import ROOT
@@ -49,6 +54,12 @@ def test_help_imports_no_heavy_library() -> None:
     result = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     loaded = set(result.stdout.splitlines()[-1].split())
     assert not {"asyncpg", "infrahub_sdk", "opentelemetry.sdk", "pyarrow", "fastapi", "httpx"} & loaded
+
+
+@pytest.mark.parametrize("model", [Plan, Receipt, Run, CheckResult])
+def test_fields_of_the_json_output_are_documented(model: type[BaseModel]) -> None:
+    fields = ", ".join(f"`{name}`" for name in model.model_json_schema(mode="serialization")["properties"])
+    assert f":** {fields}\n" in (ROOT / "docs/reference/output.md").read_text(encoding="utf-8")
 
 
 def test_every_exit_code_is_documented() -> None:

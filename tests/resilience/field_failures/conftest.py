@@ -8,13 +8,12 @@ from pathlib import Path
 import pytest
 
 from ledger.store.ledger import Ledger
-from tests.e2e.cli.conftest import service
 from tests.support.harness.pipeline import Pipeline
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN, RealWriter
 from tests.support.plans.field_schema import field_schema
 from tests.support.servers.sandbox import RunningSandbox
 
-__all__ = ["branch", "real", "sandbox", "service"]
+__all__ = ["branch", "real", "sandbox"]
 
 
 @pytest.fixture(scope="session")
