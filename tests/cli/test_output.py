@@ -363,5 +363,5 @@ def test_json_object_is_used_unchanged() -> None:
 
 @pytest.mark.parametrize("arguments", [["red"], ["=red"], ["name=a", "name=b"], ["{}"], ["{"], ["[1]"], ["{" * 10_000]])
 def test_invalid_identity_is_a_usage_error(arguments: list[str]) -> None:
-    with pytest.raises(UsageError, match="not a valid identity"):
+    with pytest.raises(UsageError, match="FIELD=VALUE"):
         parse_identity(arguments)
