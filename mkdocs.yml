@@ -83,10 +83,8 @@ nav:
       - reference/schema-support.md
       - reference/python-api.md
       - reference/api.md
-      - reference/messages/README.md
       - reference/chain.md
       - reference/metrics.md
-      - reference/logging.md
       - reference/roles.md
       - reference/resources.md
       - reference/support.md
@@ -99,5 +97,4 @@ nav:
       - development/benchmarks.md
       - development/live-infrahub.md
       - development/generated/rules.md
-      - development/generated/field-failures.md
       - development/generated/classification.md

@@ -1,4 +1,4 @@
-"""Compare apply-ledger with infrahub-sync on a real Infrahub. Run it with ``make bench-live``."""
+"""Compare apply-ledger with infrahub-sync on a real Infrahub. Run it with ``scripts/live.sh bench``."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from benchmarks.model import Case
 from tests.live.infrahub import get_live_infrahub
 from tests.live.sources.server import SOURCES_HOME
 
-RUNNER = "make bench-live BENCH_ARGS=--only="
+RUNNER = "bash scripts/live.sh bench --only="
 NAMES = ("sync-device-types", "sync-netbox", "real-netbox", "freshness", "steady-state")
 
 

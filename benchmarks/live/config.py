@@ -14,7 +14,7 @@ from tests.live.infrahub import LiveBranch, LiveInfrahub
 from tests.live.sources.server import SOURCES_HOME
 
 SYNC = ROOT / ".state/infrahub-sync/bin/infrahub-sync"
-"""Installed by ``make bench-live``."""
+"""Installed by ``scripts/live.sh bench``."""
 OURS = Path(sys.executable).with_name("apply-ledger")
 
 

@@ -39,7 +39,7 @@ CRASH_POINTS = (0.5, 0.8, 0.65, 0.9, 0.7, 1.0)
 async def server() -> AsyncIterator[InfrahubServer]:
     """Yield a server that the test may kill, and restart it afterwards."""
     if HOME not in os.environ:
-        raise RuntimeError("a crash test kills its server, so it needs one of its own: run `make live-crash`")
+        raise RuntimeError("a crash test kills its server, so it needs a local one: use `make live`")
     server = InfrahubServer(Path(os.environ[HOME]))
     yield server
     await asyncio.to_thread(server.revive)

@@ -62,7 +62,7 @@ async def chromium() -> AsyncIterator[Browser]:
     """Launch the system's Chromium, or raise ``NoBrowserError``."""
     path = shutil.which("chromium")
     if path is None:
-        raise NoBrowserError("no chromium: bash scripts/require_chromium.sh installs it")
+        raise NoBrowserError("no chromium: bash scripts/require.sh chromium installs it")
     async with async_playwright() as playwright:
         browser = await playwright.chromium.launch(executable_path=path, args=list(FLAGS))
         yield browser

@@ -1,4 +1,4 @@
-"""Sync the demo inventory from real sources with the example configurations. Run it with ``make live-sources``."""
+"""Sync the demo inventory from real sources with the example configurations: ``scripts/live.sh sources``."""
 
 from __future__ import annotations
 
