@@ -95,13 +95,13 @@ class Episode:
         return violations
 
     async def _take_step(self) -> None:
-        self._replace_dead_workers()
+        self._replace_lost_workers()
         if not await self._real.ledger.list_open_commands(await self._real.binding_id()):
             await self._commit_plan()  # A fault is of most interest during a run.
         weights: dict[Callable[[], Awaitable[None]], int] = {
             self._commit_plan: 1,
             self._submit_command: 5,
-            self._signal_worker: 4,
+            self._signal_worker: 2,
             self._spoil_response: 5,
             self._break_connection: 3,
             self._crash_database: 1,
@@ -118,14 +118,14 @@ class Episode:
             if worker.is_frozen and self._random.random() < 0.15:
                 worker.send_signal(signal.SIGCONT)
 
-    def _replace_dead_workers(self) -> None:
+    def _replace_lost_workers(self) -> None:
         for worker in [worker for worker in self._workers if not worker.is_alive]:
             self._workers.remove(worker)
             worker.clean_up()
-        while len(self._workers) < 2:
+        while sum(not worker.is_frozen for worker in self._workers) < 2:
             random = self._random
-            point = random.choice([*Failpoint, *_FREQUENT_POINTS * 3])
-            occurrence = random.randint(1, 12) if point in _FREQUENT_POINTS else random.randint(1, 2)
+            point = random.choice([*Failpoint, *_FREQUENT_POINTS * 8])
+            occurrence = random.randint(1, 8) if point in _FREQUENT_POINTS else random.randint(1, 2)
             fault = Fault(point, occurrence, random.choice(("kill", "kill", "freeze")))
             self.actions.append(f"start a worker with {fault}")
             self._workers.append(start_writer(self._real, fault=fault, dsn=self._dsn))
