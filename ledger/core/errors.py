@@ -68,7 +68,7 @@ class ApplyLedgerError(Exception):
         message: One sentence that states the problem.
         next_action: What the user should do.
         remedy: What a front end should offer.
-        findings: The problems behind this error. Only a group has more than one.
+        findings: The problems behind this error. By default, that is the error itself.
     """
 
     code: ClassVar[str] = "ApplyLedgerError"
@@ -79,33 +79,17 @@ class ApplyLedgerError(Exception):
         cls.code = cls.__name__
 
     def __init__(
-        self,
-        message: str,
-        *,
-        next_action: str,
-        remedy: Remedy | None = None,
-        checked: str = "",
-        expected: str = "",
-        found: str = "",
-        findings: Sequence[Finding] = (),
+        self, message: str, *, next_action: str, remedy: Remedy | None = None, findings: Sequence[Finding] = ()
     ) -> None:
-        finding = Finding(
-            code=self.code,
-            message=message,
-            next_action=next_action,
-            remedy=remedy or self.remedy,
-            checked=checked,
-            expected=expected,
-            found=found,
-        )
-        super().__init__(str(finding))
+        finding = Finding(code=self.code, message=message, next_action=next_action, remedy=remedy or self.remedy)
+        super().__init__(finding.message)
         self.message = finding.message
         self.next_action = finding.next_action
         self.remedy = finding.remedy
-        self.checked = finding.checked
-        self.expected = finding.expected
-        self.found = finding.found
-        self.findings: tuple[Finding, ...] = tuple(findings) or (finding,)
+        self.findings = tuple(findings) or (finding,)
+
+    def __str__(self) -> str:
+        return f"{self.message} {format_sentence(self.next_action)}"
 
 
 class UsageError(ApplyLedgerError):
@@ -150,9 +134,15 @@ class RefusalError(ApplyLedgerError):
     def __init__(
         self, message: str, *, checked: str, expected: str, found: str, next_action: str, remedy: Remedy | None = None
     ) -> None:
-        super().__init__(
-            message, checked=checked, expected=expected, found=found, next_action=next_action, remedy=remedy
-        )
+        super().__init__(message, next_action=next_action, remedy=remedy)
+        self.checked = sanitize_message(checked)
+        self.expected = sanitize_message(expected)
+        self.found = sanitize_message(found)
+        details = {"checked": self.checked, "expected": self.expected, "found": self.found}
+        self.findings = (self.findings[0].model_copy(update=details),)
+
+    def __str__(self) -> str:
+        return str(self.findings[0])
 
 
 class ErrorGroup(ApplyLedgerError):
@@ -163,10 +153,10 @@ class ErrorGroup(ApplyLedgerError):
 
     exit_code = ExitCode.REFUSED
 
-    def __init__(self, message: str, *, findings: Sequence[Finding], next_action: str, checked: str = "") -> None:
+    def __init__(self, message: str, *, findings: Sequence[Finding], next_action: str) -> None:
         if not findings:
             raise ValueError("an error group needs at least one finding")
-        super().__init__(message, checked=checked, next_action=next_action, findings=findings)
+        super().__init__(message, next_action=next_action, findings=findings)
 
     def __str__(self) -> str:
         lines = [f"{self.message} {format_sentence(self.next_action)}"]

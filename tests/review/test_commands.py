@@ -145,9 +145,7 @@ def test_incomplete_read_names_concurrent_run(cli: CommandLine, monkeypatch: pyt
         if ended:
             held.release()
             await asyncio.to_thread(process.communicate, timeout=60)
-        raise IncompleteExtractionError(
-            "Objects are missing.", checked="c", expected="2 objects", found="1 object", next_action="again"
-        )
+        raise IncompleteExtractionError("Objects are missing.", next_action="again")
 
     monkeypatch.setattr("producers.planner.extract.loading.load_destination", load)
     result = cli.run(*PLAN, "--full-extract")  # An incomplete incremental read would be repeated in full.

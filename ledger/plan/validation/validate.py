@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from ledger.core.errors import ApplyLedgerError, Finding
+from ledger.core.errors import Finding, RefusalError
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.plan.errors import PlanArtifactError
 from ledger.plan.model import PlannedOperation, group_steps, merge_steps
@@ -28,7 +28,7 @@ def validate_operations(
     If there are too many, the last finding counts those that were omitted. See :func:`validate_operation` for
     ``planning``.
     """
-    errors: list[ApplyLedgerError] = []
+    errors: list[RefusalError] = []
     for operation in operations:
         errors += validate_operation(operation, schema, planning=planning)
     errors += _find_collisions(operations, schema)
@@ -46,7 +46,7 @@ def validate_operations(
     return [finding for error in errors for finding in error.findings]
 
 
-def _find_collisions(operations: Collection[PlannedOperation], schema: DestinationSchema) -> Sequence[ApplyLedgerError]:
+def _find_collisions(operations: Collection[PlannedOperation], schema: DestinationSchema) -> Sequence[RefusalError]:
     steps = group_steps(operations)
     index = CollisionIndex(schema)
     for operation in operations:
@@ -60,7 +60,7 @@ def validate_operation(
     *,
     planning: bool = False,
     ignored_fields: Collection[str] = (),
-) -> list[ApplyLedgerError]:
+) -> list[RefusalError]:
     """Return all errors of one operation, without raising them.
 
     A recorded delete is checked only for secrets. With ``planning``, an unusable key value is an
@@ -70,16 +70,16 @@ def validate_operation(
     if operation.is_recorded_delete:
         definition = schema.kinds.get(operation.kind, Kind(kind=operation.kind))
         return check_operation_values(operation, definition, schema=schema)
-    errors: list[ApplyLedgerError] = []
+    errors: list[RefusalError] = []
     try:
         kind = require_known_kind(operation, schema)
-    except ApplyLedgerError as exc:
+    except RefusalError as exc:
         return [exc]
     checks = (check_create_key,) if planning else (check_key_coverage, check_key_values)
     for check in checks:
         try:
             check(operation, kind, schema=schema)
-        except ApplyLedgerError as exc:
+        except RefusalError as exc:
             errors.append(exc)
     return errors + check_operation_values(operation, kind, schema=schema, ignored_fields=ignored_fields)
 

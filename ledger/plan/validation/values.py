@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from ledger.core.errors import ApplyLedgerError, Remedy
+from ledger.core.errors import RefusalError, Remedy
 from ledger.core.schema import Attribute, DestinationSchema, Kind, Relationship
 from ledger.plan.describe import SecretFields, format_object, format_value, is_reference, quote_name
 from ledger.plan.errors import NullRelationshipValueError, SchemaMismatchError, SecretValueRefusedError
@@ -46,7 +46,7 @@ def check_operation_values(
     *,
     schema: DestinationSchema | None = None,
     ignored_fields: Collection[str] = (),
-) -> list[ApplyLedgerError]:
+) -> list[RefusalError]:
     """Return all errors in an operation's fields and values. A recorded delete is checked only for secrets.
 
     Peers are checked only if ``schema`` is given. ``ignored_fields`` are checked only for secrets, and may be absent.
@@ -55,7 +55,7 @@ def check_operation_values(
     secrets = list(_check_secrets(subject))
     if operation.is_recorded_delete:
         return secrets
-    errors: list[ApplyLedgerError] = list(secrets)
+    errors: list[RefusalError] = list(secrets)
     for name, value in sorted((operation.payload or {}).items()):
         if name not in ignored_fields:
             errors += _check_payload_field(subject, name, value)
@@ -67,7 +67,7 @@ def check_operation_values(
     return errors + _check_reserved_names(subject)
 
 
-def _check_reserved_names(subject: _Subject) -> list[ApplyLedgerError]:
+def _check_reserved_names(subject: _Subject) -> list[RefusalError]:
     action = subject.operation.action
     return [
         SchemaMismatchError(
@@ -133,7 +133,7 @@ def require_known_kind(operation: PlannedOperation, schema: DestinationSchema) -
     )
 
 
-def _check_payload_field(subject: _Subject, name: str, value: Any) -> list[ApplyLedgerError]:
+def _check_payload_field(subject: _Subject, name: str, value: Any) -> list[RefusalError]:
     attribute = subject.kind.attributes.get(name)
     if attribute is None:
         return _check_non_attribute(subject, name, value)
@@ -144,7 +144,7 @@ def _check_payload_field(subject: _Subject, name: str, value: Any) -> list[Apply
     return [subject.mismatch_error(name, problem.expected, problem.found) for problem in check_value(attribute, value)]
 
 
-def _check_non_attribute(subject: _Subject, name: str, value: Any) -> list[ApplyLedgerError]:
+def _check_non_attribute(subject: _Subject, name: str, value: Any) -> list[RefusalError]:
     relationship = subject.kind.relationships.get(name)
     if relationship is None:
         return [
@@ -167,7 +167,7 @@ def _check_non_attribute(subject: _Subject, name: str, value: Any) -> list[Apply
     ]
 
 
-def _check_reference(subject: _Subject, reference: RelationshipReference) -> list[ApplyLedgerError]:
+def _check_reference(subject: _Subject, reference: RelationshipReference) -> list[RefusalError]:
     name = reference.field
     relationship = subject.kind.relationships.get(name)
     if relationship is None:
@@ -175,7 +175,7 @@ def _check_reference(subject: _Subject, reference: RelationshipReference) -> lis
             "an attribute" if name in subject.kind.attributes else f"{quote_name(name)}, which the schema does not have"
         )
         return [subject.mismatch_error(name, f"a relationship of {subject.kind.kind}", found)]
-    errors: list[ApplyLedgerError] = []
+    errors: list[RefusalError] = []
     if relationship.read_only:
         errors.append(subject.mismatch_error(name, "a field that can be written", "a read-only relationship"))
     if name in subject.kind.closed_ends:
@@ -191,8 +191,8 @@ def _check_reference(subject: _Subject, reference: RelationshipReference) -> lis
 
 def _check_peer_count(
     subject: _Subject, reference: RelationshipReference, relationship: Relationship
-) -> list[ApplyLedgerError]:
-    errors: list[ApplyLedgerError] = []
+) -> list[RefusalError]:
+    errors: list[RefusalError] = []
     count, min_count, max_count = len(reference.peers), relationship.min_count, relationship.max_count
     if not relationship.optional and count < max(min_count, 1):  # Infrahub ignores the minimum of an optional one.
         errors.append(subject.mismatch_error(reference.field, f"at least {max(min_count, 1)} peers", str(count)))
@@ -203,7 +203,7 @@ def _check_peer_count(
 
 def _check_peer_kind(
     subject: _Subject, peer_kind: str, relationship: Relationship, schema: DestinationSchema
-) -> list[ApplyLedgerError]:
+) -> list[RefusalError]:
     peer = schema.node(peer_kind)
     if peer is None:
         return [subject.mismatch_error(relationship.name, "a concrete peer kind", quote_name(peer_kind))]
@@ -213,7 +213,7 @@ def _check_peer_kind(
     return [subject.mismatch_error(relationship.name, f"peers of kind {relationship.peer}", quote_name(peer_kind))]
 
 
-def _check_mandatory_fields(subject: _Subject, ignored_fields: Collection[str]) -> Iterator[ApplyLedgerError]:
+def _check_mandatory_fields(subject: _Subject, ignored_fields: Collection[str]) -> Iterator[RefusalError]:
     operation, kind = subject.operation, subject.kind
     present = {*operation.field_values, *ignored_fields}
     if subject.schema is not None:
@@ -233,7 +233,7 @@ def _is_mandatory(attribute: Attribute) -> bool:
     return not attribute.optional and not attribute.read_only and attribute.default is None
 
 
-def _check_secrets(subject: _Subject) -> Iterator[ApplyLedgerError]:
+def _check_secrets(subject: _Subject) -> Iterator[RefusalError]:
     """Yield an error for each password attribute in the payload, the identity, a peer or the cascade (G12)."""
     operation, kind, schema = subject.operation, subject.kind, subject.schema
     names = sorted({*(operation.payload or {}), *operation.identity})

@@ -175,9 +175,6 @@ def build_settings_lookup(*destinations: InfrahubSettings) -> SettingsLookup:
         if settings is None:
             raise ConfigurationError(
                 f"Destination {binding.normalised()} is not declared.",
-                checked=f"the destination {binding.normalised()}",
-                expected=f"one of {', '.join(sorted(map(str, by_binding))) or 'none'}",
-                found="a destination that is not declared",
                 next_action="declare it, or commit the plan for a declared destination",
             )
         return settings
