@@ -86,7 +86,7 @@ class ApplyLedgerError(Exception):
         self.message = finding.message
         self.next_action = finding.next_action
         self.remedy = finding.remedy
-        self.findings = tuple(findings) or (finding,)
+        self.findings: tuple[Finding, ...] = tuple(findings) or (finding,)
 
     def __str__(self) -> str:
         return f"{self.message} {format_sentence(self.next_action)}"

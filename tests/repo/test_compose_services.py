@@ -18,8 +18,6 @@ from scripts.servers.kafka_broker import CLUSTER_ID, KafkaCluster, broker_jars
 from tests.support.ledgers.store import BINDING
 from tests.support.servers.postgres import PostgresServer, get_binaries
 
-pytestmark = [pytest.mark.integration]
-
 COMPOSE: dict[str, Any] = yaml.safe_load((ROOT / "docker-compose.yml").read_text(encoding="utf-8"))
 PASSWORD = "it's a $tr\\ange one"
 

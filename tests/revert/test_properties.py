@@ -13,8 +13,6 @@ from tests.revert.lab import RevertLab, list_reasons
 from tests.support.harness.documents import destroy, reconcile
 from tests.support.harness.lab import Inventory
 
-pytestmark = pytest.mark.integration
-
 
 def draw_inventory(random: Random) -> Inventory:
     def draw(names: Any) -> list[str]:

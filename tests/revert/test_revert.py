@@ -19,8 +19,6 @@ from tests.support.harness.lab import Inventory, is_settled
 from tests.support.harness.pipeline import operations
 from tests.support.plans.planning import CLOCK
 
-pytestmark = pytest.mark.integration
-
 
 def host(**fields: Any) -> Inventory:
     return {"Campus": {"north": {}, "south": {}}, "Tag": {"red": {}, "blue": {}}, "Host": {"h": fields}}

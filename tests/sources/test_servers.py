@@ -16,8 +16,6 @@ from tests.support.plans.planning import entry, mapped, write_config
 from tests.support.servers.rest_source import RECORDINGS, TOKEN, serve_recording
 from tests.support.servers.sandbox import RunningSandbox
 
-pytestmark = pytest.mark.integration
-
 TAGS = entry("BuiltinTag", "BuiltinTag", ["name"], mapped("name"))
 
 

@@ -120,7 +120,6 @@ async def test_review_distinguishes_no_deletes_from_not_computed(pipeline: Pipel
     assert len({no_deletes.manifest.plan_checksum, not_computed.manifest.plan_checksum}) == 2
 
 
-@pytest.mark.integration
 def test_cli_reports_drop_and_accepts_override(cli: CommandLine) -> None:
     cli.source(*({"name": f"t{number}"} for number in range(10)))
     assert cli.apply(cli.plan()).returncode == 0
