@@ -91,9 +91,9 @@ class LiveProgram:
         """Yield the recorded events of a run."""
         yield from json.loads(self._run("replay", "--run", planned["run_id"]))
 
-    def verify(self) -> bool:
-        """Return whether the ledger passes verification."""
-        return all(report["holds"] for report in json.loads(self._run("verify")))
+    def verify(self) -> None:
+        """Fail unless the ledger passes verification."""
+        self._run("verify")
 
     def _run(self, *arguments: str, code: int = 0, as_json: bool = True) -> str:
         command = (*arguments, "--output", "json") if as_json else arguments

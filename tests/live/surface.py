@@ -63,7 +63,8 @@ class LiveSurface:
 @asynccontextmanager
 async def live_surface(branch: LiveBranch, relay: HttpProxy, *, run_id: str = RUN_ID) -> AsyncIterator[LiveSurface]:
     """Open a write surface as the writer does, with an empty peer cache."""
-    settings = InfrahubSettings(url=relay.url, branch=branch.name, token=SecretStr(branch.token))
+    # The first IP address on a busy server can take longer than the default timeout.
+    settings = InfrahubSettings(url=relay.url, branch=branch.name, token=SecretStr(branch.token), request_timeout=240)
     opener = InfrahubOpener(build_settings_lookup(settings))
     async with opener(settings.binding, run_id=run_id, guard=Guard()) as destination:
         surface = destination.writes

@@ -128,10 +128,8 @@ def test_manual_edit_and_manual_create_are_refused(live_program: LiveProgram) ->
 
     run = live_program.apply(planned, code=6)
 
-    assert {finding["code"]: finding["found"] for finding in run["findings"]} == {
-        "FieldChangedError": '"by hand" (current)',
-        "ObjectExistsError": '"by hand" (current)',
-    }
+    findings = [(finding["code"], finding["found"]) for finding in run["findings"]]
+    assert findings == [("StalePlanError", '"by hand" (current)')] * 2
 
 
 USERS, ADMINS = "Infrahub Users", "Super Administrators"

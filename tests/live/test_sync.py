@@ -40,4 +40,4 @@ async def test_device_type_library_is_stored_as_planned_and_converges(
     assert differences(content, operations, ids) == []
     assert count_unexpected(live_program, initial_counts, ids) == {}
     assert count_changes(live_program.plan(configuration)) == NO_CHANGES
-    assert live_program.verify()
+    live_program.verify()
