@@ -19,7 +19,7 @@ from examples.demo.environment import (
     require,
     start_installation,
 )
-from ledger.app import Application, ApplyLedgerError, Policy, audit
+from ledger.app import Application, ApplyLedgerError, Policy
 from ledger.app.inputs import ConfigSource
 from ledger.app.plans import Plan
 from ledger.app.submit import decide_plan
@@ -183,7 +183,7 @@ async def apply_modified_plan(app: Application, plan: Plan, sandbox: Sandbox) ->
 
 async def verify(app: Application) -> None:
     print_step("10. Verify the ledger")
-    verification = await audit.verify(app)
+    verification = await app.verify()
     require(verification.is_intact, "the ledger failed verification.")
     print_line(
         f"{verification.reports[0].head_position:,} events: hash chain, plans, approvals and outcomes are intact.",

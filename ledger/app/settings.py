@@ -1,4 +1,8 @@
-"""Settings of an installation, read from the environment and ``apply-ledger.toml``."""
+"""Settings of an installation, read from the environment and ``apply-ledger.toml``.
+
+A sync's configuration describes what to read. These settings declare which destinations may be written, where the
+ledger is, and what runs on a schedule.
+"""
 
 from __future__ import annotations
 
@@ -22,12 +26,7 @@ from pydantic import (
     field_validator,
     model_validator,
 )
-from pydantic_settings import (
-    BaseSettings,
-    PydanticBaseSettingsSource,
-    SettingsConfigDict,
-    SettingsError,
-)
+from pydantic_settings import BaseSettings, PydanticBaseSettingsSource, SettingsConfigDict, SettingsError
 
 from consumers.writer.settings import WriterTimeouts
 from ledger.core.binding import DestinationBinding, normalise_url
@@ -40,12 +39,14 @@ from ledger.events.commit import SourceName
 from ledger.events.policy import ApprovalPolicy, ApprovalRules, Precedence
 from ledger.kafka.settings import KafkaSettings
 from ledger.plan.remote import ObjectStore
+from producers.run_directory import CACHE_VARIABLE, get_cache_root
 
 PREFIX = "APPLY_LEDGER_"
 FILE_NAME = "apply-ledger.toml"
 
 _SECRET_KEYS = ("dsn", "admin_dsn", "approver_token")
 _REPEATED_TABLES = ("destination", "sync", "notification")
+Subject = Literal["approval_needed", "run_failed", "new_conflict", "sync_failing"]
 _CRON_ALIASES = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
 
 
@@ -97,9 +98,6 @@ class SyncSettings(BaseModel):
     def get_next_pass(self, now: datetime) -> datetime:
         """Return the first scheduled time after ``now``."""
         return next(CronSim(self.schedule, now.astimezone(self.timezone or UTC))).astimezone(UTC)
-
-
-Subject = Literal["approval_needed", "run_failed", "new_conflict", "sync_failing"]
 
 
 class NotificationSettings(BaseModel):
@@ -255,8 +253,6 @@ class Settings(BaseSettings):
     @classmethod
     def _expand_cache_dir(cls, path: Path) -> Path:
         """Expand variables and ``~``, and reject a path that contains ``..``."""
-        from producers.run_directory import CACHE_VARIABLE, get_cache_root
-
         return get_cache_root({CACHE_VARIABLE: str(path)})
 
     @field_validator("dashboard_url")
@@ -298,6 +294,10 @@ class Settings(BaseSettings):
         """Whether destinations are declared explicitly, so that a sync's file cannot name another one."""
         return not all(isinstance(destination, ImplicitDestination) for destination in self.destination)
 
+    def find_destination(self, binding: DestinationBinding) -> DestinationSettings | None:
+        """Return the destination that has ``binding`` as its address or as an alias, if there is one."""
+        return next((destination for destination in self.destination if destination.matches(binding)), None)
+
     def find_sync(self, name: str) -> SyncSettings | None:
         """Return the ``[[sync]]`` entry with this name, if there is one."""
         return next((entry for entry in self.sync if entry.name == name), None)
@@ -313,7 +313,7 @@ class Settings(BaseSettings):
 
     def resolve_alias(self, binding: DestinationBinding) -> DestinationBinding:
         """Return the binding under which the ledger records a destination. An undeclared one is only normalised."""
-        declared = self._find_destination(binding)
+        declared = self.find_destination(binding)
         return binding.normalised() if declared is None else declared.binding
 
     def build_review_url(self, binding_id: int, run_id: str) -> str:
@@ -322,12 +322,12 @@ class Settings(BaseSettings):
 
     def get_precedence(self, binding: DestinationBinding) -> Precedence:
         """Return the precedence that is declared for a destination. It is empty if there is none."""
-        declared = self._find_destination(binding)
+        declared = self.find_destination(binding)
         return Precedence() if declared is None else declared.precedence
 
     def get_declared_policy(self, binding: DestinationBinding) -> dict[str, Any]:
         """Return the fields of ``policy.changed`` that a writer with these settings sets. It keeps the others."""
-        declared = self._find_destination(binding)
+        declared = self.find_destination(binding)
         if declared is None or isinstance(declared, ImplicitDestination):
             return {}
         names = {"precedence"} | (declared.model_fields_set & {"max_deletes", "require_approval"})
@@ -335,7 +335,7 @@ class Settings(BaseSettings):
 
     def get_destination(self, binding: DestinationBinding) -> DestinationSettings:
         """Return the declared destination for ``binding``, or raise ``ConfigurationError`` if there is none."""
-        declared = self._find_destination(binding)
+        declared = self.find_destination(binding)
         if declared is not None:
             return declared
         known = ", ".join(str(destination.binding) for destination in self.destination) or "none"
@@ -344,9 +344,6 @@ class Settings(BaseSettings):
             next_action=f"add a [[destination]] with this url and branch to {FILE_NAME}, or set "
             "INFRAHUB_ADDRESS and INFRAHUB_DEFAULT_BRANCH",
         )
-
-    def _find_destination(self, binding: DestinationBinding) -> DestinationSettings | None:
-        return next((destination for destination in self.destination if destination.matches(binding)), None)
 
 
 _TABLES: Mapping[str, type[BaseModel]] = {
@@ -393,7 +390,9 @@ def load_settings(*, config: Path | None = None) -> Settings:
         # Pydantic's own text includes the input, which may be a secret.
         problems = "; ".join(_describe_problem(error["type"], error["loc"], error["msg"]) for error in exc.errors())
         raise _build_settings_error(path, problems) from None
-    except (OSError, UnicodeDecodeError, tomllib.TOMLDecodeError, SettingsError) as exc:
+    except OSError as exc:
+        raise _build_settings_error(path, exc.strerror or str(exc)) from exc
+    except (UnicodeDecodeError, tomllib.TOMLDecodeError, SettingsError) as exc:
         raise _build_settings_error(path, str(exc)) from exc
     folder = path.absolute().parent if path else Path.cwd()
     return settings.model_copy(update={"sync": tuple(entry.resolve_paths(folder) for entry in settings.sync)})

@@ -22,11 +22,9 @@ from ledger.cli.output import (
     print_findings,
     print_next,
     stderr,
-    write_document,
-    write_records,
+    write_result,
     write_rows,
 )
-from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count, format_rate, shorten_text
 from ledger.projections.run import Run
 
@@ -47,16 +45,6 @@ STATUS_STYLES = {
     "rejected": "red",
     "superseded": "dim",
 }
-OVERRIDE_OPTIONS = {
-    "StalePlanError": "--allow-stale",
-    "DeletesNotAllowedError": "--allow-deletes",
-    "FieldChangedError": "--freshness none",
-    "ObjectExistsError": "--freshness none",
-    "PlanNotEquivalentError": "--freshness none",
-    "DestinationBindingMismatchError": "--allow-destination-change",
-}
-"""The option of ``resume`` that overrides a finding, by error code."""
-
 COUNTS = ("planned", "applied", "skipped", "failed", "unknown", "not_attempted")
 MAX_ITEMS = 20
 """Maximum number of steps or retried operations to print."""
@@ -74,48 +62,49 @@ def show_runs(
     context: typer.Context,
     limit: Annotated[int, typer.Option("--limit", min=1, help="Maximum number of runs.")] = 20,
     output: OutputOption = OutputFormat.TABLE,
-) -> int | None:
+) -> None:
     """List runs, newest first."""
     if context.invoked_subcommand is not None:
-        return None
-    latest, total, bindings = call_app(context, lambda app: _load_overview(app, limit))
-    hidden = set() if len(bindings) > 1 else {"destination"}
-    if not any(_format_queued(run) for run in latest):
-        hidden.add("queued")
+        return
+
+    async def load(app: Context) -> tuple[Sequence[Run], int, Sequence[BindingView]]:
+        ledger = await app.get_existing_ledger()
+        return await list_runs(app, limit=limit), await ledger.count_runs(), await list_bindings(ledger)
+
+    latest, total, bindings = call_app(context, load)
     if output is OutputFormat.TABLE:
         stderr.print(describe_ledger(get_settings(context)), style="dim")
-        for binding in bindings:
-            stderr.print(format_binding(binding))
-        rows = [_build_table_row(run) for run in latest]
+        _print_run_table(latest, total, bindings)
     else:
         rows = [run.model_dump(mode="json") for run in latest]
-    columns = [column for column in COLUMNS if column not in hidden]
-    write_rows(rows, form=output, stream="runs", columns=columns, total=total, spare=OPTIONAL_COLUMNS)
-    for run in latest:
-        if run.state == "waiting" and output is OutputFormat.TABLE:
-            stderr.print(f"Waiting for approval: {run.review_url}", markup=False, soft_wrap=True)
-    if not rows:
+        write_rows(rows, form=output, stream="runs", columns=(), total=total)
+    if not latest:
         stderr.print("Nothing has been committed to this ledger yet.")
         print_next("apply-ledger plan --config-file FILE")
-    return ExitCode.DONE
 
 
 @runs.command("show", short_help="Show the result of a run.")
-def show_run(context: typer.Context, run: RunArgument, output: OutputOption = OutputFormat.TABLE) -> int:
+def show_run(context: typer.Context, run: RunArgument, output: OutputOption = OutputFormat.TABLE) -> None:
     """Show a run with its outcome counts, timeline and errors."""
     result = call_app(context, lambda app: get_run(app, run))
-    if output is OutputFormat.JSON:
-        write_document(result.model_dump(mode="json"))
-    elif output is OutputFormat.NDJSON:
-        write_records([result.model_dump(mode="json")], stream="run-summary")
-    else:
-        show_result(result, run, table=True, fresh=get_replan_command(get_settings(context).cache_dir, run))
-    return ExitCode.DONE
+    write_result(result.model_dump(mode="json"), output, stream="run-summary")
+    if output is OutputFormat.TABLE:
+        show_result(result, run, table=True, plan_command=get_replan_command(get_settings(context).cache_dir, run))
 
 
-async def _load_overview(app: Context, limit: int) -> tuple[Sequence[Run], int, Sequence[BindingView]]:
-    ledger = await app.get_existing_ledger()
-    return await list_runs(app, limit=limit), await ledger.count_runs(), await list_bindings(ledger)
+def _print_run_table(latest: Sequence[Run], total: int, bindings: Sequence[BindingView]) -> None:
+    for binding in bindings:
+        stderr.print(format_binding(binding))
+    rows = [_build_table_row(run) for run in latest]
+    columns = list(COLUMNS)
+    if len(bindings) <= 1:
+        columns.remove("destination")
+    if not any(row["queued"] for row in rows):
+        columns.remove("queued")
+    write_rows(rows, form=OutputFormat.TABLE, stream="runs", columns=columns, total=total, spare=OPTIONAL_COLUMNS)
+    for run in latest:
+        if run.state == "waiting":
+            stderr.print(f"Waiting for approval: {run.review_url}", markup=False, soft_wrap=True)
 
 
 def _build_table_row(run: Run) -> dict[str, Any]:
@@ -222,14 +211,14 @@ def _format_time(value: datetime | None) -> str:
     return "?" if value is None else f"{value.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-def show_result(run: Run, name: str, *, table: bool, fresh: str = "apply-ledger plan --config-file FILE") -> None:
+def show_result(run: Run, name: str, *, table: bool, plan_command: str) -> None:
     """Print a run's findings and the suggested next commands to stderr.
 
     Args:
         run: The run.
         name: The name of the run in the suggested commands.
         table: Also print the run itself to stdout.
-        fresh: The command that creates a new plan from the same source.
+        plan_command: The command that creates a new plan from the same source.
     """
     if table:
         print_run(run)
@@ -240,7 +229,7 @@ def show_result(run: Run, name: str, *, table: bool, fresh: str = "apply-ledger 
         stderr.print(f"This run was already applied at {_format_time(run.ended_at)}; nothing was sent again.")
     if run.already_finished and run.state == "refused":
         stderr.print("This is the result of the earlier commit. Use `resume` to check the plan again.")
-    for command in suggest_commands(run, name, fresh):
+    for command in suggest_commands(run, name, plan_command):
         print_next(command)
 
 
@@ -271,21 +260,20 @@ def suggest_commands(run: Run, name: str, plan_command: str) -> list[str]:
         return [f"apply-ledger replay --run {run.run_id}"]
     if run.duplicate_of:
         return [f"apply-ledger runs show {run.duplicate_of}"]
-    if run.state in ("waiting", "rejected") and (decision := suggest_decision(run.approval, name)):
+    decision = suggest_decision(run.approval, name)
+    if decision is not None:
         return [decision]
-    if not run.is_resumable or (run.approval and run.exit_code == ExitCode.STALE):
-        return [f"{plan_command}   (to create a new plan)"]
+    return _suggest_recovery(run, name, plan_command)
+
+
+def _suggest_recovery(run: Run, name: str, plan_command: str) -> list[str]:
+    """Suggest how to go on after a run that did not complete. Its findings name any option that overrides them."""
     resume = f"apply-ledger resume {name} --reason TEXT"
+    if not run.is_resumable or run.needs_new_plan:
+        return [f"{plan_command}   (to create a new plan)"]
     if run.state in ("interrupted", "stopped"):
         return [resume]
-    codes = {finding.code for finding in run.findings}
-    if codes and codes <= OVERRIDE_OPTIONS.keys():
-        options = " ".join(dict.fromkeys(OVERRIDE_OPTIONS[code] for code in sorted(codes)))
-        return [f"{plan_command}   (to create a new plan)", f"{resume} {options}   (to apply this plan anyway)"]
-    if run.exit_code == ExitCode.STALE:
-        return [f"{plan_command}   (to create a new plan)"]
-    commands = [f"{resume}   (if the cause was fixed outside the plan)", f"{plan_command}   (if the plan is the cause)"]
-    return commands[::-1] if run.needs_new_plan else commands
+    return [f"{resume}   (if the cause was fixed outside the plan)", f"{plan_command}   (if the plan is the cause)"]
 
 
 def format_binding(binding: BindingView) -> Text:

@@ -87,7 +87,7 @@ def test_service_command_is_valid(name: str, capsys: pytest.CaptureFixture[str])
 
 @pytest.mark.parametrize("name", APP_SERVICES)
 @pytest.mark.rules("G12")
-def test_g12_service_environment_is_valid_and_dsn_has_no_password(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_service_environment_is_valid_and_dsn_has_no_password(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     variables = {"INFRAHUB_ADDRESS": "https://infrahub.example.com", "INFRAHUB_API_TOKEN": "t", "LEDGER_PASSWORD": "p"}
     environment = interpolate(variables)["services"][name]["environment"]
     for key, value in environment.items():

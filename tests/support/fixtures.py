@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import gc
+import os
 import uuid
 from collections.abc import Iterator
+from unittest import mock
 
 import hypothesis
 import pytest
@@ -27,6 +29,13 @@ def pytest_collection_finish() -> None:
     """Hide the collected tests from the garbage collector, which would pause a test for up to a second to scan them."""
     gc.collect()
     gc.freeze()
+
+
+@pytest.fixture(autouse=True)
+def _restore_environment() -> Iterator[None]:
+    """Restore the variables last, because ``monkeypatch`` and ``patch.dict`` can undo each other in the wrong order."""
+    with mock.patch.dict(os.environ):
+        yield
 
 
 @pytest.fixture(autouse=True)
