@@ -13,6 +13,7 @@ from ledger.projections.claims import StoredOwnership
 from ledger.store.ledger import Ledger
 from tests.projections.tags import BLUE, RED, Tags, claim, delete_tags
 from tests.support.ledgers.audit_scenario import TAG, changed_tag, tag
+from tests.support.ledgers.recorded_runs import make_plan
 from tests.support.plans.operations import create, many, one, step
 
 
@@ -140,6 +141,9 @@ async def test_read_only_login_does_not_decide_on_tables_that_are_behind(
         with pytest.raises(UnavailableError):
             await reader.wait_for_ownership(tags.binding_id)
         await tags.ledger.wait_for_ownership(tags.binding_id)
+        refused = make_plan("never-started")
+        await tags.recording.commit(refused)
+        await tags.recording.refused(refused)
         await reader.wait_for_ownership(tags.binding_id)
         assert list((await reader.read_ownership(tags.binding_id)).objects) == [RED]
 
