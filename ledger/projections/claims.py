@@ -120,9 +120,9 @@ class _RunEnd:
         claimed: set[str] = set()
         async for changes in iter_claim_changes(self._tx, self._run.checksum):
             due, names = {}, {}
-            for change in filter(self._run.is_due, changes):
+            for change in changes:
                 node_id = self._run.get_node_id(change.node)
-                if node_id is None:
+                if node_id is None or not self._run.is_due(change):
                     continue
                 due[node_id] = change
                 if change.claim and change.claim.identity:

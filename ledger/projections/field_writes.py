@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 from decimal import Decimal
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import groupby
 from typing import Any, NamedTuple
 
@@ -129,7 +129,11 @@ def _parse_results(binding_id: int, entries: Iterable[Entry]) -> list[_Result]:
 
 
 class _WriteBatch:
-    """Consecutive outcomes of one run's creates, updates and recorded deletes."""
+    """Consecutive outcomes of one run's creates, updates and recorded deletes.
+
+    The batch reads what it needs in a few queries, and keeps that current as it goes through the outcomes. The rows are
+    therefore the same wherever a page splits the run (G9).
+    """
 
     def __init__(self, tx: Transaction, results: Sequence[_Result]) -> None:
         self._tx = tx
@@ -143,6 +147,7 @@ class _WriteBatch:
         await self._load_run()
         await self._load_coverage_of_steps()
         await self._load_nodes()
+        await self._load_last_writes()
         rows = await asyncio.to_thread(self._build_rows)
         await self._index.save()
         await self._tx.insert("field_write", rows)
@@ -168,10 +173,12 @@ class _WriteBatch:
             step.coverage = coverage.get(step.operation.destination_id)
 
     async def _load_nodes(self) -> None:
-        tx = self._tx
+        node_ids = [result.node_id for result in self._results if result.node_id]
         names = await asyncio.to_thread(self._list_names)
-        self._index = await NodeIndex.load(tx, filter(None, (result.node_id for result in self._results)), names)
+        self._index = await NodeIndex.load(self._tx, node_ids, names)
 
+    async def _load_last_writes(self) -> None:
+        tx = self._tx
         node_ids, fields = [], []
         for result in self._results:
             node_id = result.node_id or self._index.find(result.name)
@@ -183,6 +190,7 @@ class _WriteBatch:
             self._last_writes[row["node_id"], row["field"]] = FieldWrite(*row)
 
     def _list_names(self) -> list[Name]:
+        """Return the names to look up: those of peers, and of objects whose node id is not known."""
         names = []
         for result in self._results:
             if result.node_id is None:
@@ -243,6 +251,7 @@ class _WriteBatch:
         return last is None or last.peer_ids is None
 
     def _count_repeats(self, row: FieldWrite, last: FieldWrite) -> int:
+        """Return how many runs in a row have had to write this value. A high count means that it does not last."""
         is_consecutive = last.source == row.source and last.position >= self._previous_run_start
         if not is_consecutive or not _is_same_json(last.new, row.new):
             return 1
@@ -277,16 +286,13 @@ def _find_old_value(
 
 
 def _is_same_json(left: str, right: str) -> bool:
-    """Compare two values as ``jsonb`` stores them. It writes a number without an exponent, and ``true`` is not 1."""
+    """Compare two JSON texts, of which one may have passed through ``jsonb``, which rewrites keys and numbers."""
 
-    def parse(text: str) -> Any:
-        return json.loads(text, parse_float=_parse_number, parse_int=_parse_number)
+    def parse_number(text: str) -> tuple[str, Decimal]:
+        return "number", Decimal(text)  # Without the tag, Python would take 1 for true.
 
+    parse = partial(json.loads, parse_float=parse_number, parse_int=parse_number)
     return bool(parse(left) == parse(right))
-
-
-def _parse_number(text: str) -> tuple[Decimal]:
-    return (Decimal(text),)
 
 
 # Deletes
@@ -299,6 +305,7 @@ async def _fold_delete(tx: Transaction, result: _Result) -> None:
 
     index = await NodeIndex.load(tx, cascade)
     for item in cascade.values():
+        # A cascade names an object by its id if it has no key. That should not become a name of a known node.
         is_keyless = get_node_id(item.identity) is not None
         if item.id not in index or not is_keyless:
             index.add_name(item.id, Name.build(item.kind, item.identity), position)

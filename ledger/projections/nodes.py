@@ -17,7 +17,7 @@ from ledger.projections.field_writes import fold_outcomes
 from ledger.projections.names import Name, NodeIndex
 from ledger.projections.page import Entry, Page, Transaction
 from ledger.projections.plan_lines import iter_claim_changes, iter_observed_updates
-from ledger.projections.progress import is_operation_id
+from ledger.projections.progress import RUN_END_KINDS, is_operation_id
 
 _FOLDED_KINDS = OUTCOME_KINDS | OWNERSHIP_KINDS | {"run.started"}
 
@@ -40,7 +40,7 @@ async def _fold_event(tx: Transaction, entry: Entry) -> None:
             await _name_existing_nodes(tx, body.plan_checksum, event.position)
     elif isinstance(body, OwnershipTransferred):
         await fold_transfer(tx, body, event.position)
-    elif event.run_id is not None:
+    elif event.kind in RUN_END_KINDS and event.run_id is not None:
         await fold_run_end(tx, event.run_id, event.position)
 
 
