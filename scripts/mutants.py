@@ -105,8 +105,8 @@ MUTANTS = (
     Mutant(
         "a cascade stops at an object that the plan may not delete",
         "producers/planner/deletes.py",
-        "or keep(member)",
-        "or keep(root)",
+        "or explain_kept(member)",
+        "or explain_kept(root)",
         "tests/ownership/test_prune.py::test_foreign_child_blocks_its_parent_and_what_that_needs",
     ),
     Mutant(
@@ -399,8 +399,8 @@ MUTANTS = (
     Mutant(
         "a rejected write is skipped",
         "producers/planner/rejections.py",
-        "self.match(draft.operation, observed)",
-        "self.match(draft.operation)",
+        "self._record(draft.operation, observed)",
+        "self._record(draft.operation)",
         "tests/planner/test_rejections.py::test_only_the_rejected_change_of_an_object_is_skipped",
     ),
     Mutant(

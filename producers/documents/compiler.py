@@ -89,7 +89,7 @@ class Compiler:
         """Return the origin of each delete by node id. An object that any operation matches stays."""
         return {node: locate(item) for node, (item, _) in self._deletes.items() if node not in self.graph.declared}
 
-    def check_cascade(self, root: str, member: RemovedObject) -> str | None:
+    def explain_kept(self, root: str, member: RemovedObject) -> str | None:
         """Return a reason if the delete of ``root`` cascades to an object outside the scope of its operation."""
         operation, scope = self._deletes[root]
         if operation.action == "reconcile" and member.kind in self.graph.list_kinds(operation.kind):

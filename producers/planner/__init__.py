@@ -3,4 +3,38 @@
 It never writes to the destination. Start with ``pipeline``, which calls the stages in order, and ``model``, which has
 the types that they pass on. ``sync`` and ``document`` are the entry points, and ``extract`` reads both sides
 for them.
+
+These terms recur in every module:
+
+kind
+    A type of object, such as ``DcimDevice``. A *generic* is an abstract kind that others inherit from.
+row, node
+    An object in the source, and an object at the destination. A row that describes a node *matches* it.
+entry, endpoint
+    One item of ``schema_mapping``, and the table, file or API path whose rows it maps to a kind.
+identifiers, identity
+    The fields by which the mapping tells the objects of a kind apart, and one object's values for them.
+key
+    Fields whose values must be unique, or those values. Infrahub has its own keys, and a create that repeats one
+    overwrites the object that has it.
+ref, name
+    A kind with an identity, which is how a plan refers to an object. A rename changes it.
+row id, node id
+    The ids that the source and Infrahub have assigned. A rename changes neither.
+peer, link, end
+    If a device is in a site, each is the other's peer. The link between them has two ends: the device's ``site``, of
+    cardinality one, and the site's ``devices``, of cardinality many. Each end is the *reverse* of the other.
+claim, owner
+    The ledger's record of the values that a source gives an object, and the source whose value counts for a field.
+draft, operation, step
+    A create or update that is still being planned, its form in the plan, and a second operation that writes the
+    fields which had to wait.
+tier
+    The place of an operation in the plan. All operations of a tier run before those of the next.
+skipped
+    Left out of the plan. A skipped row changes nothing, but still shows that its object should exist.
+recorded delete, executed delete
+    A mere note that a node has no row, and a delete that the writer sends.
+cascade
+    A node with everything that Infrahub deletes along with it, such as a device with its interfaces.
 """

@@ -8,14 +8,14 @@ from typing import Any
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.plan.canonical import identity_bytes
-from ledger.plan.errors import DestinationIdentityCollisionError, SchemaMismatchError, UnkeyedCreateRefusedError
+from ledger.plan.errors import DestinationIdentityCollisionError, UnkeyedCreateRefusedError
 from ledger.plan.validation.attribute_values import check_value
 from ledger.plan.validation.collision import CollisionIndex, Origin
 from ledger.plan.validation.keying import explain_unwritable_key, get_candidate_keys, is_usable
 from ledger.plan.validation.validate import validate_operation
 from producers.errors import InvalidRowError
 from producers.planner.extract.mapping import KindMapping
-from producers.planner.extract.records import Node, ObjectRef, SourceRecord, describe_typed_value
+from producers.planner.extract.records import Node, ObjectRef, SourceRecord, build_value_error, describe_typed_value
 from producers.planner.model import Context, DesiredObject, Draft, Matches, Row
 from producers.planner.problems import Problems
 
@@ -65,6 +65,7 @@ def build_identifier_error(mapped: KindMapping, record: SourceRecord, missing: S
 
 
 def _covers_key(mapped: KindMapping, fields: set[str]) -> bool:
+    """Return whether some fields include every part of one of Infrahub's keys for a kind."""
     for key in (*get_candidate_keys(mapped.kind, mapped.fields), *mapped.kind.uniqueness_constraints):
         if all(path.field in fields and explain_unwritable_key(mapped.kind, path) is None for path in key):
             return True
@@ -87,14 +88,7 @@ def check_unidentified_values(context: Context, record: SourceRecord, problems: 
         if name in reported:
             continue
         for fault in check_value(mapped.kind.attributes[name], value):
-            error = SchemaMismatchError(
-                f"Field {name!r} of {record.label} must be {fault.expected}, but is {fault.found}.",
-                checked=f"field {name} of {record.label}",
-                expected=fault.expected,
-                found=fault.found,
-                next_action="correct the mapping entry or the source and make a new plan",
-            )
-            problems.add_error(record, error)
+            problems.add_error(record, build_value_error(record, name, fault.expected, fault.found))
 
 
 # Rows
@@ -199,6 +193,7 @@ def check_collisions(
 
 
 def _add_final_state(index: CollisionIndex, matches: Matches, node: Node, update: Draft | None) -> None:
+    """Add a node to the index with the values that it has after the plan."""
     attributes = node.values
     peers: dict[str, Mapping[str, Any] | None] = {}
     for name, pointer in node.one.items():
@@ -249,23 +244,25 @@ def _find_untracked_rename(created: Sequence[Row], nodes: Iterable[Node], droppe
     if not created:
         return None
     uses = Counter(text for row in created for text in _list_texts(row.record.values, row.ref.identity))
-    holders = {}
+    dropped_by_text = {}
     for node in nodes:
         texts = _list_texts(node.values, node.identity or ())
         uses.update(texts)
         if node in dropped:
-            holders.update(dict.fromkeys(texts, node))
+            dropped_by_text.update(dict.fromkeys(texts, node))
     for row in created:
         for name, value in _list_texts(row.record.values, row.ref.identity):
-            if (name, value) in holders and uses[name, value] == 2:
+            former = dropped_by_text.get((name, value))
+            if former is not None and uses[name, value] == 2:  # This row and that node, and nothing else.
                 return (
-                    f"{row.label} looks like a rename of {holders[name, value].label}, which has the same {name}, "
+                    f"{row.label} looks like a rename of {former.label}, which has the same {name}, "
                     "but will be created. If it is, rename the object in Infrahub first, and set track_renames: true."
                 )
     return None
 
 
 def _list_texts(values: Mapping[str, Any], identity: Container[str]) -> list[tuple[str, str]]:
+    """Return the name and the value of each text attribute outside the identity."""
     return [
         (name, value) for name, value in values.items() if isinstance(value, str) and value and name not in identity
     ]

@@ -44,10 +44,14 @@ class ClaimIndex:
         self._destination = destination
         # Claims are decoded on each look-up, because together they would take as much memory as the inventory.
         self._load = lru_cache(_CACHED_OBJECTS)(ownership.objects.get)
+        # The nodes of this source, by kind, endpoint and row id.
         self._by_row_id: dict[tuple[str, str, str], list[str]] = defaultdict(list)
+        # For each node in another source's list of peers, such as a tag, one such source.
         self._listing_sources: dict[str, str] = {}
+        # The peers that other sources list, by node and relationship.
         self._other_peers: dict[tuple[str, str], list[str]] = defaultdict(list)
-        self._claimed_refs: dict[str, ObjectRef] = {}
+        # The name under which this source claimed a node, only if the node has another one now.
+        self._outdated_refs: dict[str, ObjectRef] = {}
         for node_id, state in ownership.objects.items():
             for claimant, claim in state.claims.items():
                 if claimant == source:
@@ -69,7 +73,7 @@ class ClaimIndex:
 
     def find_by_row_id(self, record: SourceRecord) -> Sequence[str]:
         """Return the existing nodes that were claimed with the id of a record."""
-        return self._by_row_id.get((record.kind, record.entry.endpoint, record.local_id or ""), ())
+        return self._by_row_id.get((record.kind, record.entry.endpoint, record.row_id or ""), ())
 
     def find_renamed(self, ref: ObjectRef) -> Sequence[str]:
         """Return the existing nodes that this source claimed under a name which they no longer have."""
@@ -83,7 +87,10 @@ class ClaimIndex:
         return [*state.former_identities, *(claim.identity for claim in state.claims.values() if claim.identity)]
 
     def get_last_claimant(self, node_id: str) -> str | None:
-        """Return the source whose orphan a node is after the plan, given that no row describes it."""
+        """Return the source that has dropped a node without a row: this one if it mapped it so far, or an earlier one.
+
+        The node is called an *orphan* of that source.
+        """
         state = self.get(node_id)
         if state is None:
             return None
@@ -136,7 +143,7 @@ class ClaimIndex:
         if node is None or claim.identity is None:  # Without an identity, the source only claims links to the node.
             return
         if claim.identity != node.identity:
-            self._claimed_refs[node.id] = ObjectRef.build(node.kind, claim.identity)
+            self._outdated_refs[node.id] = ObjectRef.build(node.kind, claim.identity)
         for endpoint, row_id in claim.rows.items():
             self._by_row_id[node.kind, endpoint, row_id].append(node.id)
 
@@ -154,10 +161,11 @@ class ClaimIndex:
 
     def _index_renamed_nodes(self) -> dict[ObjectRef, list[str]]:
         renamed: dict[ObjectRef, list[str]] = defaultdict(list)
-        for node_id, ref in self._claimed_refs.items():
+        for node_id, ref in self._outdated_refs.items():
             # A plan that was made without the ledger creates a renamed object again. The new node then has the name.
             holders = self._destination.find(ref)
-            if not any(node.id in self.own and node.id not in self._claimed_refs for node in holders):
+            is_recreated = any(node.id in self.own and node.id not in self._outdated_refs for node in holders)
+            if not is_recreated:
                 renamed[ref].append(node_id)
         return renamed
 

@@ -18,6 +18,9 @@ from producers.planner.extract.records import ObjectRef
 from producers.planner.model import Context, DesiredObject, End, Matches, ObjectId, Row
 from producers.planner.problems import Problems
 
+LinkKey = tuple[ObjectId, str, ObjectId]
+"""A link as a row gives it: the row's object, the relationship and the peer."""
+
 
 class ConflictResolver:
     """Decides which values of a source are written.
@@ -26,13 +29,13 @@ class ConflictResolver:
 
     Attributes:
         forced: The fields that ``--force-conflicts`` takes over, by node.
-        lost_links: For each object, field and peer that lost a conflict, the ends on which it lost.
+        lost_links: The ends on which each link lost a conflict.
         assigned_peers: The peer that this source gives to each end that another source could own or occupy.
     """
 
     def __init__(self, context: Context, matches: Matches, problems: Problems) -> None:
         self.forced: dict[ObjectId, set[str]] = defaultdict(set)
-        self.lost_links: dict[tuple[ObjectId, str, ObjectId], set[End]] = {}
+        self.lost_links: dict[LinkKey, set[End]] = {}
         self.assigned_peers: dict[End, ObjectId] = {}
         self._context = context
         self._claims = context.claims
@@ -59,13 +62,18 @@ class ConflictResolver:
         return item
 
     def unlink_moved_peers(self, item: DesiredObject) -> DesiredObject:
-        """Clear a one-to-one link that was left as it is, if another row takes the peer, which has room for one."""
+        """Clear the one-to-one links of an object whose peers this source gives to other objects.
+
+        Suppose that device a's row has no primary address, but :meth:`resolve` left that null out, because another
+        source holds the field. If device b's row wins the address, a must let go of it all the same.
+        """
         node, row = item.node, item.row
         if node is None or not self.assigned_peers:
             return item
         for name, pointer in node.one.items():
             is_mapped = name in row.peers or name in row.record.null_references
-            if pointer is None or not is_mapped or name in item.peers or (node.id, name) in self.assigned_peers:
+            is_left_out = is_mapped and name not in item.peers
+            if pointer is None or not is_left_out or (node.id, name) in self.assigned_peers:
                 continue
             reverse = self._context.mapping.get_reverse(node.kind, name, pointer.kind)
             is_taken = reverse is not None and self.is_moved_away(node.id, (pointer.id, reverse.name))
@@ -91,7 +99,7 @@ class ConflictResolver:
     def _resolve_relationship(self, item: DesiredObject, name: str) -> DesiredObject:
         wanted = item.peers[name]
         is_one = item.kind.relationships[name].cardinality == "one"
-        if is_one and not wanted:
+        if is_one and not wanted:  # A null, which is treated like that of an attribute.
             is_held = self._claims.is_held_by_others(item.id, name) or self._claims.get_other_peers(item.id, name)
             return self._leave_out(item, name) if is_held else item
         allowed = []
@@ -180,5 +188,7 @@ class ConflictResolver:
             return item.without(name)
         if self._problems.is_skipped(item.record):
             return item
-        # An operation must carry its identity, where ``keep_owned_keys`` has already put the current value.
-        return item.with_field(name, identity[name] if name in item.values else (ObjectRef.from_json(identity[name]),))
+        # An operation must carry its identity, in which ``resolve_ownership`` has already put the current value.
+        if name in item.values:
+            return item.with_field(name, identity[name])
+        return item.with_field(name, (ObjectRef.from_json(identity[name]),))

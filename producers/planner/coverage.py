@@ -18,7 +18,7 @@ from producers.planner.extract.mapping import CompiledMapping, EntryMapping
 from producers.planner.extract.records import Node, SourceRecord
 from producers.planner.extract.references import encode_reference
 from producers.planner.model import Context, DesiredObject, Draft, Matches
-from producers.planner.order import Schedule
+from producers.planner.order import OrderedChanges
 from producers.planner.problems import Problems
 from producers.planner.tiers import Edge, assign_tiers
 
@@ -27,18 +27,19 @@ DESTINATION_ID = "_destination_id"
 """Extra identity keys that distinguish objects whose identity is incomplete or not unique."""
 
 
-def build_coverage(context: Context, diff: Diff, schedule: Schedule, problems: Problems) -> list[CoverageLine]:
+def build_coverage(context: Context, diff: Diff, ordered: OrderedChanges, problems: Problems) -> list[CoverageLine]:
     """Return the lines of a plan, in no particular order."""
     builder = _LineBuilder(context, problems)
-    final = {operation.operation_id: operation for operation in schedule.operations}
-    lines = [builder.cover_write(draft, final[draft.operation_id].tier) for draft in schedule.drafts]
+    # The operations of drafts and deletes have provisional tiers. These have the final ones.
+    final = {operation.operation_id: operation for operation in ordered.operations}
+    lines = [builder.cover_write(draft, final[draft.operation_id].tier) for draft in ordered.drafts]
     lines += [builder.cover_unchanged(item) for item in diff.unchanged if not problems.is_skipped(item.record)]
     lines += builder.cover_skipped_rows(diff)
-    for node, operation in schedule.recorded:
+    for node, operation in ordered.recorded:
         lines.append(builder.cover_recorded_delete(node, final[operation.operation_id]))
-    for operation in schedule.pruned.operations:
+    for operation in ordered.pruned.operations:
         lines.append(cover_delete(final[operation.operation_id], context.providers, orphan_of=context.source))
-    lines += cover_blocked_deletes(schedule.pruned, context.providers)
+    lines += cover_blocked_deletes(ordered.pruned, context.providers)
     if context.records_deletes:
         lines += builder.cover_unmatched_nodes(diff.matches)
     return lines
@@ -48,8 +49,8 @@ def cover_delete(
     operation: PlannedOperation, providers: Providers, *, orphan_of: str | None = None, origin: str | None = None
 ) -> CoverageLine:
     """Return the line of an executed delete that has its final tier. The operation itself has the deleted values."""
-    names = operation.model_dump(include={"kind", "identity", "tier", "operation_id", "destination_id"})
-    return CoverageLine(action="remove", providers=providers, orphan_of=orphan_of, origin=origin, **names)
+    copied = operation.model_dump(include={"kind", "identity", "tier", "operation_id", "destination_id"})
+    return CoverageLine(action="remove", providers=providers, orphan_of=orphan_of, origin=origin, **copied)
 
 
 def cover_blocked_deletes(plan: DeletePlan, providers: Providers) -> list[CoverageLine]:
@@ -103,18 +104,19 @@ class _LineBuilder:
 
     def cover_write(self, draft: Draft, tier: int) -> CoverageLine:
         """Return the line of a create or an update. It shows the final values, also if a step writes them."""
+        update_fields = {} if draft.node is None else self._describe_update(draft, draft.node)
         return self._build_line(
             draft.record.entry,
             identity=draft.operation.identity,
             action=draft.operation.action,
             tier=tier,
             operation_id=draft.operation_id,
-            reason=_explain_remainder(draft.desired),
+            reason=_explain_remaining_difference(draft.desired),
             conflicts=list(draft.desired.conflicts),
             shared_with=self._context.claims.list_other_claimants(draft.desired.id),
             origin=draft.record.origin or None,
             client_id=draft.record.client_id,
-            **({} if draft.node is None else self._describe_update(draft, draft.node)),
+            **update_fields,
         )
 
     def _describe_update(self, draft: Draft, node: Node) -> dict[str, Any]:
@@ -133,7 +135,7 @@ class _LineBuilder:
 
     def cover_unchanged(self, item: DesiredObject) -> CoverageLine:
         """Return the line of an object without a write. It counts as skipped if it still differs from its row."""
-        record, reason = item.record, _explain_remainder(item)
+        record, reason = item.record, _explain_remaining_difference(item)
         values = {"identity": item.row.ref.identity, "destination_id": item.id, "client_id": record.client_id}
         if reason is None and not item.conflicts:  # As for most objects, so save the cost of validation.
             return self._templates[record.entry.index].model_copy(update=values)
@@ -171,7 +173,7 @@ class _LineBuilder:
         )
 
     def _build_partial_identity(self, record: SourceRecord) -> dict[str, Any]:
-        identity: dict[str, Any] = {SOURCE_ID: record.local_id or f"row {record.row}"}
+        identity: dict[str, Any] = {SOURCE_ID: record.row_id or f"row {record.row_number}"}
         for name in self._context.mapping.kinds[record.kind].identifiers:
             if name in record.values:
                 identity[name] = record.values[name]
@@ -205,7 +207,7 @@ class _LineBuilder:
             if is_ignored(self._context, node):
                 continue
             if node.ref is None:
-                yield self._cover_unmatchable(node, node.unidentified)
+                yield self._cover_unmatchable(node, node.unidentified_reason)
             elif len(self._context.destination.find(node.ref)) > 1:
                 yield self._cover_unmatchable(node, "others there have the same identity")
             elif referrer := matches.referenced.get(node.id):
@@ -225,7 +227,7 @@ class _LineBuilder:
         )
 
 
-def _explain_remainder(item: DesiredObject) -> str | None:
+def _explain_remaining_difference(item: DesiredObject) -> str | None:
     """Return why an object will still differ from its row after the plan, if it will."""
     reasons = list(item.unwritable)
     for conflict in item.conflicts:
@@ -241,6 +243,6 @@ def _compute_kind_tiers(mapping: CompiledMapping) -> dict[str, int]:
         return {kind: mapping.order.index(kind) for kind in mapping.kinds}
     graph: dict[str, list[Edge]] = {kind: [] for kind in mapping.kinds}
     for kind, mapped in mapping.kinds.items():
-        for name, peers in mapped.candidates.items():
+        for name, peers in mapped.peer_kinds.items():
             graph[kind] += [Edge(peer, name, hard=False) for peer in peers if peer != kind]
     return assign_tiers(graph).tiers

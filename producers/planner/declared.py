@@ -27,7 +27,7 @@ from producers.planner.extract.records import ObjectRef, SourceRecord
 from producers.planner.model import Context, Matches, Row
 
 _MAX_KEY_DEPTH = 16
-"""The length of a chain of parents from which an object is named by its id."""
+"""The longest chain of parents that a key may contain. An object with a longer one is named by its id."""
 
 
 @dataclass(slots=True)
@@ -69,7 +69,8 @@ def build_mapping(schema: DestinationSchema, fields: Mapping[str, Collection[str
         kind_name, names = pending.pop()
         kind = schema.kinds[kind_name]
         key_paths = [path for key in list_friendly_ids(schema, kind) for path in key]
-        added = {*names, *_find_identifiers(kind), *(path.field for path in key_paths)} - selected[kind_name]
+        needed = {*names, *_find_identifiers(kind), *(path.field for path in key_paths)}
+        added = needed - selected[kind_name]
         selected[kind_name] |= added
         for name in added & kind.relationships.keys():
             # A human-friendly id such as device__name needs that attribute of the peer.
@@ -100,7 +101,7 @@ def _map_kind(schema: DestinationSchema, index: int, name: str, names: set[str])
         kind=kind,
         identifiers=identifiers,
         entries=(EntryMapping(index, name, endpoint=name, filters=(), transforms=(), fields=tuple(fields)),),
-        candidates={item.name: schema.concrete_kinds(item.peer) for item in links},
+        peer_kinds={item.name: schema.concrete_kinds(item.peer) for item in links},
         declared_identifiers=identifiers,
         optional_identifiers=frozenset(),
         default_namespace_only=False,
@@ -156,7 +157,10 @@ class _Namer:
         self._refs: dict[str, ObjectRef] = {}
 
     def get_ref(self, object_id: str, children: tuple[str, ...] = ()) -> ObjectRef:
-        """Return the name of an object. ``children`` are the objects whose keys are waiting for it."""
+        """Return the name of an object.
+
+        A key can contain a parent's name, so this recurses. ``children`` is the path so far, which reveals a cycle.
+        """
         if object_id not in self._refs:
             key = self._build_key(object_id, children)
             item = self._objects.get(object_id)
@@ -199,6 +203,7 @@ class _Namer:
         return None if key in self.taken else key
 
     def _get_key_value(self, kind: Kind, object_id: str, name: str) -> Any:
+        """Return the value of an attribute after the plan, or None if it cannot be part of a key."""
         item, node = self._objects.get(object_id), self._nodes.get(object_id)
         value = None
         if item is not None and name in item.values:
@@ -210,6 +215,7 @@ class _Namer:
         return value if is_usable(value) and not isinstance(value, list | dict) else None
 
     def _get_key_peer(self, kind: Kind, object_id: str, name: str, children: tuple[str, ...]) -> Any:
+        """Return the name of a relationship's peer after the plan, or None if it cannot be part of a key."""
         item, node = self._objects.get(object_id), self._nodes.get(object_id)
         peer_ids: Sequence[str] = ()
         if item is not None and name in item.peers:

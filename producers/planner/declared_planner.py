@@ -29,7 +29,7 @@ from producers.planner.pipeline import compute_plan
 from producers.planner.rejections import Rejections
 from producers.planner.run import PlannedRun, Run
 
-KeepMember = Callable[[str, RemovedObject], str | None]
+ExplainKeptMember = Callable[[str, RemovedObject], str | None]
 """Given a root and a member of its cascade, returns why the member must stay ("is outside the scope"), or None."""
 
 
@@ -40,12 +40,12 @@ class _Deletion:
     Attributes:
         graph: What deleting them affects.
         origins: Where each delete is declared, by node id.
-        kept: Why each member of a cascade must stay, if it must.
+        kept_reasons: Why each member of a cascade must stay, if it must.
     """
 
     graph: DeleteGraph
     origins: Mapping[str, str] = field(default_factory=dict)
-    kept: Mapping[str, str] = field(default_factory=dict)
+    kept_reasons: Mapping[str, str] = field(default_factory=dict)
 
 
 class DeclaredPlanner:
@@ -73,23 +73,25 @@ class DeclaredPlanner:
         providers = Providers(source=provider, destination="infrahub")
         return cls(run, await run.reporter.run_in_thread(run.build_context, mapping, destination, providers))
 
-    async def delete_first(self, origins: Mapping[str, str], keep: KeepMember, replaced: Collection[End] = ()) -> None:
+    async def delete_first(
+        self, origins: Mapping[str, str], explain_kept: ExplainKeptMember, replaced: Collection[End] = ()
+    ) -> None:
         """Take some nodes and their cascades out of the observed state.
 
         Args:
             origins: Where each delete is declared, by node id.
-            keep: Protects the members of their cascades.
+            explain_kept: Returns why a member of their cascades must stay, which blocks that delete.
             replaced: The relationships that the writes will replace, which therefore block no delete. Only a revert
                 needs it, because it must know now which deletes it skips: their nodes stay in the observed state.
         """
         if not origins:
             return
         destination = self.context.destination
-        self._first = await self._read_deletion(origins, keep)
+        self._first = await self._read_deletion(origins, explain_kept)
         self._gone = set(self._first.graph.objects)
         if destination.default_namespace is not None:  # It stays, so that its delete is found to be blocked.
             self._gone.discard(destination.default_namespace.id)
-        if self.context.options.continue_on_error:
+        if self.context.options.continue_on_error:  # Blocked deletes will be skipped, so their nodes are not gone.
             self._gone = set(self._plan_first(replaced, deleted_last=(), rejections=Rejections()).removed)
         self._gone_nodes = [destination.nodes[node_id] for node_id in self._gone & destination.nodes.keys()]
         remaining = destination.without(self._gone)
@@ -98,48 +100,51 @@ class DeclaredPlanner:
         )
 
     async def compute(
-        self, objects: Iterable[DeclaredObject], origins: Mapping[str, str], keep: KeepMember
+        self, objects: Iterable[DeclaredObject], origins: Mapping[str, str], explain_kept: ExplainKeptMember
     ) -> ComputedPlan:
-        """Return the plan of some objects and of the deletes that follow them, which ``origins`` and ``keep`` describe.
+        """Return the whole plan: the first deletes, the writes of ``objects``, and the last deletes.
 
-        Objects that cannot be written and deletes that are blocked are left out. Check the plan's ``findings``.
+        ``origins`` and ``explain_kept`` describe the last deletes, as in :meth:`delete_first`. Objects that cannot be
+        written and deletes that are blocked are left out. Check the plan's ``findings``.
 
         Raises:
             PlanRefusedError: With ``continue_on_error``, a first delete is blocked although the writes rely on it.
         """
-        last = await self._read_deletion(origins, keep)
+        last = await self._read_deletion(origins, explain_kept)
         return await self._run.reporter.run_in_thread(self._compute, Declaration(list(objects)), last)
 
     async def save(self, computed: ComputedPlan, **header: Any) -> PlannedRun:
         """Write the plan, as :meth:`Run.save` does."""
         return await self._run.save(self.context, computed, source_snapshot=[], **header)
 
-    async def _read_deletion(self, origins: Mapping[str, str], keep: KeepMember) -> _Deletion:
+    async def _read_deletion(self, origins: Mapping[str, str], explain_kept: ExplainKeptMember) -> _Deletion:
         nodes = self.context.destination.nodes
         roots = [PeerPointer(nodes[node_id].kind, node_id) for node_id in origins if node_id in nodes]
         graph = await read_graph_for_review(self._run.request.reader, self.context.schema, roots)
-        kept = {}
+        kept_reasons = {}
         for root in origins:
-            for member in (graph.objects.keys() & graph.get_cascade(root)).difference(origins):
-                if reason := keep(root, graph.objects[member]):
-                    kept[member] = reason
-        return _Deletion(graph, origins, kept)
+            members = graph.objects.keys() & graph.get_cascade(root)
+            for member in members.difference(origins):  # A member that is itself to be deleted need not stay.
+                if reason := explain_kept(root, graph.objects[member]):
+                    kept_reasons[member] = reason
+        return _Deletion(graph, origins, kept_reasons)
 
     def _compute(self, declaration: Declaration, last: _Deletion) -> ComputedPlan:
         """Plan without the rejections first, so that they cause no errors. Then leave out what was rejected."""
         computed = self._compute_once(declaration, last, Rejections())
         rejections = self._run.rejections
-        if not rejections.notes or (computed.findings and not self.context.options.continue_on_error):
+        will_be_refused = computed.findings and not self.context.options.continue_on_error
+        if will_be_refused or not rejections.notes:
             return computed
         rejections.deleted_first = self._gone_nodes
-        rejections.match_deletes(computed.operations)
+        rejections.record_deletes(computed.operations)
         wanted = set(collect_removed(computed.operations))
         while True:  # A node that stays can fail a write, and a skipped write can keep another node.
             computed = self._compute_once(declaration, last, rejections)
-            newly_kept = wanted.difference(collect_removed(computed.operations), rejections.kept)
-            if not newly_kept:
+            newly_undeleted = wanted.difference(collect_removed(computed.operations), rejections.undeleted)
+            if not newly_undeleted:
                 return computed
-            rejections.kept |= newly_kept
+            rejections.undeleted |= newly_undeleted
 
     def _compute_once(self, declaration: Declaration, last: _Deletion, rejections: Rejections) -> ComputedPlan:
         writes = compute_plan(self.context, declaration, rejections)
@@ -151,19 +156,20 @@ class DeclaredPlanner:
         last.graph.labels.update(labels)
 
         # The last deletes are planned before the first ones, because the references that they remove block nothing.
-        after = self._plan_last(last, writes, declared=labels.keys(), rejections=rejections)
+        last_plan = self._plan_last(last, writes, declared=labels.keys(), rejections=rejections)
         replaced = {(draft.desired.id, name) for draft in writes.drafts for name in draft.changed}
-        before = self._plan_first(replaced, after.removed, rejections)
+        first_plan = self._plan_first(replaced, last_plan.removed, rejections)
 
         # In the plan, the three parts follow each other in separate tiers.
-        computed = _shift_tiers(writes, _count_tiers(before.operations))
-        computed = self._add_deletes(computed, self._first, before, first_tier=0)
-        computed = self._add_deletes(computed, last, after, first_tier=_count_tiers(computed.operations))
-        if not rejections.matched:  # Otherwise a rejection blocks them, as the declared plan had no blockers.
-            findings = [*computed.findings, *_report_blocked(self._first, before), *_report_blocked(last, after)]
-            computed = replace(computed, findings=findings)
+        computed = _shift_tiers(writes, _count_tiers(first_plan.operations))
+        computed = self._add_deletes(computed, self._first, first_plan, first_tier=0)
+        computed = self._add_deletes(computed, last, last_plan, first_tier=_count_tiers(computed.operations))
+        # A blocked delete is an error, unless a rejection is the cause. ``_compute`` has tried without them before.
+        if not rejections.matched:
+            blocked = [*_report_blocked(self._first, first_plan), *_report_blocked(last, last_plan)]
+            computed = replace(computed, findings=[*computed.findings, *blocked])
         # The writes were planned as if these nodes were gone, so their deletes cannot simply be skipped.
-        undeleted = self._gone & before.blocked.keys()
+        undeleted = self._gone & first_plan.blocked.keys()
         if undeleted and computed.findings and self.context.options.continue_on_error:
             message = f"Some objects of {self.context.source} cannot be planned."
             raise PlanRefusedError(message, findings=computed.findings, next_action="correct them and plan again")
@@ -178,17 +184,18 @@ class DeclaredPlanner:
             is_dropped_anyway = (link.holder.id, link.field) in replaced or link.holder.id in deleted_last
             if is_dropped_anyway and graph.get_relationship(link).optional:
                 graph.remove_links([link])
-        return plan_deletes(self.context, graph, self._first.origins, self._first.kept.get, (), rejections)
+        return plan_deletes(self.context, graph, self._first.origins, self._first.kept_reasons.get, (), rejections)
 
     def _plan_last(
         self, last: _Deletion, writes: ComputedPlan, declared: Collection[str], rejections: Rejections
     ) -> DeletePlan:
         """Plan the last deletes on what the first deletes and the writes leave. A declared object always stays."""
-        gone = self._gone - rejections.kept
+        gone = self._gone - rejections.undeleted
         graph = last.graph.copy()
         graph.remove_links(link for node_id in gone for link in graph.links[node_id])
-        kept = {**last.kept, **dict.fromkeys(declared, "is matched by this plan")}
-        return plan_deletes(self.context, graph, last.origins.keys() - gone, kept.get, writes.drafts, rejections)
+        kept_reasons = {**last.kept_reasons, **dict.fromkeys(declared, "is matched by this plan")}
+        roots = last.origins.keys() - gone
+        return plan_deletes(self.context, graph, roots, kept_reasons.get, writes.drafts, rejections)
 
     def _add_deletes(
         self, computed: ComputedPlan, deletion: _Deletion, plan: DeletePlan, first_tier: int

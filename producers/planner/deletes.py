@@ -23,7 +23,7 @@ from producers.planner.rejections import Rejections
 Cascade = list[str]
 """The node ids that one delete removes, starting with its own object."""
 
-Keep = Callable[[str], str | None]
+ExplainKept = Callable[[str], str | None]
 """Returns why a node must stay, as the rest of a sentence about it ("is outside the scope"), or None."""
 
 _MAX_LISTED_BLOCKERS = 3
@@ -52,17 +52,17 @@ def plan_deletes(
     context: Context,
     graph: DeleteGraph,
     roots: Iterable[str],
-    keep: Keep,
+    explain_kept: ExplainKept,
     drafts: Sequence[Draft],
     rejections: Rejections,
 ) -> DeletePlan:
-    """Plan the deletes of some nodes. Besides ``keep``, other sources and the plan's own writes can block them.
+    """Plan the deletes of some nodes. Besides the caller, other sources and the plan's own writes can block them.
 
     Args:
         context: The destination and the claims.
         graph: The roots with their cascades and links, as they were read. It is not changed.
         roots: The node ids to delete. Those that no longer exist are ignored.
-        keep: The caller's reasons why a root or a member of a cascade must stay.
+        explain_kept: The caller's reasons why a root or a member of a cascade must stay.
         drafts: The writes that come before the deletes.
         rejections: A rejected delete is blocked, and blocks those that depend on it.
     """
@@ -72,19 +72,21 @@ def plan_deletes(
     objects = _name_objects(graph.objects.values(), context.destination)
     written = {draft.desired.id for draft in drafts}
 
-    def explain_kept(node_id: str) -> str | None:
+    def explain_any_kept(node_id: str) -> str | None:
         if node_id in rejections.matched:
             return f"was {rejections.matched[node_id]}"
-        reason = _explain_protected(context, graph, node_id) or keep(node_id)
+        reason = _explain_protected(context, graph, node_id) or explain_kept(node_id)
         return reason or ("is updated by this plan" if node_id in written else None)
 
-    def match_rejected(cascades: Iterable[Cascade]) -> bool:
-        return rejections.match_deletes(_build_delete(cascade, objects, tier=0) for cascade in cascades)
+    def record_rejected(cascades: Iterable[Cascade]) -> bool:
+        return rejections.record_deletes(_build_delete(cascade, objects, tier=0) for cascade in cascades)
 
-    match_rejected(map(graph.get_cascade, roots))  # A rejected delete must not return inside a larger cascade.
-    tiers, blocked = schedule_deletes(graph, roots, explain_kept)
-    while match_rejected(cascade for tier in tiers for cascade in tier):
-        tiers, blocked = schedule_deletes(graph, roots, explain_kept)
+    # Look for rejections among the roots first, so that a rejected delete does not return inside a larger cascade.
+    record_rejected(map(graph.get_cascade, roots))
+    tiers, blocked = schedule_deletes(graph, roots, explain_any_kept)
+    # Scheduling can split cascades. If a resulting delete was rejected, its object must stay, so schedule again.
+    while record_rejected(cascade for tier in tiers for cascade in tier):
+        tiers, blocked = schedule_deletes(graph, roots, explain_any_kept)
 
     plan = DeletePlan(objects, blocked)
     for tier, cascades in enumerate(tiers):
@@ -121,6 +123,7 @@ def _apply_drafts(graph: DeleteGraph, drafts: Iterable[Draft]) -> dict[str, set[
                     continue
                 dropped.append(link)
                 end = graph.get_relationship(link)
+                # If only the peer requires the link, the order is the opposite: the write waits for the delete.
                 if not is_required_by_peer(end, graph.schema.find_reverse(end, link.peer.kind)):
                     unlinking_writes[link.peer.id].add(draft.operation_id)
             for peer_id in graph.objects.keys() & peers:
@@ -176,7 +179,7 @@ def _build_delete(cascade: Cascade, objects: Mapping[str, RemovedObject], tier: 
 
 
 def schedule_deletes(
-    graph: DeleteGraph, roots: Iterable[str], keep: Keep
+    graph: DeleteGraph, roots: Iterable[str], explain_kept: ExplainKept
 ) -> tuple[list[list[Cascade]], dict[str, str]]:
     """Return the deletes in tiers, dependants first, and the reason for each root that is blocked.
 
@@ -185,25 +188,26 @@ def schedule_deletes(
     cascades = {root: graph.get_cascade(root) for root in sorted(roots)}
     blocked: dict[str, str] = {}
     while True:  # A blocked root keeps its references, which can block further roots.
-        reasons = _find_blocked(graph, cascades, keep)
+        reasons = _find_blocked(graph, cascades, explain_kept)
         if not reasons:
             tiers, reasons = _simulate_deletes(graph.copy(), cascades)
             if not reasons:
                 return tiers, blocked
         for root, reason in reasons.items():
-            for member in cascades.keys() & cascades[root]:
-                blocked.setdefault(member, f"it is part of {graph.get_label(root)}, whose delete is blocked")
+            for inner_root in cascades.keys() & cascades[root]:
+                blocked.setdefault(inner_root, f"it is part of {graph.get_label(root)}, whose delete is blocked")
             blocked[root] = reason
         cascades = {root: cascade for root, cascade in cascades.items() if root not in blocked}
 
 
-def _find_blocked(graph: DeleteGraph, cascades: Mapping[str, Cascade], keep: Keep) -> dict[str, str]:
+def _find_blocked(graph: DeleteGraph, cascades: Mapping[str, Cascade], explain_kept: ExplainKept) -> dict[str, str]:
+    """Return the reason for each root whose cascade has a member that must stay, or a referrer that stays."""
     removed = {member for cascade in cascades.values() for member in cascade}
     blocked = {}
     for root, cascade in cascades.items():
         reasons = []
         for member in cascade:
-            reason = graph.refused.get(member) or keep(member)
+            reason = graph.refused.get(member) or explain_kept(member)
             if reason:
                 subject = "it" if member == root else f"it cascades to {graph.get_label(member)}, which"
                 reasons.append(f"{subject} {reason}")
@@ -235,6 +239,7 @@ def _simulate_deletes(graph: DeleteGraph, roots: Collection[str]) -> tuple[list[
 
 
 def _find_next_tier(graph: DeleteGraph, roots: Collection[str]) -> list[Cascade]:
+    """Return the cascades that can be deleted now. There are none if mandatory references form a cycle."""
     cascades = [graph.get_cascade(root) for root in roots]
     unreferenced = _find_unreferenced(graph, _pick_disjoint(cascades))
     if tier := [cascade for cascade in unreferenced if not _is_required(graph, cascade)]:
@@ -259,12 +264,13 @@ def _find_unreferenced(graph: DeleteGraph, cascades: list[Cascade]) -> list[Casc
     """Return the cascades that no other one refers to, except in a cycle, such as that of a device and its address."""
     import networkx as nx  # It is slow to import, and most plans delete nothing.
 
-    roots = {member: cascade[0] for cascade in cascades for member in cascade}
+    root_of = {member: cascade[0] for cascade in cascades for member in cascade}
     referrers = nx.DiGraph()  # An edge leads from each cascade to those that refer to it.
-    referrers.add_nodes_from(roots.values())
+    referrers.add_nodes_from(root_of.values())
     for cascade in cascades:
-        holders = roots.keys() & {link.holder.id for link in graph.find_references(cascade)}
-        referrers.add_edges_from((cascade[0], roots[holder]) for holder in holders)
+        holders = root_of.keys() & {link.holder.id for link in graph.find_references(cascade)}
+        referrers.add_edges_from((cascade[0], root_of[holder]) for holder in holders)
+    # An attracting component is one that no edge leaves: a single cascade without referrers, or a closed cycle.
     ready = {root for component in nx.attracting_components(referrers) for root in component}
     return [cascade for cascade in cascades if cascade[0] in ready]
 

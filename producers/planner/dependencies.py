@@ -33,8 +33,9 @@ class Dependencies:
     """What each draft waits for.
 
     Attributes:
-        releases: The writes that must release something first.
-        awaited_deletes: The nodes that must be gone first, each with the field that needs it.
+        unique_values: Who holds each unique value before and after the plan.
+        releases: For each draft, the writes that must release something first.
+        awaited_deletes: For each draft, the nodes that must be gone first, each with the field that needs it.
         awaited_ends: The relationships that give up a peer for which another write waits.
         required_ends: The relationships that gain or lose a peer whose own end is mandatory.
     """
@@ -56,7 +57,10 @@ def find_dependencies(context: Context, diff: Diff, removed: Set[str], problems:
 
 
 def is_required_by_peer(end: Relationship, reverse: Relationship | None) -> bool:
-    """Return whether only the peer requires a link. The peer must be deleted before this end can let go of it."""
+    """Return whether only the peer requires a link, as an interface requires the device that lists it.
+
+    The peer must be deleted before this end can let go of it.
+    """
     return end.optional and reverse is not None and not reverse.optional
 
 
@@ -126,6 +130,7 @@ class _Finder:
         unique = self.dependencies.unique_values
         for value in unique.list_taken(draft):
             fields = value.constraint.fields
+            # A create can take a value without sending any of its fields, through their defaults.
             changed = [name for name in fields if name in draft.changed] or list(fields)
             rivals = [holder for holder in unique.get_final_holders(value) if holder != draft.desired.id]
             if rivals and draft.node is not None:  # For a create, ``check_collisions`` reports this.
@@ -143,14 +148,15 @@ class _Finder:
 
     def add_link_dependencies(self) -> None:
         """Check every added or removed link against the other end of that link."""
-        limited: dict[End, list[_LinkChange]] = defaultdict(list)
+        limited: dict[End, list[_LinkChange]] = defaultdict(list)  # The changes at each end that has a capacity.
         for change in self._list_link_changes():
             if not change.reverse.optional:
                 self.dependencies.required_ends.add((change.object_id, change.field))
             wanted = self._get_wanted_peers(change.peer_end)
+            is_contradicted = wanted is not None and (change.object_id in wanted) != change.is_added
             if change.peer_id in self._removed and is_required_by_peer(change.relationship, change.reverse):
                 self._wait_for_delete(change.draft, change.field, change.peer_id)
-            elif wanted is not None and (change.object_id in wanted) != change.is_added:
+            elif is_contradicted:
                 problem = f"{self._describe(change.peer_id)} contradicts it in {change.reverse.name}"
                 self._add_error(change.draft, change.field, problem, "make both ends agree, or set only one of them")
             elif _get_capacity(change.reverse):
@@ -161,7 +167,8 @@ class _Finder:
             end = self._build_limited_end(changes, holders[peer_end])
             for change in end.leavers.values():
                 self._check_leaver(end, change)
-            if len(end.holders | end.takers.keys()) > end.capacity:
+            peak = len(end.holders | end.takers.keys())  # If all takers came before any holder has left.
+            if peak > end.capacity:
                 self._make_room(end)
 
     def _list_link_changes(self) -> list[_LinkChange]:
@@ -216,7 +223,10 @@ class _Finder:
         )
 
     def _check_leaver(self, end: _LimitedEnd, change: _LinkChange) -> None:
-        """Let a peer move away before a write drops it, if it cannot be without a link."""
+        """Handle a write that drops a peer whose end is mandatory, such as a site that stops listing a device.
+
+        The device's own update must move it to another site first. Without one, the write can never be accepted.
+        """
         if end.capacity != 1 or change.reverse.optional:
             return
         name = change.reverse.name

@@ -42,7 +42,10 @@ def _build_object(context: Context, matches: Matches, row: Row) -> DesiredObject
 
 
 def _drop_supplied_nulls(item: DesiredObject, schema: DestinationSchema) -> DesiredObject:
-    """Leave a null field to the object's template or profiles if it is mandatory, or a profile already fills it."""
+    """Drop the nulls of fields that the object's template or profiles supply, because the value would stay.
+
+    Those are the mandatory fields that they can supply, and the fields that the node already inherits.
+    """
     suppliers = {name for name in (TEMPLATE_FIELD, PROFILES_FIELD) if item.peers.get(name)}
     if not suppliers:
         return item
@@ -95,9 +98,12 @@ def _add_unwritable(item: DesiredObject, reason: str) -> DesiredObject:
 
 
 def _find_nulls_set_by_peers(context: Context, matches: Matches, objects: Mapping[ObjectId, DesiredObject]) -> set[End]:
-    """Return the null references whose link another row sets from its other end. The two would undo each other."""
+    """Return the null references whose link another row sets from its other end.
+
+    If a device's row has a null site, but a site's row lists that device, the two would undo each other in every sync.
+    """
     nulls: set[End] = set()
-    null_fields: set[tuple[str, str]] = set()
+    null_fields: set[tuple[str, str]] = set()  # The same ends by kind, which saves looking up most peers.
     for item in objects.values():
         for name in item.record.null_references:
             nulls.add((item.id, name))

@@ -34,7 +34,8 @@ from producers.planner.problems import Problems
 _BATCH_SIZE = 2_000
 """The number of objects that diffsync compares at a time. It needs about 2 kB for each."""
 
-_Fields = dict[str, str]
+_EncodedFields = dict[str, str]
+"""The text by which each field of an object is compared."""
 
 
 class RecordedDelete(NamedTuple):
@@ -46,7 +47,14 @@ class RecordedDelete(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Diff:
-    """The differences between source and destination. Skipped rows are still included, so that they are checked too."""
+    """The differences between source and destination. Skipped rows are still included, so that they are checked too.
+
+    Attributes:
+        objects: All desired objects, whether they differ or not.
+        drafts: A create or an update for each that differs.
+        unchanged: Those that equal their nodes.
+        deletes: The nodes without a row that concern this source. Pruning may later execute some of these deletes.
+    """
 
     matches: Matches
     objects: Mapping[ObjectId, DesiredObject]
@@ -58,8 +66,9 @@ class Diff:
 def compute_diff(context: Context, resolution: Resolution, problems: Problems) -> Diff:
     """Sort the desired objects into drafts and unchanged ones, and record a delete for each node without a row."""
     matches, objects = resolution.matches, resolution.objects
-    desired: dict[ObjectId, _Fields] = {}
-    observed: dict[ObjectId, _Fields] = {}
+    # An id only in ``desired`` is a create, and one only in ``observed`` is a delete. Neither needs its fields.
+    desired: dict[ObjectId, _EncodedFields] = {}
+    observed: dict[ObjectId, _EncodedFields] = {}
     unchanged = []
     for item in objects.values():
         if item.node is not None:
@@ -84,7 +93,7 @@ def compute_diff(context: Context, resolution: Resolution, problems: Problems) -
             item = objects[element.name]
             drafts.append(_build_draft(context, matches, item, _list_created_fields(item)))
         else:
-            changed = sorted(element.get_attrs_diffs()["+"])
+            changed = sorted(element.get_attrs_diffs()["+"])  # The fields that differ, with their desired values.
             drafts.append(_build_draft(context, matches, objects[element.name], changed))
     drafts.sort(key=lambda draft: (draft.row.kind, draft.desired.id))
     return Diff(matches, objects, drafts, unchanged, deletes)
@@ -116,14 +125,14 @@ def _explain_not_created(context: Context, matches: Matches, item: DesiredObject
 # Comparison
 
 
-def _encode_desired(item: DesiredObject, matches: Matches) -> _Fields:
+def _encode_desired(item: DesiredObject, matches: Matches) -> _EncodedFields:
     fields = {name: canonical_json_text(value) for name, value in item.values.items()}
     for name, peers in item.peers.items():
         fields[name] = encode_peer_ids(matches.get_ids(peers))
     return fields
 
 
-def _encode_observed(item: DesiredObject, node: Node) -> _Fields:
+def _encode_observed(item: DesiredObject, node: Node) -> _EncodedFields:
     fields = {name: encode_node_field(node, name) for name in (*item.values, *item.peers)}
     for name in node.inherited:
         if name in item.values and item.values[name] is None:  # A default or a profile's value satisfies a null.
@@ -138,7 +147,7 @@ class _ComparedObject(DiffSyncModel):
     _identifiers = ("id",)
 
     id: str
-    fields: _Fields
+    fields: _EncodedFields
 
     def get_identifiers(self) -> dict[str, Any]:
         """Return the id, without the cost of dumping the model."""
@@ -150,12 +159,14 @@ class _ComparedObject(DiffSyncModel):
 
 
 class _Side(Adapter):
+    """One side of a comparison. diffsync finds the model by these two attributes."""
+
     compared_object = _ComparedObject
     top_level = ["compared_object"]  # noqa: RUF012
 
 
 def _compare(
-    context: Context, desired: Mapping[ObjectId, _Fields], observed: Mapping[ObjectId, _Fields]
+    context: Context, desired: Mapping[ObjectId, _EncodedFields], observed: Mapping[ObjectId, _EncodedFields]
 ) -> Iterator[DiffElement]:
     ids = list({**desired, **observed})
     for start in range(0, len(ids), _BATCH_SIZE):
@@ -166,7 +177,7 @@ def _compare(
         context.progress("comparing", start + len(batch), len(ids))
 
 
-def _build_side(name: str, objects: Mapping[ObjectId, _Fields], batch: Sequence[ObjectId]) -> _Side:
+def _build_side(name: str, objects: Mapping[ObjectId, _EncodedFields], batch: Sequence[ObjectId]) -> _Side:
     side = _Side(name=name)
     for object_id in batch:
         if object_id in objects:
@@ -182,8 +193,9 @@ def _list_created_fields(item: DesiredObject) -> list[str]:
     has_template = bool(item.peers.get(TEMPLATE_FIELD))
     names = []
     for name, value in item.values.items():
-        # An explicit null would hide the value of a profile, so it is sent in two cases only. Without it, a template's
-        # value would be copied and then cleared by the next sync. And validation reports a mandatory null.
+        # An explicit null would hide the value of a profile, so it is sent in two cases only:
+        # - The object has a template, whose value would otherwise be copied now and cleared by the next sync.
+        # - The attribute is mandatory, so that validation must see the null to report it.
         if value is not None or has_template or not item.kind.attributes[name].optional:
             names.append(name)
     for name, peers in item.peers.items():

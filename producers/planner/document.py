@@ -43,7 +43,7 @@ async def make_document_plan(
 
 async def _plan(run: Run, document: Document, tenant: str) -> PlannedRun:
     schema = await run.request.reader.schema()
-    fields = select_fields(document.operations, schema)
+    fields = select_fields(document.operations, schema)  # What to read from the destination, by kind.
     tenant_links = find_tenant_links(schema, tenant, fields) if tenant else {}
     for kind, names in tenant_links.items():
         fields.setdefault(kind, set()).update(names, [tenant])
@@ -54,13 +54,13 @@ async def _plan(run: Run, document: Document, tenant: str) -> PlannedRun:
     destroys = [operation for operation in document.operations if operation.action == "destroy"]
     compiler = await run.reporter.run_in_thread(_compile, planner.context, destroys, findings)
     run.warnings += [f"{locate(item)}: the destroy matches no {item.kind}." for item in compiler.unmatched]
-    await planner.delete_first(compiler.locate_deletes(), compiler.check_cascade)
+    await planner.delete_first(compiler.locate_deletes(), compiler.explain_kept)
 
     writes = [operation for operation in document.operations if operation.action != "destroy"]
     compiler = await run.reporter.run_in_thread(_compile, planner.context, writes, findings)
     deletes = compiler.locate_deletes()
     findings += check_tenants(compiler.graph, tenant, tenant_links, deletes)
-    computed = await planner.compute(compiler.graph.declared.values(), deletes, compiler.check_cascade)
+    computed = await planner.compute(compiler.graph.declared.values(), deletes, compiler.explain_kept)
 
     findings += _locate_findings(computed)
     if findings:
@@ -88,5 +88,6 @@ def _locate_findings(computed: ComputedPlan) -> list[Finding]:
 
 
 def _locate_finding(finding: Finding, row: Row) -> Finding:
-    changes = {"message": f"{row.label}: {finding.message}", "next_action": "correct the document and plan again"}
-    return Finding(**dict(finding) | changes)
+    values = dict(finding)
+    values.update(message=f"{row.label}: {finding.message}", next_action="correct the document and plan again")
+    return Finding(**values)

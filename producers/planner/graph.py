@@ -2,6 +2,10 @@
 
 A write follows the creates and renames of the peers that it names, and whatever must release something for it. If
 writes wait for each other, one of them is split: its main operation leaves a field out, and a later *step* writes it.
+
+For example, a new device has a primary address, which is on a new interface, which is on that device. The device is
+created without the address, and a step sets it last. Likewise, if two objects swap a unique value, one is first set to
+null, and its step writes the new value.
 """
 
 from __future__ import annotations
@@ -36,8 +40,8 @@ class OperationGraph:
         self._context = context
         self._matches = matches
         self._dependencies = dependencies
-        self._by_object = {draft.desired.id: draft for draft in drafts}
-        self._by_operation = {draft.operation_id: draft for draft in drafts}
+        self._drafts_by_object = {draft.desired.id: draft for draft in drafts}
+        self._drafts_by_operation = {draft.operation_id: draft for draft in drafts}
         self._renames = {draft.desired.id: draft for draft in drafts if self._is_rename(draft)}
         self._operations = {draft.operation_id: draft.operation for draft in drafts}
         self._edges: Graph = {draft.operation_id: self._build_edges(draft) for draft in drafts}
@@ -48,9 +52,9 @@ class OperationGraph:
         positions = self._find_positions()
         self._add_awaited_deletes(pruned)
         result = self._assign_within_order(positions) if positions else assign_tiers(self._edges)
-        if result.deferred and not result.cycles:
+        if result.deferred and not result.cycles:  # Some fields must be written later to break a cycle.
             self._add_steps(result, pruned)
-            result = assign_tiers(self._copy_as_mandatory())  # A draft has at most one step.
+            result = assign_tiers(self._copy_as_mandatory())  # Defer nothing more: a draft has at most one step.
         if result.cycles:
             return Ordering(cycles=[self._list_drafts(cycle) for cycle in result.cycles])
 
@@ -65,7 +69,9 @@ class OperationGraph:
         return Ordering([item.model_copy(update={"tier": tiers[item.operation_id]}) for item in operations])
 
     def _list_drafts(self, cycle: Sequence[str]) -> list[Draft]:
-        return list(dict.fromkeys(self._by_operation[vertex] for vertex in cycle if vertex in self._by_operation))
+        return list(
+            dict.fromkeys(self._drafts_by_operation[vertex] for vertex in cycle if vertex in self._drafts_by_operation)
+        )
 
     # Writes
 
@@ -74,17 +80,25 @@ class OperationGraph:
         return draft.node is not None and any(name in identifiers for name in draft.changed)
 
     def _build_edges(self, draft: Draft) -> list[Edge]:
+        """Return an edge to each write that a draft must follow, and a soft edge to each that it had better follow."""
         required = list(self._dependencies.releases.get(draft, ()))
         edges = []
         for name, pointers in draft.links.items():
-            peers = [self._by_object[pointer.id] for pointer in pointers if pointer.id in self._by_object]
-            required += [Dependency(name, peer) for peer in peers if peer.node is None]
-            # An existing peer can be linked at any time. Updating it first only makes the plan easier to read.
-            edges += [Edge(peer.operation_id, name, hard=False) for peer in peers if peer.node is not None]
+            for pointer in pointers:
+                peer = self._drafts_by_object.get(pointer.id)
+                if peer is None:
+                    continue
+                if peer.node is None:
+                    required.append(Dependency(name, peer))
+                else:
+                    # An existing peer can be linked at any time. Updating it first only makes the plan easier to read.
+                    edges.append(Edge(peer.operation_id, name, hard=False))
             if self._renames:
-                required += [Dependency(name, item) for item in self._iter_renames(draft.desired.peers[name])]
-        can_wait = {name: self._can_postpone(draft, name) for name in {item.field for item in required}}
-        return edges + [Edge(item.draft.operation_id, item.field, optional=can_wait[item.field]) for item in required]
+                required += [Dependency(name, rename) for rename in self._iter_renames(draft.desired.peers[name])]
+        can_postpone = {name: self._can_postpone(draft, name) for name in {item.field for item in required}}
+        for name, earlier in required:
+            edges.append(Edge(earlier.operation_id, name, optional=can_postpone[name]))
+        return edges
 
     def _iter_renames(self, refs: Collection[ObjectRef]) -> Iterator[Draft]:
         """Yield the renames without which the writer would not find some peers: their own, and those of parents."""
@@ -103,7 +117,7 @@ class OperationGraph:
         for _, operation in deletes:
             self._operations[operation.operation_id] = operation
             self._edges[operation.operation_id] = []
-        updates = [(draft.node, draft.operation) for draft in self._by_object.values() if draft.node is not None]
+        updates = [(draft.node, draft.operation) for draft in self._drafts_by_object.values() if draft.node is not None]
         for node, operation in [*updates, *deletes]:
             for name, pointer in node.iter_links():
                 if pointer.id in vertices and pointer.id != node.id:
@@ -112,10 +126,11 @@ class OperationGraph:
     def _add_awaited_deletes(self, pruned: DeletePlan) -> None:
         """Add the executed deletes that writes wait for, and the deletes that those must follow."""
         awaited: set[str] = set()
-        for draft in self._by_object.values():
+        for draft in self._drafts_by_object.values():
             for node, name in self._dependencies.awaited_deletes.get(draft, {}).items():
                 self._edges[draft.operation_id].append(Edge(pruned.removed[node.id], name))
                 awaited.add(pruned.removed[node.id])
+        # Prerequisites come earlier in the plan, so one pass backwards finds the indirect ones too.
         for vertex, prerequisites in reversed(pruned.prerequisites.items()):
             if vertex in awaited:
                 self._edges[vertex] = [Edge(target) for target in prerequisites]
@@ -124,16 +139,17 @@ class OperationGraph:
     # An explicit ``order:`` of kinds
 
     def _find_positions(self) -> dict[str, int]:
+        """Return the position of each operation's kind in ``order:``, or nothing if the configuration has none."""
         order = self._context.mapping.order
         return {vertex: order.index(operation.kind) for vertex, operation in self._operations.items()} if order else {}
 
     def _assign_within_order(self, positions: dict[str, int]) -> Tiers:
-        """Assign tiers under an order that decides between the creates of different kinds.
+        """Assign tiers so that no create waits for the create of a kind that comes later in ``order:``.
 
         A create's optional reference to a later kind is deferred. A mandatory one is left to fail when it is applied,
         because the configuration has asked for exactly this order.
         """
-        creates = {draft.operation_id for draft in self._by_object.values() if draft.node is None}
+        creates = {draft.operation_id for draft in self._drafts_by_object.values() if draft.node is None}
         deferred: dict[str, set[str]] = {}
         for vertex in creates:
             edges = self._edges[vertex]
@@ -141,6 +157,7 @@ class OperationGraph:
             self._edges[vertex] = [edge for edge in edges if edge.optional or edge not in forward]
             if names := {edge.field for edge in forward if edge.optional}:
                 deferred[vertex] = names
+        # The edges of deferred fields stay in the graph, for their steps to take over, but must not affect the tiers.
         remaining = dict(self._edges)
         for vertex, names in deferred.items():
             remaining[vertex] = [edge for edge in remaining[vertex] if edge.field not in names]
@@ -152,38 +169,41 @@ class OperationGraph:
     # Steps
 
     def _can_postpone(self, draft: Draft, name: str) -> bool:
-        """Return whether the schema allows the state in which a field has not been written yet."""
-        unique, end = self._dependencies.unique_values, (draft.desired.id, name)
+        """Return whether a field can move to a step, because the schema allows the object's state until then."""
+        unique = self._dependencies.unique_values
         if name in self._context.mapping.kinds[draft.row.kind].identifiers:
             return False
-        if name in draft.desired.values:
+        if name in draft.desired.values:  # An attribute is null until the step.
             return unique.can_clear(draft, name)
         if unique.is_constrained(draft.row.kind, name):
             return False
         relationship = draft.desired.kind.relationships[name]
-        if draft.node is None:
+        if draft.node is None:  # A new object has no peers until the step.
             return relationship.optional
+        end = (draft.desired.id, name)
         if end not in self._dependencies.awaited_ends:
             return True  # It simply keeps its old peers for longer.
+        # Another write waits for an old peer, so the main operation must already drop those that leave.
         minimum = max(relationship.min_count, 0 if relationship.optional else 1)
         return len(_list_staying_peers(draft, name)) >= minimum and end not in self._dependencies.required_ends
 
     def _add_steps(self, result: Tiers, pruned: DeletePlan) -> None:
         """Move the deferred fields, with their edges, to steps."""
 
-        def get_earliest_tier(vertex: str) -> tuple[int, str]:
-            return max(result.tiers.get(edge.target, 0) for edge in self._edges[vertex]), vertex
+        def get_sort_key(vertex: str) -> tuple[int, str]:
+            last_awaited_tier = max(result.tiers.get(edge.target, 0) for edge in self._edges[vertex])
+            return last_awaited_tier, vertex
 
-        last_holders: dict[UniqueValue, str] = {}
-        for vertex in sorted(result.deferred, key=get_earliest_tier):
-            draft, names = self._by_operation[vertex], result.deferred[vertex]
+        releasing_steps: dict[UniqueValue, str] = {}  # For each value with a null in it, the last step that frees it.
+        for vertex in sorted(result.deferred, key=get_sort_key):
+            draft, names = self._drafts_by_operation[vertex], result.deferred[vertex]
             step = self._split(draft, names)
             # Null is itself a unique value, so swaps that pass through it take turns.
             cleared = [name for name in names if name in draft.desired.values]
             for value in self._dependencies.unique_values.list_cleared(draft, cleared):
-                if value in last_holders:
-                    self._edges[vertex].append(Edge(last_holders[value]))
-                last_holders[value] = step
+                if value in releasing_steps:
+                    self._edges[vertex].append(Edge(releasing_steps[value]))
+                releasing_steps[value] = step
             # A delete that waits for this draft to unlink its object may now depend on the step.
             for delete, prerequisites in pruned.prerequisites.items():
                 if delete in self._edges and vertex in prerequisites:
@@ -208,7 +228,7 @@ class OperationGraph:
         self._edges[vertex] = [edge for edge in edges if edge.field not in names]
         self._operations[step.operation_id] = step
         self._edges[step.operation_id] = [Edge(vertex), *(edge for edge in edges if edge.field in names)]
-        self._by_operation[step.operation_id] = draft
+        self._drafts_by_operation[step.operation_id] = draft
         return step.operation_id
 
     def _copy_as_mandatory(self) -> Graph:

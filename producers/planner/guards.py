@@ -40,7 +40,10 @@ _CONFLICT_ADVICE = "make the sources agree, give one precedence in the settings,
 
 @dataclass(frozen=True, slots=True)
 class Rename:
-    """A row whose key differs from that of its node. ``taker`` is the row that has the node's current key."""
+    """A row whose key differs from that of its node.
+
+    ``taker`` is another row that has the node's current key: if sw1 becomes sw2, it is the row that is now called sw1.
+    """
 
     row: Row
     node: Node
@@ -107,9 +110,13 @@ def require_complete_source(request: PlanRequest, sync_dir: Path, source: Source
 def require_moderate_prune(
     options: PlanOptions, rows: Mapping[str, int], operations: Iterable[PlannedOperation]
 ) -> None:
-    """Apply the same limit to what a plan deletes, because the rows may have been dropped over several passes."""
+    """Raise ``PlanRefusedError`` if a plan deletes most objects of a kind.
+
+    :func:`require_complete_source` misses that if the rows were dropped over several passes.
+    """
     if options.allow_rowcount_drop:
         return
+    # Before the plan, there is an object for each row that is not created, and there are those that are deleted.
     before = Counter(rows)
     for operation in operations:
         if operation.action == "create":
@@ -138,7 +145,7 @@ def require_safe_prune(request: PlanRequest, config: SyncConfiguration, fingerpr
         return
     states = ledger.ownership.objects.values()
     # A source that got its objects by a transfer has no runs to compare with.
-    if not ledger.history and any(config.name in (state.orphan_of, *state.claims) for state in states):
+    if not ledger.history and any(state.orphan_of == config.name or config.name in state.claims for state in states):
         message = f"{refusal}: its earlier address, user, filters and mapped kinds are not known here."
         raise PlanningError(message, next_action=_PRUNE_ADVICE)
     if changes := find_changed_fingerprints(fingerprints, ledger.history):

@@ -1,4 +1,8 @@
-"""The source and owner that a plan writes, and the protected values that it overwrites (ADR 0024)."""
+"""The source and owner that a plan writes, and the protected values that it overwrites (ADR 0024).
+
+Infrahub stores two accounts with each value, its *source* and its *owner*, and can mark the value as *protected*. This
+metadata is called lineage. It has nothing to do with the ledger's sources and their ownership of fields.
+"""
 
 from __future__ import annotations
 
@@ -57,7 +61,7 @@ async def mark_protected(
     coverage: Sequence[CoverageLine], reader: InfrahubReader, destination: DestinationSide, lineage: Lineage | None
 ) -> list[CoverageLine]:
     """Return the coverage lines, with ``protected`` set where an update overwrites another owner's protected value."""
-    updates: dict[str, dict[str, CoverageLine]] = defaultdict(dict)
+    updates: dict[str, dict[str, CoverageLine]] = defaultdict(dict)  # By kind and node id.
     for line in coverage:
         if line.action == "update" and line.destination_id is not None:
             updates[line.kind][line.destination_id] = line

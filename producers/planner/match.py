@@ -70,14 +70,14 @@ class _Matcher:
             unidentified=source.unidentified,
             referenced=source.referenced,
         )
-        self._indexes: dict[tuple[str, _Fields], _NodesByValues] = {}
+        self._indexes: dict[tuple[str, _Fields], _NodesByValues] = {}  # By kind and fields, built on first use.
         # An identity contains those of its peers, so sorting by length matches a parent before its children.
         valid_rows = [row for row in source.rows if row.has_valid_identity]
         self._pending = sorted(valid_rows, key=lambda row: len(row.ref.text))
 
     def match(self) -> Matches:
         """Match by row id, then by claimed identity, then by identifiers, and last by a key of the schema."""
-        if self._context.options.rebind_rows:
+        if self._context.options.rebind_rows:  # The user trusts the current keys more than what the ledger remembers.
             self._match_by_identifiers()
         self._match_one_to_one(self._find_by_row_id)
         self._match_one_to_one(self._find_by_claimed_identity)
@@ -132,7 +132,8 @@ class _Matcher:
         nodes: set[Node] = set()
         for key in get_candidate_keys(self._context.schema.kinds[row.kind]):
             fields = tuple(path.field for path in key)
-            if all(row.record.values.get(name) is not None or row.peers.get(name) for name in fields):
+            has_whole_key = all(row.record.values.get(name) is not None or row.peers.get(name) for name in fields)
+            if has_whole_key:
                 nodes.update(self._find_by_fields(row, fields))
         if len(nodes) != 1:
             return []
@@ -179,7 +180,7 @@ class _Matcher:
         return [Rename(row, node, takers.get(node.id)) for row, node in renamed.items()]
 
     def _find_key_takers(self, kinds: set[str]) -> dict[str, Row]:
-        """Return the row that has the current identifiers of each node."""
+        """Return, by node id, the row whose identifiers are those that the node has now."""
         takers = {}
         for row in self._matches.rows:
             if row.kind in kinds and row.has_valid_identity:
@@ -207,20 +208,20 @@ def find_skipped_nodes(context: Context, matches: Matches, problems: Problems) -
     """
     node_ids: set[str] = set()
     partial_identities = _PartialIdentities(context)
-    records = list(matches.unidentified)
+    skipped_records = list(matches.unidentified)
     for record in matches.unidentified:
         partial_identities.add(record, record.values, record.invalid_fields)
     for row in matches.rows:
         if not problems.is_skipped(row.record):
             continue
-        records.append(row.record)
+        skipped_records.append(row.record)
         if node := matches.get_node(row):
             node_ids.add(node.id)
         else:
             partial_identities.add(row.record, row.ref.identity, row.invalid_fields)
 
-    tracked = {node_id for record in records for node_id in context.get_tracked_ids(record)}
-    node_ids.update(node_id for node_id in tracked if matches.get_row(node_id) is None)
+    for record in skipped_records:
+        node_ids.update(node_id for node_id in context.get_tracked_ids(record) if matches.get_row(node_id) is None)
     for node_id in context.claims.own:
         if matches.get_row(node_id) is None and partial_identities.fits_claim(node_id):
             node_ids.add(node_id)
@@ -228,10 +229,14 @@ def find_skipped_nodes(context: Context, matches: Matches, problems: Problems) -
 
 
 class _PartialIdentities:
-    """The valid parts of the identities of some records."""
+    """The valid parts of the identities of some records.
+
+    An interface ``eth0`` whose device cannot be resolved fits every claimed interface that is named ``eth0``.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context
+        # By kind and by the identifiers that are valid: the encoded values of those identifiers.
         self._texts: dict[str, dict[_Fields, set[str]]] = {}
 
     def add(self, record: SourceRecord, values: Mapping[str, Any], invalid_fields: frozenset[str]) -> None:

@@ -7,7 +7,8 @@ One object takes these forms on its way into a plan:
 3. :class:`DesiredObject`: the fields that its node should have.
 4. :class:`Draft`: the create or update that gives it those fields.
 
-A ``Node`` is an object at the destination. An ``ObjectRef``, also called a *name*, is a kind with an identity.
+A ``Node`` is an object at the destination. An ``ObjectRef``, also called a *name*, is a kind with an identity. The
+docstring of this package defines the other terms.
 """
 
 from __future__ import annotations
@@ -134,7 +135,7 @@ class Matches:
 
     Attributes:
         rows: The rows to plan, including skipped ones.
-        refs: The names of all rows.
+        refs: The names that rows use. Such a name means the row's object, whichever node has that name now.
         nodes: The node of each name that has one. Rows that share an identity share a node.
         rows_by_node: The row of each node that has one.
         unidentified: The records that have no identity. All of them are skipped.
@@ -172,9 +173,9 @@ class Matches:
         if ref not in self.refs:
             if nodes := self.destination.find(ref):
                 return nodes[0].id
-            if NODE_ID in ref.identity:
+            if NODE_ID in ref.identity:  # A node without a usable key is named by its id.
                 return str(ref.identity[NODE_ID])
-        return ref.kind + ref.text
+        return ref.kind + ref.text  # A new object.
 
     def get_ids(self, refs: Iterable[ObjectRef]) -> list[ObjectId]:
         """Return the ids of several objects, in the same order."""

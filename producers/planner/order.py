@@ -1,7 +1,7 @@
 """Ordering: decide which changes can be made together, and give each operation its tier.
 
-This takes the diff and gives a :class:`Schedule`. Leaving one change out has consequences. A skipped create fails the
-rows that refer to it, a skipped update can block a delete, and a blocked delete fails the write that needs its key.
+This takes the diff and gives :class:`OrderedChanges`. Leaving one change out has consequences. A skipped create fails
+the rows that refer to it, a skipped update can block a delete, and a blocked delete fails the write that needs its key.
 The stage therefore repeats until nothing more is left out. That ends, because a skipped row never comes back.
 """
 
@@ -25,9 +25,12 @@ from producers.planner.problems import Problems
 from producers.planner.prune import Pruner
 from producers.planner.rejections import Rejections
 
+_RowField = tuple[Row, str]
+"""A row and the name of one of its fields."""
+
 
 @dataclass(frozen=True, slots=True)
-class Schedule:
+class OrderedChanges:
     """The changes that a plan makes.
 
     Attributes:
@@ -35,17 +38,17 @@ class Schedule:
         drafts: The drafts that are not skipped.
         recorded: The deletes that are only recorded.
         pruned: The deletes that are executed or blocked.
-        kept: The nodes that stay as they are, claims included, because a change is left out.
+        untouched: The nodes that stay as they are, claims included, because a change to them is left out.
     """
 
     operations: Sequence[PlannedOperation]
     drafts: Sequence[Draft]
     recorded: Sequence[RecordedDelete]
     pruned: DeletePlan
-    kept: Set[str]
+    untouched: Set[str]
 
 
-def order_changes(context: Context, diff: Diff, rejections: Rejections, problems: Problems) -> Schedule:
+def order_changes(context: Context, diff: Diff, rejections: Rejections, problems: Problems) -> OrderedChanges:
     """Return the operations in tiers, and skip the rows that no order of writes can serve."""
     context.progress("ordering operations", 0, len(diff.drafts))
     pruner = Pruner(context, diff, problems)
@@ -56,7 +59,7 @@ def order_changes(context: Context, diff: Diff, rejections: Rejections, problems
     wanted_deletes = pruner.plan(Rejections())
     check_collisions(context, diff.matches, diff.drafts, wanted_deletes.removed, problems)
     dependencies = _find_dependencies(context, diff, wanted_deletes, rejections, problems)
-    rejections.match_deletes(wanted_deletes.operations)
+    rejections.record_deletes(wanted_deletes.operations)
     rejections.skip_rejected_writes(context, diff.drafts, problems)
 
     while True:
@@ -71,17 +74,18 @@ def order_changes(context: Context, diff: Diff, rejections: Rejections, problems
         for cycle in ordering.cycles:
             _report_cycle(cycle, dependencies, problems)
 
-    kept = find_skipped_nodes(context, diff.matches, problems)
+    untouched = find_skipped_nodes(context, diff.matches, problems)
     if rejections.matched:  # The source keeps its claims on what it may not delete, so that it can ask again.
-        kept |= rejections.kept | (wanted_deletes.removed.keys() - pruned.removed.keys())
+        untouched |= rejections.undeleted
+        untouched |= wanted_deletes.removed.keys() - pruned.removed.keys()
     # A node that a skipped row may describe is not missing from the source, so its delete is not even recorded.
-    withdrawn = {delete.operation.operation_id for delete in recorded if delete.node.id in kept}
-    return Schedule(
+    withdrawn = {delete.operation.operation_id for delete in recorded if delete.node.id in untouched}
+    return OrderedChanges(
         operations=[operation for operation in ordering.operations if operation.operation_id not in withdrawn],
         drafts=drafts,
-        recorded=[delete for delete in recorded if delete.node.id not in kept],
+        recorded=[delete for delete in recorded if delete.node.id not in untouched],
         pruned=pruned,
-        kept=kept,
+        untouched=untouched,
     )
 
 
@@ -89,7 +93,9 @@ def _find_dependencies(
     context: Context, diff: Diff, deletes: DeletePlan, rejections: Rejections, problems: Problems
 ) -> Dependencies:
     removed = set(deletes.removed)
-    if undeleted := rejections.list_undeleted():  # Writes wait for these deletes too, and in vain.
+    # A document's first deletes are not in the destination. Put back those that a rejection has stopped, and treat
+    # them as wanted deletes. A write that needs one then waits for it, and is skipped because it never comes.
+    if undeleted := rejections.list_undeleted_first():
         context = replace(context, destination=context.destination.including(undeleted))
         removed.update(node.id for node in undeleted)
     return find_dependencies(context, diff, removed, problems)
@@ -101,7 +107,7 @@ def _skip_dependants(matches: Matches, dependencies: Dependencies, problems: Pro
     if not pending:
         return
     referrers = _index_referrers(matches)
-    waiting: dict[Row, list[tuple[Row, str]]] = defaultdict(list)
+    waiting: dict[Row, list[_RowField]] = defaultdict(list)  # By the row that must release something for them.
     for draft, releases in dependencies.releases.items():
         for name, releaser in releases:
             waiting[releaser.row].append((draft.row, name))
@@ -109,7 +115,8 @@ def _skip_dependants(matches: Matches, dependencies: Dependencies, problems: Pro
         skipped = pending.pop()
         reasons = []
         node = matches.get_node(skipped)
-        if node is None or node.ref != skipped.ref:  # Otherwise, others find the node under that name all the same.
+        # Others can still refer to a skipped row if its node exists under the row's name.
+        if node is None or node.ref != skipped.ref:
             missing = "which is left out and not at the destination" if node is None else "whose rename is left out"
             reasons += [(row, f"{name} refers to {skipped.label}, {missing}") for row, name in referrers[skipped.ref]]
         reasons += [(row, _explain_missing_release(name, skipped.label)) for row, name in waiting[skipped]]
@@ -119,8 +126,8 @@ def _skip_dependants(matches: Matches, dependencies: Dependencies, problems: Pro
                 pending.append(row)
 
 
-def _index_referrers(matches: Matches) -> dict[ObjectRef, list[tuple[Row, str]]]:
-    referrers: dict[ObjectRef, list[tuple[Row, str]]] = defaultdict(list)
+def _index_referrers(matches: Matches) -> dict[ObjectRef, list[_RowField]]:
+    referrers: dict[ObjectRef, list[_RowField]] = defaultdict(list)
     for row in matches.rows:
         for name, peers in row.peers.items():
             for peer in peers:

@@ -15,7 +15,7 @@ from ledger.plan.describe import format_object, is_reference
 from ledger.plan.model import NODE_ID
 from ledger.plan.validation.keying import is_usable
 from producers.errors import InvalidRowError
-from producers.planner.conflicts import ConflictResolver
+from producers.planner.conflicts import ConflictResolver, LinkKey
 from producers.planner.desired import build_desired_objects
 from producers.planner.extract.records import Node, ObjectRef
 from producers.planner.model import Context, DesiredObject, End, Matches, ObjectId, Row
@@ -31,19 +31,20 @@ class Resolution:
         claimed: The objects as the source wants them. A value that loses is still claimed, so that it can take over
             when its owner lets go.
         objects: The objects as the plan writes them.
-        forced, lost_links: See ``ConflictResolver``.
+        forced: The fields that ``--force-conflicts`` takes over, by node.
+        lost_links: The ends on which each link lost a conflict. Such a link is claimed, but not written.
     """
 
     matches: Matches
     claimed: Mapping[ObjectId, DesiredObject]
     objects: Mapping[ObjectId, DesiredObject]
     forced: Mapping[ObjectId, Set[str]]
-    lost_links: Mapping[tuple[ObjectId, str, ObjectId], Set[End]]
+    lost_links: Mapping[LinkKey, Set[End]]
 
 
 def resolve_ownership(context: Context, matches: Matches, problems: Problems) -> Resolution:
     """Return the desired objects without the values that other sources own, and with the peers that they claim."""
-    matches = keep_owned_keys(context, matches, problems)
+    matches = _keep_owned_keys(context, matches, problems)
     claimed = build_desired_objects(context, matches)
 
     resolver = ConflictResolver(context, matches, problems)
@@ -59,7 +60,7 @@ def resolve_ownership(context: Context, matches: Matches, problems: Problems) ->
 
 def _add_undeclared_key(item: DesiredObject) -> DesiredObject:
     """Add the key fields that a document or a revert leaves out. An operation needs them, but they are not claimed."""
-    if not item.record.origin:
+    if not item.record.origin:  # The row of a sync always has its key fields.
         return item
     for name, part in item.row.ref.identity.items():
         if name in item.kind.attributes and name not in item.values:
@@ -72,7 +73,7 @@ def _add_undeclared_key(item: DesiredObject) -> DesiredObject:
 # Keys that lose a conflict
 
 
-def keep_owned_keys(context: Context, matches: Matches, problems: Problems) -> Matches:
+def _keep_owned_keys(context: Context, matches: Matches, problems: Problems) -> Matches:
     """Return the matches with the current name of each object whose rename loses a conflict.
 
     The node keeps its key, so the writer could not find it, or its children, under the name in the source.
@@ -100,6 +101,7 @@ def keep_owned_keys(context: Context, matches: Matches, problems: Problems) -> M
 
 
 def _find_lost_key_fields(context: Context, matches: Matches, problems: Problems) -> dict[Row, list[str]]:
+    """Return, for each row that would rename its node, the parts of the identity that it may not change."""
     resolver = ConflictResolver(context, matches, problems)
     lost_fields: dict[Row, list[str]] = {}
     for row in matches.rows:
@@ -140,6 +142,7 @@ class _FinalRefs:
         self._refs: dict[Row, ObjectRef] = {}
 
     def get(self, row: Row) -> ObjectRef:
+        """Return the name that a row's object has after the plan."""
         if row not in self._refs:
             # The parent that a row keeps may be its child in the source. The provisional entry ends that recursion.
             self._refs[row] = row.ref
@@ -151,7 +154,8 @@ class _FinalRefs:
         if node := self._matches.get_node(row):
             for name in self._lost_fields.get(row, ()):
                 identity[name] = self._get_current_part(node, name)
-        for name in identity.keys() - row.record.values.keys():
+        relationships = identity.keys() - row.record.values.keys()
+        for name in relationships:
             identity[name] = self._rename_peers(identity[name])
         return ObjectRef.build(row.kind, identity)
 
@@ -203,7 +207,10 @@ class _PeerLists:
         return kept
 
     def _is_kept(self, node: Node, name: str, peer: Node, *, is_linked: bool, is_claimed: bool) -> bool:
-        """Return whether a peer that the row does not list belongs in the list."""
+        """Return whether a peer that the row does not list belongs in the list.
+
+        The peer ``is_linked`` if the node has it now, and ``is_claimed`` if another source lists it.
+        """
         reverse = self._context.mapping.get_reverse(node.kind, name, peer.kind)
         if reverse is not None and reverse.cardinality == "one":
             # Listing such a peer would pull it back from where it has gone, or is going.
@@ -212,7 +219,7 @@ class _PeerLists:
             is_claimed = is_claimed or self._context.claims.is_held_by_others(peer.id, reverse.name)
         if is_claimed:
             return True
-        if peer.kind in self._context.mapping.kinds[node.kind].candidates[name]:
+        if peer.kind in self._context.mapping.kinds[node.kind].peer_kinds[name]:
             return False  # The row could have listed it.
         # The field cannot list peers of this kind. Only the peer's own row can speak against the link.
         row = self._matches.get_row(peer.id)

@@ -10,7 +10,7 @@ from ledger.plan.canonical import Identity
 from ledger.plan.describe import is_reference
 from producers.planner.extract.mapping import NAMESPACE_FIELD, CompiledMapping
 from producers.planner.extract.records import Node, ObjectRef, SourceRecord
-from producers.planner.extract.references import LocalId
+from producers.planner.extract.references import RowId
 from producers.planner.model import Context
 
 
@@ -38,12 +38,13 @@ class RowIndex:
         self._mapping = mapping
         self._refs: dict[SourceRecord, ObjectRef] = {}
         self._first_records: dict[ObjectRef, SourceRecord] = {}
+        # Both indexes are by kind and text.
         self._by_row_id: dict[tuple[str, str], list[SourceRecord]] = defaultdict(list)
         self._by_unique_id: dict[tuple[str, str], list[ObjectRef]] = defaultdict(list)
-        self._without_unique_id: list[ObjectRef] = []
+        self._unindexed: list[ObjectRef] = []  # Those that are not in ``_by_unique_id`` yet.
         for record in records:
-            if record.local_id is not None:
-                self._by_row_id[record.kind, record.local_id].append(record)
+            if record.row_id is not None:
+                self._by_row_id[record.kind, record.row_id].append(record)
 
     def __contains__(self, ref: ObjectRef) -> bool:
         return ref in self._first_records
@@ -53,7 +54,7 @@ class RowIndex:
         self._refs[record] = ref
         if ref not in self._first_records:
             self._first_records[ref] = record
-            self._without_unique_id.append(ref)
+            self._unindexed.append(ref)
 
     def get_ref(self, record: SourceRecord) -> ObjectRef | None:
         """Return the name of a record, or None if it has not been identified."""
@@ -67,7 +68,7 @@ class RowIndex:
         """Return the name in messages of the first record that has an identity."""
         return self._first_records[ref].describe(ref)
 
-    def find_by_row_id(self, kinds: Iterable[str], reference: LocalId) -> list[SourceRecord]:
+    def find_by_row_id(self, kinds: Iterable[str], reference: RowId) -> list[SourceRecord]:
         """Return the records of some kinds that have the id and the type of a reference."""
         records: list[SourceRecord] = []
         for kind in kinds:
@@ -77,9 +78,9 @@ class RowIndex:
     def find_by_unique_id(self, kinds: Iterable[str], text: str) -> list[ObjectRef]:
         """Return the distinct identities of some kinds that have a unique id, among the records identified so far."""
         # This index is filled on demand, because many sources refer to peers only by row id.
-        for ref in self._without_unique_id:
+        for ref in self._unindexed:
             self._by_unique_id[ref.kind, format_unique_id(self._mapping, ref.kind, ref.identity)].append(ref)
-        self._without_unique_id.clear()
+        self._unindexed.clear()
         return [ref for kind in kinds for ref in self._by_unique_id.get((kind, text), ())]
 
 
@@ -88,7 +89,7 @@ class NodeIndex:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._indexes: dict[tuple[str, bool], dict[str, list[Node]]] = {}
+        self._indexes: dict[tuple[str, bool], dict[str, list[Node]]] = {}  # By kind, and whether the ids are former.
 
     def find(self, kinds: Sequence[str], text: str) -> list[Node]:
         """Return the nodes of some kinds that have a unique id or, if none has it now, those that had it.

@@ -40,18 +40,18 @@ def compute_plan(
     resolution = resolve_ownership(context, matches, problems)  # Which of its values may this source write?
     diff = compute_diff(context, resolution, problems)  # Which of those differ from the destination?
     check_drafts(context, diff.drafts, problems)  # Does the schema accept them?
-    schedule = order_changes(context, diff, rejections, problems)  # In which order, and with which deletes?
+    ordered = order_changes(context, diff, rejections, problems)  # In which order, and with which deletes?
 
     problems.warnings += warn_about_unwritable(resolution.objects.values())
-    problems.warnings += warn_about_untracked_renames(context, matches, schedule.drafts)
+    problems.warnings += warn_about_untracked_renames(context, matches, ordered.drafts)
     return ComputedPlan(
-        operations=schedule.operations,
-        coverage=build_coverage(context, diff, schedule, problems),
-        claims=build_claim_changes(context, resolution, schedule.kept, problems),
+        operations=ordered.operations,
+        coverage=build_coverage(context, diff, ordered, problems),
+        claims=build_claim_changes(context, resolution, ordered.untouched, problems),
         findings=problems.list_errors(),
         warnings=problems.warnings,
         matches=resolution.matches,
-        drafts=schedule.drafts,
+        drafts=ordered.drafts,
         problems=problems,
     )
 

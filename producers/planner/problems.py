@@ -48,7 +48,7 @@ class Problems:
     def list_errors(self) -> list[Finding]:
         """Return the errors in the order of the mapping and its rows. An error of several rows is listed once."""
         findings: list[Finding] = []
-        for record in sorted(self._errors, key=lambda record: (record.entry.index, record.row)):
+        for record in sorted(self._errors, key=lambda record: (record.entry.index, record.row_number)):
             findings += self._errors[record]
         return list(dict.fromkeys(findings))
 

@@ -27,7 +27,7 @@ class Pruner:
         self._context = context
         self._diff = diff
         self._problems = problems
-        self._dropped: Set[str] = set()
+        self._dropped: Set[str] = set()  # The nodes that no row describes or refers to, whoever owns them.
         self._graph: DeleteGraph | None = None
         if context.read_cascades is None:
             return
@@ -44,8 +44,8 @@ class Pruner:
             return DeletePlan()
         skipped = find_skipped_nodes(self._context, self._diff.matches, self._problems)
         drafts = [draft for draft in self._diff.drafts if not self._problems.is_skipped(draft.record)]
-        keep = partial(self._explain_kept, skipped)
-        return plan_deletes(self._context, self._graph, self.candidates - skipped, keep, drafts, rejections)
+        explain_kept = partial(self._explain_kept, skipped)
+        return plan_deletes(self._context, self._graph, self.candidates - skipped, explain_kept, drafts, rejections)
 
     def _explain_kept(self, skipped: Set[str], node_id: str) -> str | None:
         """Return why the source may not delete a node, by itself or in a cascade, or None if it may."""

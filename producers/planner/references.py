@@ -3,8 +3,9 @@
 This takes the extracted records and gives rows. An identity can contain peers, as that of an interface contains its
 device, so identities are built in rounds, peers first. After that, every reference must mean exactly one object:
 
-* A reference by row id is looked up in the source.
-* A reference by name is looked up in the source and, if nothing there has the name, at the destination.
+* A reference by row id (``RowId``), such as ``{"id": 17}``, is looked up in the source.
+* A reference by name (``UniqueId``), such as ``"sw1__eth0"``, is looked up in the source and, if nothing there has the
+  name, at the destination.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from producers.errors import InvalidRowError, UnresolvedReferenceError
 from producers.planner.checks import build_identifier_error, check_unidentified_values, list_missing_identifiers
 from producers.planner.extract.mapping import NAMESPACE_FIELD, FieldMapping, has_namespace
 from producers.planner.extract.records import Node, ObjectRef, SourceRecord
-from producers.planner.extract.references import LocalId, Reference, UniqueId
+from producers.planner.extract.references import Reference, RowId, UniqueId
 from producers.planner.model import Context, Row
 from producers.planner.peer_index import NodeIndex, RowIndex, format_unique_id
 from producers.planner.problems import Problems
@@ -91,6 +92,7 @@ class _Resolver:
     """Finds the object that each reference means.
 
     Attributes:
+        rows: The source's records, with the identities that are known so far.
         referenced: The nodes that references mean or depend on, each with a referring ``Kind.field``.
         renamed_peers: The nodes that were found by a former name, by kind and that name.
     """
@@ -113,14 +115,17 @@ class _Resolver:
         while pending:
             # The source comes first: a name is not looked up at the destination while a row may still get it.
             waiting = self._run_round(pending, pending_kinds={record.kind for record in pending})
-            if len(waiting) == len(pending):
+            if len(waiting) == len(pending):  # No row will get those names, so try the destination.
                 waiting = self._run_round(pending, pending_kinds=set())
-            if len(waiting) == len(pending):
+            if len(waiting) == len(pending):  # That did not help either.
                 waiting = self._fail_stuck_records(waiting)
             pending = waiting
 
     def _run_round(self, records: Sequence[SourceRecord], pending_kinds: set[str]) -> list[SourceRecord]:
-        """Identify the records whose peers are known, and return those that must wait."""
+        """Identify the records whose peers are known, and return those that must wait.
+
+        Peers of the ``pending_kinds`` are looked up only in the source.
+        """
         waiting = []
         for record in records:
             try:
@@ -159,7 +164,7 @@ class _Resolver:
     ) -> ObjectRef:
         """Return the first object that fits. If others do too, ``resolve_peers`` reports that later."""
         if isinstance(reference, UniqueId):
-            ref = self._find_named_peer(self._get_candidates(record, field), reference, pending_kinds)
+            ref = self._find_named_peer(self._get_peer_kinds(record, field), reference, pending_kinds)
         else:
             peer = self._find_row(record, field, reference)
             if peer in self._unidentifiable:
@@ -172,7 +177,9 @@ class _Resolver:
     def _find_named_peer(self, kinds: Sequence[str], name: UniqueId, pending_kinds: set[str]) -> ObjectRef | None:
         if refs := self.rows.find_by_unique_id(kinds, name.text):
             return refs[0]
-        nodes = self._nodes.find(kinds, name.text) if pending_kinds.isdisjoint(kinds) else []
+        if not pending_kinds.isdisjoint(kinds):
+            return None
+        nodes = self._nodes.find(kinds, name.text)
         return nodes[0].ref if nodes else None
 
     def _fail_stuck_records(self, records: Sequence[SourceRecord]) -> list[SourceRecord]:
@@ -196,7 +203,7 @@ class _Resolver:
         mapped = self._context.mapping.kinds[record.kind]
         for name in mapped.identifiers:
             for item in record.references.get(name, ()):
-                if isinstance(item, UniqueId) and self._find_named_peer(mapped.candidates[name], item, set()) is None:
+                if isinstance(item, UniqueId) and self._find_named_peer(mapped.peer_kinds[name], item, set()) is None:
                     return True
         return False
 
@@ -219,31 +226,35 @@ class _Resolver:
         return peers
 
     def _resolve(self, record: SourceRecord, field: FieldMapping, reference: Reference) -> ObjectRef:
-        """Return the only object that fits. Its kind may be any that an entry of the record's kind gives the field."""
-        candidates = self._get_candidates(record, field)
-        if isinstance(reference, LocalId):
+        """Return the only object that fits a reference.
+
+        Raises:
+            UnresolvedReferenceError: No object fits, or several do.
+            _PeerSkippedError: The row that fits has no identity.
+        """
+        if isinstance(reference, RowId):
             refs = self._resolve_row_id(record, field, reference)
         else:
-            refs = self.rows.find_by_unique_id(candidates, reference.text)
+            refs = self.rows.find_by_unique_id(self._get_peer_kinds(record, field), reference.text)
             if not refs:
                 return self._resolve_at_destination(record, field, reference)
         if len(refs) != 1:
             raise self._build_error(record, field, reference, [self.rows.describe_ref(ref) for ref in refs])
         return refs[0]
 
-    def _resolve_row_id(self, record: SourceRecord, field: FieldMapping, reference: LocalId) -> list[ObjectRef]:
+    def _resolve_row_id(self, record: SourceRecord, field: FieldMapping, reference: RowId) -> list[ObjectRef]:
         peer = self._find_row(record, field, reference)
         ref = self.rows.get_ref(peer)
         if ref is None:
             raise _PeerSkippedError(peer.label)
-        candidates = self._get_candidates(record, field)
-        if reference.object_type or candidates == (ref.kind,):
+        peer_kinds = self._get_peer_kinds(record, field)
+        if reference.object_type or peer_kinds == (ref.kind,):
             return [ref]
         # Without a type, the reference is ambiguous if a row of another candidate kind has the same identity.
-        namesakes = [replace(ref, kind=kind) for kind in candidates]
+        namesakes = [replace(ref, kind=kind) for kind in peer_kinds]
         return [namesake for namesake in namesakes if namesake in self.rows]
 
-    def _find_row(self, record: SourceRecord, field: FieldMapping, reference: LocalId) -> SourceRecord:
+    def _find_row(self, record: SourceRecord, field: FieldMapping, reference: RowId) -> SourceRecord:
         declared = field.reference or ""
         records = self.rows.find_by_row_id(self._list_concrete_kinds(declared) or (declared,), reference)
         if len(records) != 1:
@@ -251,7 +262,7 @@ class _Resolver:
         return records[0]
 
     def _resolve_at_destination(self, record: SourceRecord, field: FieldMapping, name: UniqueId) -> ObjectRef:
-        nodes = self._nodes.find(self._get_candidates(record, field), name.text)
+        nodes = self._nodes.find(self._get_peer_kinds(record, field), name.text)
         if len(nodes) != 1 or nodes[0].ref is None:
             raise self._build_error(record, field, name, [node.label for node in nodes])
         if not self._nodes.is_current_name(nodes[0].kind, name.text):
@@ -266,15 +277,15 @@ class _Resolver:
             if pointer := node.one.get(name):
                 self._mark_referenced(self._context.destination.nodes[pointer.id], referrer)
 
-    def _get_candidates(self, record: SourceRecord, field: FieldMapping) -> tuple[str, ...]:
-        return self._context.mapping.kinds[record.kind].candidates[field.name]
+    def _get_peer_kinds(self, record: SourceRecord, field: FieldMapping) -> tuple[str, ...]:
+        return self._context.mapping.kinds[record.kind].peer_kinds[field.name]
 
     def _build_error(
         self, record: SourceRecord, field: FieldMapping, reference: Reference, found: Sequence[str]
     ) -> UnresolvedReferenceError:
         """Return the error for a reference that fits no object, or the several that ``found`` names."""
-        candidates = self._get_candidates(record, field)
-        kinds = " or ".join(candidates) if len(candidates) <= _MAX_LISTED_KINDS else field.reference
+        peer_kinds = self._get_peer_kinds(record, field)
+        kinds = " or ".join(peer_kinds) if len(peer_kinds) <= _MAX_LISTED_KINDS else field.reference
         target = repr(reference.text)
         if found:
             problem = f"is ambiguous among {kinds}: it could be {' or '.join(found)}"
@@ -286,7 +297,7 @@ class _Resolver:
             target += f" of type {reference.object_type}"
             problem = f"is not among the rows mapped to {field.reference}"
             advice = "map the peer to that kind, or exclude this reference with a filter or a transform"
-        elif any(kind in self._context.mapping.kinds for kind in candidates):
+        elif any(kind in self._context.mapping.kinds for kind in peer_kinds):
             problem = f"does not exist in the source as {kinds}, or is left out by a filter"
             advice = "add the peer to the source, or filter this row out"
         else:

@@ -80,6 +80,10 @@ class LedgerState:
     rejected: Mapping[str, str] = field(default_factory=dict)
 
 
+Explainer = Callable[[IncompleteExtractionError], Awaitable[IncompleteExtractionError]]
+"""A callback that adds context to an incomplete read, such as the run that was writing at the time."""
+
+
 def _now() -> datetime:
     return datetime.now(UTC)
 
@@ -102,4 +106,4 @@ class PlanRequest:
     ledger: LedgerState = field(default_factory=LedgerState)
     clock: Callable[[], datetime] = _now
     progress: Callable[[PlanProgress], None] | None = None
-    explain: Callable[[IncompleteExtractionError], Awaitable[IncompleteExtractionError]] | None = None
+    explain: Explainer | None = None

@@ -12,7 +12,6 @@ from producers.errors import PlanningError, PlanRefusedError
 MINIMUM_SHARE = 0.5
 """A kind with less than this share of its last applied rows blocks the plan."""
 
-
 _NEXT_ACTION = (
     "check that the source is complete; if the rows were really removed, plan with --allow-rowcount-drop-of KIND "
     "for each such kind, or with --allow-rowcount-drop for all"
@@ -39,11 +38,12 @@ def require_no_rowcount_drop(
     Raises:
         PlanRefusedError: A kind has fewer than half of its previous rows.
     """
-    findings = [
-        _build_finding(kind, rows[kind], before, since, (causes or {}).get(kind, ""))
-        for kind, before in sorted((baseline or {}).items())
-        if kind in rows and rows[kind] < before * MINIMUM_SHARE and kind not in allowed
-    ]
+    causes = causes or {}
+    findings = []
+    for kind, before in sorted((baseline or {}).items()):
+        has_dropped = kind in rows and rows[kind] < before * MINIMUM_SHARE
+        if has_dropped and kind not in allowed:
+            findings.append(_build_finding(kind, rows[kind], before, since, causes.get(kind, "")))
     if findings:
         raise PlanRefusedError(
             f"The source has far fewer rows than at the last {since}.",

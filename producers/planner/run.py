@@ -9,7 +9,6 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC
-from functools import partial
 from pathlib import Path
 from typing import Any, Literal
 
@@ -102,6 +101,7 @@ class Run:
         directory: The run's directory. Its name is the run id.
         cache: Reads the destination, incrementally if it can.
         reporter: Runs blocking work in a thread, and forwards its progress.
+        rejections: The changes that an approver has rejected, and which of them planning has met.
         warnings: What the user should know about the plan.
         details: Further fields of ``run.json``.
     """
@@ -121,14 +121,19 @@ class Run:
     ) -> PlannedRun:
         """Call ``plan`` with the source's cache, and once more if the plan turns out to need a full read."""
         reader, options = self.request.reader, self.request.options
-        build_policy = partial(CachePolicy, self.directory.parent / CACHE_FILE, self.request.clock(), full_resync_every)
+        policy = CachePolicy(
+            path=self.directory.parent / CACHE_FILE,
+            now=self.request.clock(),
+            full_resync_every=full_resync_every,
+            full_reason="requested" if options.full_extract else None,
+        )
         if options.use_cache:
-            self.cache = CachingReader(reader, build_policy("requested" if options.full_extract else None))
+            self.cache = CachingReader(reader, policy)
         earlier_warnings = list(self.warnings)
         try:
             return await plan()
         except FullReadRequiredError as exc:
-            self.cache = CachingReader(reader, build_policy(exc.reason))
+            self.cache = CachingReader(reader, replace(policy, full_reason=exc.reason))
         # Forget the first attempt.
         self.warnings = earlier_warnings
         for side in (SOURCE_SIDE, DESTINATION_SIDE):
@@ -232,7 +237,8 @@ class Run:
     def _write_sidecars(self, mapping: CompiledMapping) -> None:
         """Write the cursors and the schema hash. A source is always read in full, so its cursors are null."""
         cursors = dict.fromkeys(sorted(mapping.kinds))
-        write_json(self.directory / "cursors.json", {"A": cursors, "B": cursors | self.cache.cursors})
+        sides = {SOURCE_SIDE: cursors, DESTINATION_SIDE: cursors | self.cache.cursors}
+        write_json(self.directory / "cursors.json", sides)
         write_durably(self.directory / "schema-sub-hash.txt", f"{compute_schema_hash(mapping)}\n".encode())
 
 

@@ -84,6 +84,7 @@ async def _open_and_plan(run: Run, loaded: LoadedConfiguration, source_context: 
 async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: Mapping[str, str]) -> PlannedRun:
     config, request, options = loaded.config, run.request, run.request.options
     run.details["source_location"] = get_location(source)
+    # A source may complete its settings from the environment, such as its address.
     settings = getattr(source, "effective_settings", None) or expand_variables(config.source.settings, environ)
     fingerprints = compute_fingerprints(config, settings)
     if options.prune_mode:
@@ -143,7 +144,8 @@ def _bind_cascade_reader(run: Run, schema: DestinationSchema) -> Callable[[Seque
     loop = asyncio.get_running_loop()
 
     def read_cascades(roots: Sequence[PeerPointer]) -> DeleteGraph:
-        return asyncio.run_coroutine_threadsafe(read_graph_for_review(run.request.reader, schema, roots), loop).result()
+        read = read_graph_for_review(run.request.reader, schema, roots)
+        return asyncio.run_coroutine_threadsafe(read, loop).result()
 
     return read_cascades
 

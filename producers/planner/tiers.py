@@ -1,6 +1,7 @@
 """Tiers, which place every vertex of a graph after those that it depends on. This module knows nothing about plans.
 
-A vertex's tier is the length of its longest path. Cycles are broken deterministically, by the weakest means that works:
+A vertex without dependencies is in tier 0, and any other is one tier after the last of those that it depends on.
+Cycles are broken deterministically, by the weakest means that works:
 
 1. Drop the *soft* edges of the cycle, which are only preferences.
 2. *Defer* an optional field, which removes its edges. The caller must write that field later.
@@ -17,7 +18,14 @@ from graphlib import CycleError, TopologicalSorter
 
 @dataclass(frozen=True, slots=True, order=True)
 class Edge:
-    """A dependency of a vertex's ``field`` on the vertex ``target``. Only an ``optional`` field can be deferred."""
+    """A dependency of one vertex on another.
+
+    Attributes:
+        target: The vertex that must come first.
+        field: The field that needs it. Deferring a field removes all of its edges.
+        hard: False for a soft edge, which is only a preference.
+        optional: Whether the field can be deferred.
+    """
 
     target: str
     field: str = ""
@@ -44,7 +52,7 @@ def assign_tiers(edges: Mapping[str, Sequence[Edge]]) -> Tiers:
     Edges to unknown vertices are ignored. The tiers of the vertices in a reported cycle are meaningless.
     """
     graph = {vertex: sorted(edge for edge in edges[vertex] if edge.target in edges) for vertex in sorted(edges)}
-    with suppress(CycleError):
+    with suppress(CycleError):  # Most graphs have no cycle.
         return Tiers(_compute_depths(graph))
     result = Tiers()
     components = _find_cyclic_components(graph, _list_targets(graph))
@@ -62,6 +70,8 @@ def follow_positions(
     graph: Graph, tiers: Mapping[str, int], positions: Mapping[str, int], count: int
 ) -> dict[str, int]:
     """Return tiers that equal the given positions, except that tiers are inserted where hard edges need them.
+
+    If a and b have position 0, c has position 1, and b depends on a, then the tiers of a, b and c are 0, 1 and 2.
 
     Args:
         graph: A graph whose hard edges have no cycle.
@@ -121,12 +131,12 @@ def _drop_soft_edges(graph: Graph, component: frozenset[str]) -> bool:
 
 def _break_cycles(graph: Graph, component: frozenset[str], result: Tiers) -> None:
     """Defer every optional field that closes a cycle in a component. Remove at least one edge in any case."""
-    closing = list(_iter_cycles(graph, component))
-    deferred = [(cycle[-1], edge.field) for cycle, edge in closing if edge.optional]
-    if not deferred:
-        cycle, closing_edge = closing[0]
+    cycles = list(_iter_cycles(graph, component))
+    deferred = [(cycle[-1], closing_edge.field) for cycle, closing_edge in cycles if closing_edge.optional]
+    if not deferred:  # Any optional field along the first cycle will do.
+        cycle, closing_edge = cycles[0]
         deferred = _find_optional_fields(graph, cycle)[:1]
-        if not deferred:
+        if not deferred:  # Report the cycle, and cut it so that the search for others can go on.
             result.cycles.append(tuple(cycle))
             graph[cycle[-1]] = [edge for edge in graph[cycle[-1]] if edge != closing_edge]
     for vertex, name in deferred:
@@ -150,7 +160,8 @@ def _iter_cycles(graph: Graph, component: frozenset[str]) -> Iterator[tuple[list
     seen = {start}
     path = {start: iter(graph[start])}  # A stack of vertices, each with the edges that are still to be followed.
     while path:
-        edge = next(path[next(reversed(path))], None)
+        top = next(reversed(path))
+        edge = next(path[top], None)
         if edge is None:
             path.popitem()
         elif edge.target in path:

@@ -26,7 +26,7 @@ class Constraint(NamedTuple):
 
 
 class UniqueValue(NamedTuple):
-    """The comparable text of each field of a constraint."""
+    """A combination of values that only one object may hold: the comparable text of each field of a constraint."""
 
     constraint: Constraint
     texts: tuple[str, ...]
@@ -93,9 +93,11 @@ class UniqueValues:
     ) -> set[Constraint]:
         touched: set[Constraint] = set()
         for draft in drafts:
-            if draft.node is not None:
-                constraints = self._get_constraints(draft.row.kind)
-                touched.update(item for item in constraints if any(name in draft.changed for name in item.fields))
+            if draft.node is None:
+                continue
+            for constraint in self._get_constraints(draft.row.kind):
+                if any(name in draft.changed for name in constraint.fields):
+                    touched.add(constraint)
         for node_id in destination.nodes.keys() & removed:
             touched.update(self._get_constraints(destination.nodes[node_id].kind))
         return touched
@@ -104,9 +106,8 @@ class UniqueValues:
         values = []
         for constraint in self._get_constraints(node.kind):
             if constraint in self._indexed:
-                values.append(
-                    UniqueValue(constraint, tuple(encode_node_field(node, name) for name in constraint.fields))
-                )
+                texts = tuple(encode_node_field(node, name) for name in constraint.fields)
+                values.append(UniqueValue(constraint, texts))
         return _drop_incomplete(values)
 
     def _list_final_values(self, draft: Draft, nulls: Collection[str] = ()) -> list[UniqueValue]:
@@ -124,6 +125,7 @@ def _drop_incomplete(values: list[UniqueValue]) -> list[UniqueValue]:
 
 
 def _encode_final_field(draft: Draft, name: str, *, is_null: bool) -> str:
+    """Return the text of a field after a draft is written. With ``is_null``, an attribute is cleared instead."""
     if draft.node is not None and name not in draft.changed:
         return encode_node_field(draft.node, name)
     attribute = draft.desired.kind.attributes.get(name)
@@ -142,4 +144,8 @@ def _list_constraints(schema: DestinationSchema, name: str) -> list[Constraint]:
     for scope in (name, *kind.inherit_from):
         if scope in schema.kinds:
             keys += [(scope, key) for key in schema.kinds[scope].uniqueness_constraints]
-    return sorted({Constraint(scope, tuple(sorted({path.field for path in key}))) for scope, key in keys if key})
+    constraints = set()
+    for scope, key in keys:
+        if fields := sorted({path.field for path in key}):
+            constraints.add(Constraint(scope, tuple(fields)))
+    return sorted(constraints)

@@ -117,9 +117,9 @@ async def test_identifiers_default_to_mapped_unique_attributes(tmp_path: Path) -
 @pytest.mark.rules("A49")
 def test_reference_candidates_span_all_entries_of_kind() -> None:
     kinds = compile_mapping(netbox().config, real_schema()).kinds
-    assert kinds["DcimDevice"].candidates["location"] == ("LocationRack", "LocationSite")
-    assert kinds["IpamVLAN"].candidates["vlan_group"] == ("IpamVLANGroup", "LocationSite")
-    assert kinds["IpamPrefix"].candidates["ip_namespace"] == ("IpamNamespace",)
+    assert kinds["DcimDevice"].peer_kinds["location"] == ("LocationRack", "LocationSite")
+    assert kinds["IpamVLAN"].peer_kinds["vlan_group"] == ("IpamVLANGroup", "LocationSite")
+    assert kinds["IpamPrefix"].peer_kinds["ip_namespace"] == ("IpamNamespace",)
 
 
 @pytest.mark.rules("P61")

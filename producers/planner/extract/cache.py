@@ -63,7 +63,7 @@ class CachePolicy:
 
 
 class _Cache(BaseModel):
-    """What one read saw. The first four fields must be unchanged for the next read to use it.
+    """What one read saw. The next read can use it if the destination, its revision and both hashes are unchanged.
 
     Attributes:
         revision: Changes when the branch is rebased or replaced.
@@ -140,7 +140,7 @@ class CachingReader:
 
     async def read(self, kind: str, fields: FieldSelection) -> AsyncIterator[ObservedObject]:
         """Yield all objects of a kind, as :meth:`InfrahubReader.read` does."""
-        if self._current is not None and await self._list_timestamps(self._current, kind, fields):
+        if self._current is not None and await self._record_timestamps(self._current, kind, fields):
             objects = self._read_and_cache(self._current, kind, fields)
         else:
             objects = self._reader.read(kind, fields)
@@ -165,7 +165,7 @@ class CachingReader:
             return f"incremental ({fetched:,} of {self._objects_read:,} objects fetched)"
         return f"full ({self._full_reason})" if self._full_reason else "full"
 
-    async def _list_timestamps(self, current: _Cache, kind: str, fields: FieldSelection) -> bool:
+    async def _record_timestamps(self, current: _Cache, kind: str, fields: FieldSelection) -> bool:
         """Record the update times that reveal changes of a kind. Return False if the kind cannot be cached."""
         schema = await self._reader.schema()
         if not _is_trackable(schema.kinds[kind], fields):
@@ -247,17 +247,18 @@ def _is_trackable(kind: Kind, fields: FieldSelection) -> bool:
 
 def _find_reverse_ends(schema: DestinationSchema, kind: str, fields: FieldSelection) -> dict[str, FieldSelection]:
     """Return, by peer kind, the relationships through which a new object can add itself to one of ``fields``."""
-    identifiers = set()
+    link_identifiers = set()  # Both ends of a link have the same one in the schema.
     peer_kinds: set[str] = set()
     for name in (*fields.one, *fields.many):
         link = schema.kinds[kind].relationships[name]
         if link.optional or link.cardinality == "many":  # A mandatory single peer leaves no room for another.
-            identifiers.add(link.identifier)
+            link_identifiers.add(link.identifier)
             peer_kinds.update(schema.concrete_kinds(link.peer))
 
     selections = {}
     for peer_kind in peer_kinds:
-        ends = [end for end in schema.kinds[peer_kind].relationships.values() if end.identifier in identifiers]
+        relationships = schema.kinds[peer_kind].relationships.values()
+        ends = [end for end in relationships if end.identifier in link_identifiers]
         if ends:
             selections[peer_kind] = FieldSelection(
                 one=[end.name for end in ends if end.cardinality == "one"],

@@ -41,7 +41,7 @@ def coerce_value(attribute: Attribute, value: Any) -> Any:
 
 
 def convert_for_filter(cell: str, condition: CompiledFilter) -> Any:
-    """Return a cell in the type of the value that a filter compares it with."""
+    """Return the filter's own value that a cell spells, such as 5 for ``"5"``, or else the cell as it is."""
     if condition.operation not in ("==", "!=", "in", "not in"):
         return cell
     text = cell.strip()

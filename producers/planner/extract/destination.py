@@ -81,7 +81,7 @@ class DestinationSide:
         return values
 
     def including(self, nodes: Iterable[Node]) -> DestinationSide:
-        """Return a copy that also has some nodes, by id only."""
+        """Return a copy that also has some nodes. They are found by id, but not by :meth:`find`."""
         by_id = {kind: dict(known) for kind, known in self.by_id.items()}
         for node in nodes:
             by_id[node.kind][node.id] = node
@@ -131,7 +131,7 @@ async def load_destination(
         pending = sorted({pointer.kind for pointer in extraction.iter_pointers()} - set(side.by_id))
     extraction.require_all_peers()
     _mark_inherited_links(side, mapping)
-    identify(side, mapping)
+    _identify_nodes(side, mapping)
     return side
 
 
@@ -164,6 +164,7 @@ class _Extraction:
         self._snapshots = snapshots
         self._progress = progress
         self._side = side
+        # Each maps a value to the one copy of it that all nodes share, to save memory.
         self._pointers: dict[PeerPointer | None, PeerPointer | None] = {}
         self._texts: dict[str, str] = {}
         self._done = 0
@@ -193,7 +194,11 @@ class _Extraction:
             raise _build_incomplete_error(kind, f"{expected} were counted, but {len(nodes)} arrived")
 
     def _select_fields(self, kind: str) -> FieldSelection:
-        """Return the fields to read, with the origin of each attribute that a row can set to null."""
+        """Return the fields to read.
+
+        For each attribute that a row can set to null, ``origins`` also asks whether its value is a default or comes
+        from a profile, because such a value satisfies the null.
+        """
         selection, mapped = self._mapping.select_fields(kind), self._mapping.kinds.get(kind)
         if mapped is None:
             return selection
@@ -215,7 +220,6 @@ class _Extraction:
                 found=exc.found,
                 next_action="correct that object at the destination, or remove the field from the mapping",
             ) from exc
-        # Many objects have the same texts and peers, so keep one copy of each.
         for name, value in values.items():
             if isinstance(value, str):
                 values[name] = self._texts.setdefault(value, value)
@@ -242,7 +246,7 @@ def _build_incomplete_error(kind: str, reason: str) -> IncompleteExtractionError
     )
 
 
-def identify(side: DestinationSide, mapping: CompiledMapping) -> None:
+def _identify_nodes(side: DestinationSide, mapping: CompiledMapping) -> None:
     """Set the identity of every object, or record why it has none.
 
     This works in rounds because chains of peers can exceed the recursion limit.
@@ -252,7 +256,7 @@ def identify(side: DestinationSide, mapping: CompiledMapping) -> None:
         waiting = [node for node in pending if not _try_identify(node, side, mapping)]
         if len(waiting) == len(pending):
             for node in waiting:
-                node.unidentified = "its identity depends on itself"
+                node.unidentified_reason = "its identity depends on itself"
             break
         pending = waiting
     for node in side.nodes.values():
@@ -264,7 +268,7 @@ def _try_identify(node: Node, side: DestinationSide, mapping: CompiledMapping) -
     """Identify a node or mark it unidentified. Return False if it must wait for a peer."""
     names = mapping.get_identifiers(node.kind)
     if not names:
-        node.unidentified = "its kind has no key"
+        node.unidentified_reason = "its kind has no key"
         return True
     optional = mapping.kinds[node.kind].optional_identifiers if node.kind in mapping.kinds else frozenset()
     identity = {}
@@ -276,8 +280,8 @@ def _try_identify(node: Node, side: DestinationSide, mapping: CompiledMapping) -
             continue
         peers = [side.nodes[pointer.id] for pointer in node.get_pointers(name)]
         is_missing = not peers and name not in node.many  # An empty list of peers is a valid part.
-        if is_missing or any(peer.unidentified for peer in peers):
-            node.unidentified = f"it has no usable {name}"
+        if is_missing or any(peer.unidentified_reason for peer in peers):
+            node.unidentified_reason = f"it has no usable {name}"
             return True
         refs = sorted(peer.ref for peer in peers if peer.ref is not None)
         if len(refs) < len(peers):

@@ -1,9 +1,9 @@
-"""Concurrent or sequential extraction of source and destination."""
+"""The entry points of extraction: read both *sides*, the source and the destination, or only the destination."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.infrahub.errors import IncompleteExtractionError
@@ -14,10 +14,8 @@ from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.extract.source import SourceSide, load_source
 from producers.planner.progress import ProgressReporter
+from producers.planner.request import Explainer
 from producers.sources import Source
-
-Explainer = Callable[[IncompleteExtractionError], Awaitable[IncompleteExtractionError]]
-"""A callback that adds context to an incomplete read, such as the run that was writing at the time."""
 
 
 async def load_sides(
@@ -67,7 +65,12 @@ async def observe(
     progress: Callable[[int, int | None], None],
     explain: Explainer | None,
 ) -> DestinationSide:
-    """Read the destination, and let ``explain`` improve the error for an incomplete read."""
+    """Read the destination, and save its cache.
+
+    Raises:
+        IncompleteExtractionError: A full read was inconsistent. ``explain`` may have added the reason.
+        FullReadRequiredError: An incremental read was inconsistent.
+    """
     await reader.open(mapping)
     try:
         side = await load_destination(reader, mapping, snapshots, progress)

@@ -30,13 +30,20 @@ DEFAULT_NAMESPACE_FLAG = "default"
 
 def has_namespace(kind: Kind) -> bool:
     """Return whether a kind is an IP address or prefix, which Infrahub puts in the default namespace if given none."""
-    is_ip = not {"BuiltinIPAddress", "BuiltinIPPrefix"}.isdisjoint(kind.inherit_from)
+    is_ip = "BuiltinIPAddress" in kind.inherit_from or "BuiltinIPPrefix" in kind.inherit_from
     return is_ip and NAMESPACE_FIELD in kind.relationships
 
 
 @dataclass(frozen=True, slots=True)
 class FieldMapping:
-    """A mapped field: the origin of its value and its definition in the schema."""
+    """A mapped field: the origin of its value and its definition in the schema.
+
+    Attributes:
+        path: The keys that lead to the value in a row, such as ``("site", "name")``.
+        static: The value for all rows, if ``is_static``. It can be None.
+        reference: The kind or generic that the configuration gives for the peers of a relationship.
+        attribute, relationship: The field in the schema. Exactly one of them is set.
+    """
 
     name: str
     path: tuple[str, ...] = ()
@@ -47,7 +54,7 @@ class FieldMapping:
     relationship: Relationship | None = None
 
     @property
-    def source(self) -> str:
+    def dotted_path(self) -> str:
         """The dotted path in the source row. Empty for a constant."""
         return ".".join(self.path)
 
@@ -71,21 +78,21 @@ class EntryMapping:
 
 @dataclass(frozen=True, slots=True)
 class KindMapping:
-    """All entries of one kind, its identity, and the candidates of its references.
+    """All entries of one kind, its identity, and the kinds that it refers to.
 
     Attributes:
         identifiers: The fields of the identity. For addresses and prefixes, they always include the namespace.
         declared_identifiers: The identifiers in the configuration, which a reference by name spells out.
         optional_identifiers: References that the destination's key does not need, such as the VRF of an address.
             An identity omits those that are null.
-        candidates: For each reference field, the kinds that any entry of this kind declares for it.
+        peer_kinds: For each relationship, the kinds that any entry declares for its peers, with generics expanded.
         default_namespace_only: Whether the kind has a namespace that no entry maps.
     """
 
     kind: Kind
     identifiers: tuple[str, ...]
     entries: tuple[EntryMapping, ...]
-    candidates: Mapping[str, tuple[str, ...]]
+    peer_kinds: Mapping[str, tuple[str, ...]]
     declared_identifiers: tuple[str, ...]
     optional_identifiers: frozenset[str]
     default_namespace_only: bool
@@ -98,7 +105,12 @@ class KindMapping:
 
 @dataclass(frozen=True)
 class CompiledMapping:
-    """The compiled mapping, with kinds in order of first appearance."""
+    """A mapping that has been checked against a schema.
+
+    Attributes:
+        kinds: The mapped kinds, in order of first appearance.
+        order: The order of kinds that the configuration prescribes. It is empty if the planner is to choose.
+    """
 
     schema: DestinationSchema
     kinds: Mapping[str, KindMapping]
@@ -112,7 +124,7 @@ class CompiledMapping:
 
     @cached_property
     def get_reverse(self) -> Callable[[str, str, str], Relationship | None]:
-        """A function that returns the other end of a relationship, given a kind, its field and the peer's kind."""
+        """A cached function ``(kind, field, peer_kind)`` that returns the peer's end of a link, if it has one."""
         return cache(partial(_find_reverse, self.schema))
 
     def get_identifiers(self, kind: str) -> tuple[str, ...]:
@@ -132,7 +144,7 @@ class CompiledMapping:
         """Return the kinds that references can point to, whether or not they are mapped."""
         peer_kinds: set[str] = set()
         for mapped in self.kinds.values():
-            peer_kinds.update(*mapped.candidates.values())
+            peer_kinds.update(*mapped.peer_kinds.values())
         return sorted(peer_kinds)
 
     def find_sibling_kinds(self) -> tuple[str, ...]:
@@ -151,7 +163,7 @@ class CompiledMapping:
         """Return the mapped relationships that a profile kind can supply to the kinds that refer to it."""
         fields: set[str] = set()
         for mapped in self.kinds.values():
-            if kind in mapped.candidates.get(PROFILES_FIELD, ()):
+            if kind in mapped.peer_kinds.get(PROFILES_FIELD, ()):
                 fields.update(mapped.fields)
         links = self.schema.kinds[kind].relationships
         return {name for name in fields if name in links and links[name].kind != "Group"}
@@ -223,7 +235,7 @@ def _collect_fields(table: EntryTable, kind: Kind) -> dict[str, FieldTable]:
 
 
 def _find_optional_identifiers(kind: Kind, identifiers: tuple[str, ...]) -> frozenset[str]:
-    """Return the optional references among the identifiers without which they still cover a key."""
+    """Return the identifiers that may be null: optional references outside the first key that the identifiers cover."""
     optional = {name for name, item in kind.relationships.items() if item.optional and item.cardinality == "one"}
     for key in get_candidate_keys(kind, identifiers):
         required = {path.field for path in key}
@@ -255,20 +267,21 @@ class _Compiler:
             if missing:
                 self._add_error(
                     f"The mapping of {name} has no field for the identifier {', '.join(missing)}.",
-                    f"schema_mapping.{index} ({name}).fields",
-                    f"a field for each identifier of the kind: {', '.join(identifiers)}",
-                    f"no field for the identifier {', '.join(missing)}",
+                    checked=f"schema_mapping.{index} ({name}).fields",
+                    expected=f"a field for each identifier of the kind: {', '.join(identifiers)}",
+                    found=f"no field for the identifier {', '.join(missing)}",
                 )
-        declared, candidates = identifiers, self._collect_candidates(entries)
+        declared = identifiers
+        peer_kinds = self._collect_peer_kinds(entries)
         if has_namespace(kind):
             identifiers = tuple(dict.fromkeys([*declared, NAMESPACE_FIELD]))
-            candidates[NAMESPACE_FIELD] = tuple(sorted({*candidates.get(NAMESPACE_FIELD, ()), NAMESPACE_KIND}))
+            peer_kinds[NAMESPACE_FIELD] = tuple(sorted({*peer_kinds.get(NAMESPACE_FIELD, ()), NAMESPACE_KIND}))
         mapped = {field.name for _, table in tables for field in table.fields}
         return KindMapping(
             kind=kind,
             identifiers=identifiers,
             entries=entries,
-            candidates=candidates,
+            peer_kinds=peer_kinds,
             declared_identifiers=declared,
             optional_identifiers=_find_optional_identifiers(kind, identifiers),
             default_namespace_only=has_namespace(kind) and NAMESPACE_FIELD not in mapped,
@@ -283,7 +296,10 @@ class _Compiler:
             problem = "is not in the destination's schema"
             found = f"{with_close_match(name, nodes)}: no such kind"
         self._add_error(
-            f"Kind {name!r} {problem}.", f"schema_mapping.{index}.name", "a kind that can be written", found
+            f"Kind {name!r} {problem}.",
+            checked=f"schema_mapping.{index}.name",
+            expected="a kind that can be written",
+            found=found,
         )
 
     def _choose_identifiers(self, kind: Kind, tables: Sequence[EntryTable]) -> tuple[str, ...]:
@@ -296,19 +312,19 @@ class _Compiler:
         if not unique:
             self._add_error(
                 f"The mapping of {kind.kind} has no identifiers.",
-                f"the identifiers of {kind.kind}",
-                "identifiers, or a mapped attribute that is unique",
-                "none",
+                checked=f"the identifiers of {kind.kind}",
+                expected="identifiers, or a mapped attribute that is unique",
+                found="none",
             )
         return unique
 
-    def _collect_candidates(self, entries: Iterable[EntryMapping]) -> dict[str, tuple[str, ...]]:
-        candidates: dict[str, set[str]] = {}
+    def _collect_peer_kinds(self, entries: Iterable[EntryMapping]) -> dict[str, tuple[str, ...]]:
+        peer_kinds: dict[str, set[str]] = {}
         for entry in entries:
             for field in entry.fields:
                 if field.reference is not None:
-                    candidates.setdefault(field.name, set()).update(self._expand_generic(field.reference))
-        return {name: tuple(sorted(kinds)) for name, kinds in candidates.items()}
+                    peer_kinds.setdefault(field.name, set()).update(self._expand_generic(field.reference))
+        return {name: tuple(sorted(kinds)) for name, kinds in peer_kinds.items()}
 
     def _expand_generic(self, reference: str) -> tuple[str, ...]:
         """Return the kinds that a reference can point to. A generic expands to the kinds that inherit from it."""
@@ -332,9 +348,9 @@ class _Compiler:
             hint = with_close_match(table.name, [*kind.attributes, *kind.relationships])
             self._add_error(
                 f"{kind.kind} has no field {hint}.",
-                location,
-                "a field that the destination's schema has",
-                f"an unknown field: {hint}",
+                checked=location,
+                expected="a field that the destination's schema has",
+                found=f"an unknown field: {hint}",
             )
             return None
         if not self._check_writable(location, attribute, relationship):
@@ -342,9 +358,9 @@ class _Compiler:
         if attribute is not None and table.reference is not None:
             self._add_error(
                 f"{kind.kind}.{table.name} is an attribute, so it cannot have a reference.",
-                location,
-                "no reference, because the field is an attribute",
-                f"reference {table.reference}",
+                checked=location,
+                expected="no reference, because the field is an attribute",
+                found=f"reference {table.reference}",
             )
         if relationship is not None and not self._check_reference(location, table, relationship):
             return None
@@ -361,7 +377,10 @@ class _Compiler:
     def _check_writable(self, location: str, attribute: Attribute | None, relationship: Relationship | None) -> bool:
         if (attribute is not None and attribute.read_only) or (relationship is not None and relationship.read_only):
             self._add_error(
-                f"The field {location} is read-only.", location, "a field that can be written", "a read-only field"
+                f"The field {location} is read-only.",
+                checked=location,
+                expected="a field that can be written",
+                found="a read-only field",
             )
             return False
         if attribute is not None and attribute.is_secret:
@@ -381,9 +400,9 @@ class _Compiler:
         if table.reference is None:
             self._add_error(
                 f"The field {location} is a relationship, so it needs a reference.",
-                location,
-                f"a reference to {relationship.peer}, because the field is a relationship",
-                "none",
+                checked=location,
+                expected=f"a reference to {relationship.peer}, because the field is a relationship",
+                found="none",
             )
             return False
         # A saved schema may omit core generics, in which case any kind is accepted.
@@ -394,17 +413,17 @@ class _Compiler:
             return True
         self._add_error(
             f"The field {location} must refer to {relationship.peer}, not {table.reference}.",
-            location,
-            f"a reference to {relationship.peer} ({', '.join(allowed)})",
-            f"to {table.reference}",
+            checked=location,
+            expected=f"a reference to {relationship.peer} ({', '.join(allowed)})",
+            found=f"to {table.reference}",
         )
         return False
 
-    def _add_error(self, message: str, location: str, expected: str, found: str) -> None:
+    def _add_error(self, message: str, *, checked: str, expected: str, found: str) -> None:
         self.errors.append(
             SchemaMismatchError(
                 message,
-                checked=location,
+                checked=checked,
                 expected=expected,
                 found=found,
                 next_action="correct this key of the configuration",

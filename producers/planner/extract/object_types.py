@@ -40,6 +40,10 @@ def is_same_type(first: str, second: str) -> bool:
 
 
 def _split_type(name: str) -> tuple[str, str]:
-    """Return the app, and the stem that the model's singular and plural share."""
-    app, _, model = re.sub("[-_]", "", name.lower()).replace("/", ".").rpartition(".")
+    """Return the app, and the stem that the model's singular and plural share.
+
+    Both ``ipam.ip-addresses`` and ``ipam.ipaddress`` give ``("ipam", "ipaddr")``.
+    """
+    dotted = re.sub("[-_]", "", name.lower()).replace("/", ".")
+    app, _, model = dotted.rpartition(".")
     return app, model.rstrip("eisy")

@@ -14,6 +14,7 @@ from ledger.core.text import escape_text
 from ledger.infrahub.objects import PeerPointer
 from ledger.plan.canonical import Identity, canonical_json_text
 from ledger.plan.describe import format_object, format_value
+from ledger.plan.errors import SchemaMismatchError
 from producers.planner.extract.mapping import EntryMapping
 from producers.planner.extract.references import Reference
 
@@ -21,6 +22,10 @@ from producers.planner.extract.references import Reference
 @dataclass(frozen=True, slots=True, order=True)
 class ObjectRef:
     """The name of an object in a plan: its kind and its identity.
+
+    An identity contains those of its peers. That of an interface is, for example::
+
+        {"name": "eth0", "device": {"peer_kind": "DcimDevice", "identity": {"name": "sw1"}}}
 
     Refs are compared, hashed and sorted by ``text``, the canonical JSON of the identity. Python itself would hold
     1, 1.0 and True equal.
@@ -52,8 +57,8 @@ class SourceRecord:
     Records are hashed by object identity, because two rows with the same content are still two rows.
 
     Attributes:
-        row: The row's number in its endpoint, from 1.
-        local_id: The row's own ``id``, if it has one.
+        row_number: The row's number in its endpoint, from 1.
+        row_id: The row's own ``id``, if it has one.
         url_type: The object type in the row's own URL.
         values: Attributes in normal form. Fields that the row lacks are omitted.
         defaulted: Optional attributes that are null in the row, and have their default in ``values``.
@@ -66,8 +71,8 @@ class SourceRecord:
     """
 
     entry: EntryMapping
-    row: int
-    local_id: str | None = None
+    row_number: int
+    row_id: str | None = None
     url_type: str | None = None
     values: dict[str, Any] = field(default_factory=dict)
     defaulted: tuple[str, ...] = ()
@@ -94,9 +99,9 @@ class SourceRecord:
         name = self.kind if ref is None else format_object(ref.kind, ref.identity)
         if self.client_id:
             name += f" #{self.client_id}"
-        location = self.origin or f"{self.entry.endpoint} row {self.row}"
-        if self.local_id is not None:
-            location += f", id {escape_text(self.local_id)}"
+        location = self.origin or f"{self.entry.endpoint} row {self.row_number}"
+        if self.row_id is not None:
+            location += f", id {escape_text(self.row_id)}"
         return f"{name} ({location})"
 
 
@@ -110,7 +115,7 @@ class Node:
         many: Relationships of cardinality many.
         inherited: The fields whose value is a default or comes from a profile.
         ref: The node's kind and identity, or None if a part of the identity is missing.
-        unidentified: Why ``ref`` is None.
+        unidentified_reason: Why ``ref`` is None.
     """
 
     kind: str
@@ -120,7 +125,7 @@ class Node:
     many: Mapping[str, tuple[PeerPointer, ...]]
     inherited: tuple[str, ...] = ()
     ref: ObjectRef | None = None
-    unidentified: str = ""
+    unidentified_reason: str = ""
 
     @property
     def identity(self) -> Identity | None:
@@ -143,6 +148,17 @@ class Node:
         for name in (*self.one, *self.many):
             for pointer in self.get_pointers(name):
                 yield name, pointer
+
+
+def build_value_error(record: SourceRecord, name: str, expected: str, found: str) -> SchemaMismatchError:
+    """Return the error for a value that the schema does not allow in the attribute ``name``."""
+    return SchemaMismatchError(
+        f"Field {name!r} of {record.label} must be {expected}, but is {found}.",
+        checked=f"field {name} of {record.label}",
+        expected=expected,
+        found=found,
+        next_action="correct the mapping entry or the source and make a new plan",
+    )
 
 
 def describe_typed_value(value: Any) -> str:

@@ -11,8 +11,14 @@ from producers.planner.extract.object_types import is_same_type, parse_type_name
 
 
 @dataclass(frozen=True, slots=True)
-class LocalId:
-    """A reference to a peer by its row id in the source, with the types that its URL and its content type give."""
+class RowId:
+    """A reference to a peer by the id of its row in the source.
+
+    Attributes:
+        text: The id.
+        url_type: The type in the peer's URL, such as ``dcim.sites``.
+        content_type: The type that a generic relation gives beside the peer, such as ``dcim.site``.
+    """
 
     text: str
     url_type: str | None = None
@@ -37,12 +43,15 @@ class LocalId:
 
 @dataclass(frozen=True, slots=True)
 class UniqueId:
-    """A reference to a peer by the parts of its identity, joined by ``__``. A part may contain ``__`` itself."""
+    """A reference to a peer by name: the parts of its identity joined by ``__``, as in ``sw1__eth0``.
+
+    A part may contain ``__`` itself.
+    """
 
     text: str
 
 
-Reference = LocalId | UniqueId
+Reference = RowId | UniqueId
 
 
 def parse_references(value: Any, *, many: bool, field: str) -> tuple[Reference, ...] | None:
@@ -73,14 +82,14 @@ def parse_static_references(value: Any, *, many: bool, field: str) -> tuple[Refe
     return parse_references(_stringify_number(value), many=many, field=field)
 
 
-def format_local_id(value: Any) -> str | None:
+def format_row_id(value: Any) -> str | None:
     """Return a row id as a string, or None if the value cannot be an id."""
     return str(value) if isinstance(value, str | int | float) and value != "" else None
 
 
 def encode_reference(reference: Reference) -> dict[str, str]:
     """Return an unresolved reference as snapshots and the coverage report store it."""
-    return {"id" if isinstance(reference, LocalId) else "unique_id": reference.text}
+    return {"id" if isinstance(reference, RowId) else "unique_id": reference.text}
 
 
 def _stringify_number(value: Any) -> Any:
@@ -90,11 +99,11 @@ def _stringify_number(value: Any) -> Any:
 def _parse_reference(item: Any, field: str) -> Reference:
     if isinstance(item, str):
         return UniqueId(item)
-    row_id = format_local_id(item.get("id")) if isinstance(item, Mapping) else None
+    row_id = format_row_id(item.get("id")) if isinstance(item, Mapping) else None
     if row_id is None:
         expected = """{"id": ...} with the id of the peer's row, or the peer's identity with its parts joined by __"""
         raise _build_shape_error(field, expected, item)
-    return LocalId(row_id, parse_url_type(item), parse_type_name(item.get("object_type")))
+    return RowId(row_id, parse_url_type(item), parse_type_name(item.get("object_type")))
 
 
 def _build_shape_error(field: str, expected: str, value: Any) -> InvalidRowError:

@@ -19,7 +19,7 @@ from ledger.plan.manifest import SourceSnapshotRecord
 from ledger.plan.snapshots import ColumnType, SnapshotWriter, get_column_type
 from ledger.plan.validation.attribute_values import check_value
 from producers.planner.extract.mapping import CompiledMapping
-from producers.planner.extract.records import Node, SourceRecord
+from producers.planner.extract.records import Node, SourceRecord, build_value_error
 from producers.planner.extract.references import encode_reference
 
 _INT64 = range(-(2**63), 2**63)
@@ -27,7 +27,10 @@ _PYTHON_TYPES = {ColumnType.INTEGER: int, ColumnType.BOOLEAN: bool, ColumnType.T
 
 
 class SnapshotSet:
-    """All snapshots of one run. A source kind without rows still gets a file with its columns."""
+    """All snapshots of one run. A source kind without rows still gets a file with its columns.
+
+    Use it as a context manager, which discards the files after an error, and call :meth:`close` to finish them.
+    """
 
     def __init__(
         self, run_dir: Path, mapping: CompiledMapping, *, extracted_at: datetime, has_source: bool = True
@@ -37,14 +40,16 @@ class SnapshotSet:
         self._extracted_at = extracted_at
         self._stack = ExitStack()
         self._source: dict[str, SnapshotWriter] = {}
-        self._types: dict[str, dict[str, type | None]] = {}
+        self._column_types: dict[str, dict[str, type | None]] = {}  # By kind and attribute. None stands for JSON.
         self._destination: dict[str, SnapshotWriter] = {}
         if not has_source:
             return
         for kind in sorted(mapping.kinds):
             self._source[kind] = self._open(SOURCE_SIDE, kind, mapping.kinds[kind].fields)
             attributes = mapping.schema.kinds[kind].attributes
-            self._types[kind] = {name: _PYTHON_TYPES.get(get_column_type(attributes[name])) for name in attributes}
+            self._column_types[kind] = {
+                name: _PYTHON_TYPES.get(get_column_type(attribute)) for name, attribute in attributes.items()
+            }
 
     def __enter__(self) -> Self:
         return self
@@ -52,7 +57,7 @@ class SnapshotSet:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if error is not None:  # The writers discard their files. Otherwise close() finishes them.
+        if error is not None:
             self._stack.__exit__(type(error), error, trace)
 
     def _open(self, side: str, kind: str, fields: tuple[str, ...]) -> SnapshotWriter:
@@ -69,17 +74,17 @@ class SnapshotSet:
     def add_source_record(self, record: SourceRecord) -> None:
         """Write a source record, or add an error to it for each value of the wrong type."""
         attributes = self._mapping.schema.kinds[record.kind].attributes
-        types = self._types[record.kind]
+        types = self._column_types[record.kind]
         invalid = [name for name, value in record.values.items() if value is not None and not _fits(types[name], value)]
         for name in invalid:
-            record.errors.append(_type_error(record, attributes[name], record.values[name]))
+            record.errors.append(_build_type_error(record, attributes[name], record.values[name]))
             record.invalid_fields |= {name}
         if invalid:
             return
         row: dict[str, Any] = dict(record.values)
         for name, references in record.references.items():
             row[name] = [encode_reference(reference) for reference in references]
-        source_id = record.local_id if record.local_id is not None else str(record.row)
+        source_id = record.row_id if record.row_id is not None else str(record.row_number)
         self._source[record.kind].write(source_id, row)
 
     def add_node(self, node: Node) -> None:
@@ -110,14 +115,8 @@ def _fits(column_type: type | None, value: Any) -> bool:
     return column_type is not int or value in _INT64
 
 
-def _type_error(record: SourceRecord, attribute: Attribute, value: Any) -> SchemaMismatchError:
+def _build_type_error(record: SourceRecord, attribute: Attribute, value: Any) -> SchemaMismatchError:
     faults = check_value(attribute, value)
     expected = faults[0].expected if faults else f"a value of kind {attribute.kind}"
     found = faults[0].found if faults else f"a value of type {type(value).__name__}"
-    return SchemaMismatchError(
-        f"Field {attribute.name!r} of {record.label} must be {expected}, but is {found}.",
-        checked=f"field {attribute.name} of {record.label}",
-        expected=expected,
-        found=found,
-        next_action="correct the mapping entry or the source and make a new plan",
-    )
+    return build_value_error(record, attribute.name, expected, found)

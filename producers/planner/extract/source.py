@@ -22,7 +22,7 @@ from producers.planner.extract.cells import coerce_value, convert_for_field, con
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping, FieldMapping
 from producers.planner.extract.object_types import parse_type_name, parse_url_type
 from producers.planner.extract.records import SourceRecord, describe_typed_value
-from producers.planner.extract.references import Reference, format_local_id, parse_references, parse_static_references
+from producers.planner.extract.references import Reference, format_row_id, parse_references, parse_static_references
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.run_directory import EndpointRows
 from producers.sources import Source
@@ -82,7 +82,7 @@ class SourceSide:
                     continue
                 if (entry.index, mapped.name) not in self.seen_fields:
                     location = f"schema_mapping.{entry.index} ({entry.kind}).{mapped.name}"
-                    yield f"{location}: no row of {entry.endpoint} has {mapped.source}"
+                    yield f"{location}: no row of {entry.endpoint} has {mapped.dotted_path}"
 
     def _warn_about_patterns(self) -> Iterator[str]:
         counts: Counter[str] = Counter()
@@ -96,7 +96,7 @@ class SourceSide:
                 "but refuses to merge a branch that has them"
             )
 
-    def count_rows(self, kinds: Mapping[str, Any]) -> dict[str, int]:
+    def count_rows(self, kinds: Iterable[str]) -> dict[str, int]:
         """Return the number of selected rows for each kind, including zeros."""
         counted = Counter(record.kind for record in self.records)
         return {kind: counted[kind] for kind in kinds}
@@ -122,7 +122,7 @@ def load_source(
     for entry in mapping.entries:
         entries_by_endpoint.setdefault(entry.endpoint, []).append(entry)
     total = _count_rows(source, entries_by_endpoint)
-    is_text = getattr(source, "YIELDS_TEXT", False)
+    is_text = getattr(source, "YIELDS_TEXT", False)  # Every value is a string, as in a CSV file.
     constants = _ConstantEntries(mapping)
     done = 0
     for endpoint, entries in entries_by_endpoint.items():
@@ -174,11 +174,11 @@ def _read_rows(source: Source, endpoint: str) -> Iterator[tuple[int, Mapping[str
     seen: set[str] = set()
     number = 0
     for number, row in enumerate(source.rows(endpoint), start=1):
-        local_id = format_local_id(row.get("id"))
-        if local_id is not None and local_id in seen:
-            raise _build_incomplete_error(endpoint, f"id {escape_text(local_id)} again in row {number}")
-        if local_id is not None:
-            seen.add(local_id)
+        row_id = format_row_id(row.get("id"))
+        if row_id is not None:
+            if row_id in seen:
+                raise _build_incomplete_error(endpoint, f"id {escape_text(row_id)} again in row {number}")
+            seen.add(row_id)
         yield number, row
     if expected is not None and number != expected:
         raise _build_incomplete_error(endpoint, f"{number} rows after counting {expected}")
@@ -194,9 +194,9 @@ def _build_incomplete_error(endpoint: str, found: str) -> IncompleteExtractionEr
 def _build_record(
     entry: EntryMapping, number: int, row: Mapping[str, Any], side: SourceSide, *, is_text: bool
 ) -> SourceRecord | None:
-    """Return the record of a row, or None if a filter excludes the row."""
-    record = SourceRecord(entry=entry, row=number, local_id=None, url_type=parse_url_type(row))
-    _set_local_id(row.get("id"), record)
+    """Return the record of a row, or None if a filter excludes it. Note in ``side`` which columns the row has."""
+    record = SourceRecord(entry=entry, row_number=number, url_type=parse_url_type(row))
+    _set_row_id(row.get("id"), record)
     for condition in entry.filters:
         with suppress(InvalidRowError):  # For a filter, a path below a plain value is merely absent.
             if get_path_value(row, condition.path) is not ABSENT:
@@ -206,14 +206,14 @@ def _build_record(
             side.filtered[entry.index] += 1
             return None
         # Transforms work on a copy, so other entries of this endpoint see the original row.
-        changed = apply_transforms(entry.transforms, row) if entry.transforms else row
+        transformed = apply_transforms(entry.transforms, row) if entry.transforms else row
     except ApplyLedgerError as exc:
         record.errors.append(_add_row_context(exc, record))
         record.invalid_fields |= {mapped.name for mapped in entry.fields}
         return record
     for mapped in entry.fields:
         try:
-            if _extract(mapped, changed, record, is_text=is_text):
+            if _extract_field(mapped, transformed, record, is_text=is_text):
                 side.seen_fields.add((entry.index, mapped.name))
         except ApplyLedgerError as exc:
             record.errors.append(_add_row_context(exc, record))
@@ -221,18 +221,18 @@ def _build_record(
     return record
 
 
-def _set_local_id(value: Any, record: SourceRecord) -> None:
-    """Set the record's source id, or add an error if a plan cannot store the id."""
-    text = format_local_id(value)
+def _set_row_id(value: Any, record: SourceRecord) -> None:
+    """Set the record's row id, or add an error if a plan cannot store the id."""
+    text = format_row_id(value)
     try:
         if text is not None:
             canonical_value(value, kind=record.kind, field="id")
-            record.local_id = text
+            record.row_id = text
     except UnserializablePayloadValueError as exc:
         record.errors.append(_add_row_context(exc, record))
 
 
-def _extract(mapped: FieldMapping, row: Mapping[str, Any], record: SourceRecord, *, is_text: bool) -> bool:
+def _extract_field(mapped: FieldMapping, row: Mapping[str, Any], record: SourceRecord, *, is_text: bool) -> bool:
     """Copy a field's value to the record, and return whether the row has the field."""
     value = mapped.static if mapped.is_static else get_path_value(row, mapped.path)
     if value is ABSENT:
@@ -257,7 +257,7 @@ def _extract(mapped: FieldMapping, row: Mapping[str, Any], record: SourceRecord,
 def _set_attribute(record: SourceRecord, attribute: Attribute, value: Any) -> None:
     normal = normal_form(attribute, value, kind=record.kind)
     record.values[attribute.name] = normal
-    if value is normal:
+    if value is normal:  # As for most values.
         return
     if value is None and attribute.optional:
         record.defaulted += (attribute.name,)
