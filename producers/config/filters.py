@@ -19,6 +19,7 @@ from producers.config.model import FilterTable
 from producers.errors import InvalidRowError
 
 _Predicate = Callable[[Any, Any], Any]
+"""Takes the row's value and the filter's value. Only the truth of its result counts."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -28,6 +28,12 @@ from producers.config.model import SyncConfiguration
 from producers.config.settings import find_secret_settings, protect_settings
 from producers.errors import PlanRefusedError
 
+OVERRIDES_KEY = "apply_ledger"
+"""The key under which overrides are added to the document before ``config_version`` is computed."""
+
+_URL_WITH_CREDENTIALS = re.compile(r"://([^/]*@|.*\?)")
+"""A URL with user information or a query, either of which may hold a credential."""
+
 
 class _StrictLoader(yaml.SafeLoader):
     """A safe loader that rejects duplicate keys and reports invalid scalars with their line."""
@@ -84,10 +90,6 @@ def _build_unreadable_error(path: Path, reason: str) -> ConfigurationError:
     return ConfigurationError(
         f"Cannot read the configuration file {path}: {reason}.", next_action="check the path and the file"
     )
-
-
-OVERRIDES_KEY = "apply_ledger"
-"""The key under which overrides are added to the document before ``config_version`` is computed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,7 +171,7 @@ def _read_documents(directory: Path) -> Iterator[tuple[Path, Mapping[str, Any]]]
 
 
 def _require_no_secret_override(overrides: Mapping[str, str]) -> None:
-    urls = {name for name, value in overrides.items() if re.search(r"://([^/]*@|.*\?)", value)}  # User info or a query.
+    urls = {name for name, value in overrides.items() if _URL_WITH_CREDENTIALS.search(value)}
     secrets = sorted(find_secret_settings(overrides) | urls)
     if secrets:
         raise ConfigurationError(

@@ -14,6 +14,8 @@ _SECRET_NAME = re.compile(r"auth|authorization|headers|.*(token|password|secret|
 """The names of settings that hold credentials. Their values are never stored or shown (G12)."""
 
 _PUBLIC_PREFIX = re.compile(r"^((Bearer|Token|Basic|Api-Key|Key) +)?(nbt_\w+\.)?", re.IGNORECASE)
+"""The start of a credential that is not secret: a scheme, and the key of a NetBox token."""
+
 _VARIABLE = re.compile(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}")
 
 

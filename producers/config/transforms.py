@@ -95,10 +95,12 @@ def find_transform_paths(transform: TransformTable) -> set[tuple[str, ...]] | No
     """Return the paths that a valid expression may read, or None if it passes the whole row to a plug-in's filter."""
     environment = _load_environment()
     for name, function in environment.filters.items():
-        if name not in FILTERS and name in transform.expression and hasattr(function, "jinja_pass_arg"):
+        is_from_plugin = name not in FILTERS
+        can_see_row = hasattr(function, "jinja_pass_arg")  # Set by decorators such as ``pass_context``.
+        if is_from_plugin and can_see_row and name in transform.expression:
             return None
     tree = environment.parse(transform.expression)
-    methods = [call.node for call in tree.find_all(nodes.Call)]
+    methods = [call.node for call in tree.find_all(nodes.Call)]  # In ``name.lower()``, only ``name`` is a path.
     lookups = tree.find_all((nodes.Name, nodes.Getattr, nodes.Getitem))
     paths = {_get_path(node) for node in lookups if node not in methods}
     return paths - {()}

@@ -87,7 +87,11 @@ class Compiler:
 
     def locate_deletes(self) -> dict[str, str]:
         """Return the origin of each delete by node id. An object that any operation matches stays."""
-        return {node: locate(item) for node, (item, _) in self._deletes.items() if node not in self.graph.declared}
+        origins = {}
+        for node_id, (operation, _) in self._deletes.items():
+            if node_id not in self.graph.declared:
+                origins[node_id] = locate(operation)
+        return origins
 
     def explain_kept(self, root: str, member: RemovedObject) -> str | None:
         """Return a reason if the delete of ``root`` cascades to an object outside the scope of its operation."""
@@ -123,14 +127,15 @@ class Compiler:
             self.unmatched.append(operation)
             return
         entries = operation.entries
-        if not all(operation.get_match_key(self.graph.schema.kinds[kind]) for kind in operation.selector.kinds):
-            # When matching by value, an entry must not take the object of one that says more.
+        keys = [operation.get_match_key(self.graph.schema.kinds[kind]) for kind in operation.selector.kinds]
+        if not all(keys):
+            # Without a key, entries are matched by value. An entry must not take the object of one that says more.
             entries = sorted(entries, key=lambda entry: len(entry.values), reverse=True)
-        seen: dict[str, Entry] = {}
+        seen: dict[str, Entry] = {}  # The entries of this operation so far, by the id of their object.
         for entry in entries:
             with self._reporting(operation, entry):
                 match = self._match(operation, entry, scope, seen)
-                object_id = self._write(operation, entry, match)
+                object_id = self._declare(operation, entry, match)
                 seen[object_id] = entry
         # After an error, the object of the failed entry would look unwanted.
         if operation.action in ("destroy", "reconcile") and len(seen) == len(entries):
@@ -166,13 +171,13 @@ class Compiler:
             return None
         kind = self.graph.schema.kinds[entry.kind]
         for name in operation.selector.peers:
-            if set(self._get_field(entry, name)) != set(scope[name]):
+            if set(self._resolve_field(entry, name)) != set(scope[name]):
                 raise _CompileError(f"its {name} contradicts the scope", "move it to an operation of its own")
         key = operation.get_match_key(kind)
         has_explicit_key = isinstance(operation.match_on, tuple)
         if has_namespace(kind) and not has_explicit_key:  # The same address can exist in several namespaces.
-            scope = {NAMESPACE_FIELD: self._get_field(entry, NAMESPACE_FIELD), **scope}
-        fields = {name: self._get_field(entry, name) for name in key or _list_scalars(kind)}
+            scope = {NAMESPACE_FIELD: self._resolve_field(entry, NAMESPACE_FIELD), **scope}
+        fields = {name: self._resolve_field(entry, name) for name in key or _list_scalars(kind)}
         fields.update(scope)
         found = self.graph.find([entry.kind], fields) if key else self._find_by_value(entry, fields, scope)
         subject = f"the match on {', '.join(key)}" if key else "the match by value"
@@ -190,7 +195,7 @@ class Compiler:
         links = {}
         for name in entry.peers:
             with suppress(_CompileError):  # A peer that comes later cannot help.
-                links[name] = self._get_field(entry, name)
+                links[name] = self._resolve_field(entry, name)
         given = {name: value for name, value in scalars.items() if name in entry.values or name in scope}
 
         exact = self.graph.find([entry.kind], {**scalars, **links})
@@ -207,13 +212,13 @@ class Compiler:
             return with_other_peers
         return []
 
-    def _write(self, operation: Operation, entry: Entry, match: str | None) -> str:
+    def _declare(self, operation: Operation, entry: Entry, match: str | None) -> str:
         """Set the writable fields of an entry on its match or on a new object, and return the object's id."""
         kind = self.graph.get_kind(match) if match else self.graph.schema.kinds[entry.kind]
         unknown = (entry.values.keys() - kind.attributes.keys()) | (entry.peers.keys() - kind.relationships.keys())
         if unknown:
             raise _CompileError(f"{kind.kind} has no field {min(unknown)!r}", "remove the field")
-        object_id = match or f"#{entry.client_id}"
+        object_id = match or f"#{entry.client_id}"  # A new object has no node id yet.
         origin = locate(operation, entry)
         values = {name: value for name, value in entry.values.items() if not kind.attributes[name].read_only}
 
@@ -252,7 +257,8 @@ class Compiler:
             return False
         return self.graph.get(object_id, NAMESPACE_FIELD) in ((), self.graph.default_namespace)
 
-    def _get_field(self, entry: Entry, name: str) -> Any:
+    def _resolve_field(self, entry: Entry, name: str) -> Any:
+        """Return an entry's value for an attribute, or the ids of its peers for a relationship."""
         if name in self.graph.schema.kinds[entry.kind].attributes:
             return entry.values.get(name)
         return self._resolve_peers(entry.kind, name, entry.peers.get(name, ()))
@@ -275,6 +281,7 @@ class Compiler:
         return found
 
     def _find(self, kinds: Collection[str], reference: Reference) -> list[str]:
+        """Return the ids of all objects of some kinds that a reference could mean."""
         if isinstance(reference, ClientId):
             if reference.name not in self._object_ids:
                 raise _UnknownClientIdError(f"{reference} is needed for matching", "move it to an earlier operation")

@@ -36,14 +36,14 @@ class Graph:
         self.list_kinds = cache(self.schema.concrete_kinds)
         self.nodes = destination.nodes
         self.declared: dict[str, DeclaredObject] = {}
-        self.default_namespace = () if namespace is None else (namespace.id,)
-        self._observed_fields = {name: set(plan.fields) for name, plan in mapping.kinds.items()}
-        self._implied: dict[tuple[str, str], Any] = {}
+        self.default_namespace = () if namespace is None else (namespace.id,)  # As the value of a relationship.
+        self._observed_fields = {name: set(mapped.fields) for name, mapped in mapping.kinds.items()}
+        self._implied: dict[tuple[str, str], Any] = {}  # By object id and field.
         # By kind and field names. An index is built by its first search, and kept up to date from then on.
         self._indexes: dict[str, dict[tuple[str, ...], _Index]] = defaultdict(dict)
-        self._ids: dict[str, list[str]] = defaultdict(list)
+        self._ids_by_kind: dict[str, list[str]] = defaultdict(list)
         for node in self.nodes.values():
-            self._ids[node.kind].append(node.id)
+            self._ids_by_kind[node.kind].append(node.id)
 
     def get_kind(self, object_id: str) -> Kind:
         """Return the kind of an object."""
@@ -99,7 +99,7 @@ class Graph:
         self.declared[item.id] = item
         if item.id not in self.nodes:
             self._implied |= {(item.id, name): value for name, value in fields.items()}
-            self._ids[item.kind].append(item.id)
+            self._ids_by_kind[item.kind].append(item.id)
             for names, index in self._indexes[item.kind].items():
                 index.setdefault(self._build_key(item.id, names), {})[item.id] = None
 
@@ -134,6 +134,7 @@ class Graph:
             self._write(peer, {reverse.name: tuple(ids)}, is_declared=is_declared)
 
     def _write(self, object_id: str, fields: Fields, *, is_declared: bool) -> None:
+        """Set declared or implied fields of an object, and move it to its new place in each index."""
         kind = self.get_kind(object_id)
         indexes = self._indexes[kind.kind]
         old_keys = {names: self._build_key(object_id, names) for names in indexes}
@@ -153,7 +154,7 @@ class Graph:
     def _get_index(self, kind: str, names: tuple[str, ...]) -> _Index:
         if names not in self._indexes[kind]:
             index: _Index = {}
-            for object_id in self._ids[kind]:
+            for object_id in self._ids_by_kind[kind]:
                 index.setdefault(self._build_key(object_id, names), {})[object_id] = None
             self._indexes[kind][names] = index
         return self._indexes[kind][names]
@@ -167,7 +168,7 @@ class Graph:
     ) -> dict[str, set[Any]] | None:
         """Return the values that each field of a key can have, or None if the number of parts does not fit."""
         candidates: dict[str, set[Any]] = {}
-        if len(key) != len(parts):
+        if len(key) != len(parts):  # Try again without the namespace, which then is the default one.
             key = [path for path in key if path.field != NAMESPACE_FIELD]
             candidates[NAMESPACE_FIELD] = {self.default_namespace}
         if len(key) != len(parts):

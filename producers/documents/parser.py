@@ -81,10 +81,10 @@ class _ClientIds:
     """Where client ids are defined and used. Uses are checked at the end, because they may point forward."""
 
     def __init__(self, schema: DestinationSchema, report: Report) -> None:
-        self.kinds: dict[str, str] = {}
+        self.kinds: dict[str, str] = {}  # The kind of each entry, by client id.
         self._list_kinds = cache(schema.concrete_kinds)
         self._report = report
-        self._operation_numbers: dict[str, int] = {}
+        self._operation_numbers: dict[str, int] = {}  # The operation that defines each client id.
         self._uses: list[_Use] = []
 
     def define(self, entries: Table, operation_number: int) -> None:
@@ -239,6 +239,7 @@ class _Parser:
         if not parsed:
             raise errors[0]
 
+        # The same text can parse differently for different kinds. A selector has one value, so the first kind decides.
         value = next(iter(parsed.values()))
         kinds = tuple(kind for kind in parsed if parsed[kind] == value)
         is_relationship = isinstance(value, tuple)

@@ -19,6 +19,8 @@ MAX_EXPANSION = 5_000_000
 
 _SUFFIXES = (".ndjson", ".jsonl", ".json", ".yaml", ".yml")
 _NDJSON_START = re.compile(r'\s*\{ *".*(\}[ \r]*$|\n\{)', re.MULTILINE)
+"""A first line that opens a JSON object, and either closes it or is followed by a line that opens another."""
+
 _UNQUOTED_REFERENCE = re.compile(r"[ \t]*#\w")
 
 

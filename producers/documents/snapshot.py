@@ -20,6 +20,8 @@ from ledger.infrahub.reader import InfrahubReader
 from producers.documents.model import find_default_key
 
 _SERVER_KIND = re.compile(r"(?!CoreStandardGroup$)(Core|Internal)[A-Z]")
+"""The kinds that belong to Infrahub itself. Standard groups are the user's data."""
+
 _MAX_SLUG_LENGTH = 48
 
 
@@ -32,7 +34,13 @@ class Snapshot:
 
 
 class _Name(NamedTuple):
-    """The name of an entry. Names sort so that the peers in a match key come before it."""
+    """The name of an entry. Names sort so that the peers in a match key come before it.
+
+    Attributes:
+        depth: The length of the longest chain of entries that its match key refers to.
+        client_id: The kind, the slug and a hash of the key, such as ``DcimInterface-sw1-eth0-3f2a9c01de``.
+        slug: The readable part of the client id. It starts with the slugs of the peers in the key.
+    """
 
     depth: int
     client_id: str
@@ -116,8 +124,9 @@ class _Builder:
         self._fields: dict[str, list[str]] = {}  # The fields that an entry can have.
         self._key_peers: dict[str, set[str]] = {}  # The kinds that its match keys refer to.
         # By node id.
-        self._keys: dict[str, Sequence[str]] = {}
+        self._keys: dict[str, Sequence[str]] = {}  # The fields of its ``matchOn``. Without any, it is matched by value.
         self._names: dict[str, _Name] = {}
+        # The objects that get a line in the document.
         self._entries: list[ObservedObject] = []
 
     async def read(self, reader: InfrahubReader) -> None:
@@ -174,7 +183,8 @@ class _Builder:
         key_with_peers = list(default_key)
         for name in others:
             peer_kinds = {peer.kind for peer in _iter_peers(nodes, [name])}
-            if peer_kinds and kind.kind not in self._follow_keys(peer_kinds):
+            would_form_cycle = kind.kind in self._find_key_dependencies(peer_kinds)
+            if peer_kinds and not would_form_cycle:
                 self._key_peers[kind.kind] |= peer_kinds
                 key_with_peers.append(name)
         ambiguous = self._assign_key(ambiguous, nodes, key_with_peers)
@@ -192,10 +202,10 @@ class _Builder:
             self._keys |= {node.id: key for node in pending if counts[_encode_key(node, key)] == 1}
         return [node for node in pending if node.id not in self._keys]
 
-    def _follow_keys(self, kinds: set[str]) -> set[str]:
-        """Return some kinds and all that their keys depend on. Keys must not form a cycle."""
+    def _find_key_dependencies(self, kinds: set[str]) -> set[str]:
+        """Return some kinds and all that their match keys refer to, directly or not."""
         reached = kinds.union(*(self._key_peers[kind] for kind in kinds))
-        return kinds if reached == kinds else self._follow_keys(reached)
+        return kinds if reached == kinds else self._find_key_dependencies(reached)
 
     def _add_entry(self, node: ObservedObject) -> _Name:
         """Give an object an entry, unless it has one, and return its name: the kind, a slug and a hash of its key."""
@@ -226,7 +236,8 @@ class _Builder:
     def _get_value(self, node: ObservedObject, name: str) -> Any:
         """Return a field as the document has it. Null lets a default or a profile apply again."""
         if name in node.attributes:
-            return None if name in node.inherited and name not in self._keys[node.id] else node.attributes[name]
+            is_null = name in node.inherited and name not in self._keys[node.id]  # A key needs the actual value.
+            return None if is_null else node.attributes[name]
         references = sorted(map(self._build_reference, _iter_peers([node], [name])), key=str)
         return references if name in node.many else next(iter(references), None)
 

@@ -212,4 +212,7 @@ def _build_row(header: Sequence[str], cells: Sequence[str]) -> dict[str, Any]:
             target = target.setdefault(parent, {})
         target[key] = cell
     # A nested object whose cells are all empty is itself an empty cell.
-    return {name: "" if isinstance(value, dict) and not any(value.values()) else value for name, value in row.items()}
+    for name, value in row.items():
+        if isinstance(value, dict) and not any(value.values()):
+            row[name] = ""
+    return row

@@ -76,6 +76,7 @@ class RestClient:
         self.base_url = settings.require("url").removesuffix(prefix) + prefix
         self._settings = settings
         headers = _build_headers(settings)
+        # Longest first, so that redacting a short secret cannot leave the rest of a longer one.
         self._secrets = sorted(list_secrets({**dict(settings), "headers": headers}), key=len, reverse=True)
         self._client = httpx.Client(
             headers={"accept": "application/json", **headers},
@@ -194,8 +195,9 @@ def _build_headers(settings: RestSettings) -> dict[str, str]:
 def _build_tls_context(settings: RestSettings, base_directory: Path) -> ssl.SSLContext | bool:
     if not settings.verify_ssl:
         return False
+    ca_file = base_directory / settings.ca_file if settings.ca_file else None
     try:
-        return ssl.create_default_context(cafile=settings.ca_file and base_directory / settings.ca_file)
+        return ssl.create_default_context(cafile=ca_file)
     except OSError as exc:
         raise build_setting_error("ca_file", f"is not a readable PEM file: {settings.ca_file}") from exc
 
@@ -227,5 +229,8 @@ def _is_transient(error: BaseException) -> bool:
 def _compute_wait(state: RetryCallState) -> float:
     """Return the seconds until the next attempt, honouring ``Retry-After``."""
     error = state.outcome.exception() if state.outcome else None
-    header = error.response.headers.get("retry-after", "") if isinstance(error, httpx.HTTPStatusError) else ""
-    return min(float(header), _MAX_RETRY_WAIT) if header.isdecimal() else _BACKOFF(state)
+    if isinstance(error, httpx.HTTPStatusError):
+        seconds = error.response.headers.get("retry-after", "")
+        if seconds.isdecimal():
+            return min(float(seconds), _MAX_RETRY_WAIT)
+    return _BACKOFF(state)

@@ -33,10 +33,12 @@ class InfrahubSource:
         if context.infrahub is None:
             raise ValueError("the infrahub source needs a connector")
         parsed = InfrahubSourceSettings.parse({**settings, "url": settings.get("url") or context.infrahub.default_url})
-        self._settings = parsed.model_copy(update={"ca_file": parsed.ca_file and base_directory / parsed.ca_file})
+        ca_file = base_directory / parsed.ca_file if parsed.ca_file else None
+        self._settings = parsed.model_copy(update={"ca_file": ca_file})
         self._connect = context.infrahub.connect
         self._context = context
         self._loop = asyncio.get_running_loop()
+        # The rows of peers by id, for each kind and set of paths that has been read.
         self._peers: dict[tuple[str, _Paths], dict[str, dict[str, Any]]] = {}
         self.location = f"{parsed.url}, branch {parsed.branch}"
 
@@ -87,8 +89,9 @@ class InfrahubSource:
 
     def _wait(self, awaitable: Awaitable[_Result]) -> _Result:
         """Run a step of the reader in the event loop, and attribute its errors to the source."""
+        coroutine = asyncio.wait_for(awaitable, timeout=None)  # Only a coroutine can be sent to another thread's loop.
         try:
-            return asyncio.run_coroutine_threadsafe(asyncio.wait_for(awaitable, None), self._loop).result()
+            return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result()
         except ApplyLedgerError as exc:
             advice = "check url, branch and token in source.settings, and plan again when the source is idle"
             raise self._build_error(exc.message, advice) from exc

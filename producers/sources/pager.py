@@ -141,7 +141,7 @@ class Pager:
         query, root = parse_qs(target.query), f"{urlsplit(self._client.base_url).path}/"
         endpoint, separator, filters = self._path.partition("?")
         is_endpoint = target.path.rstrip("/").endswith(f"/{endpoint.rstrip('/')}")
-        if not is_endpoint and target.path.startswith(root):
+        if not is_endpoint and target.path.startswith(root):  # The next page has another path, such as devices/page/2.
             return query, target.path.removeprefix(root) + separator + filters
         return (query, None) if query else None
 
@@ -151,8 +151,10 @@ class Pager:
         Each page starts with the last row of the one before. A page without a known row shows that deletions have
         moved unread rows in front of it, so the scan steps back.
         """
-        offset = step = steps_back = 0
-        scanned: set[str | int] = set()
+        offset = 0
+        step = 0  # How far the offset last advanced.
+        steps_back = 0  # Since the last page with new rows.
+        scanned: set[str | int] = set()  # Unlike ``_seen``, only the ids of this scan.
         totals = []
         while steps_back <= _MAX_STEPS_BACK:
             page = self._fetch_consistent({"offset": offset})
@@ -182,8 +184,9 @@ class Pager:
             if not page.has_ids:
                 raise self._client.build_error(self._path, "its rows have no id", "check the endpoint in the mapping")
             remaining = (page.total or 0) - query.get("offset", 0)
-            is_short = len(page.rows) < remaining if page.next_query is None else not page.rows
-            if not is_short:
+            is_last = page.next_query is None
+            expected = remaining if is_last else 1  # The fewest rows that this page can have.
+            if len(page.rows) >= expected:
                 return page
         raise self._build_incomplete_error(f"only {len(page.rows)} of the remaining {remaining} rows arrived")
 

@@ -57,9 +57,10 @@ class RestSource:
         query = page.next_query or {}
         if not page.has_ids:
             return _add_ids(list(pager.read_by_link(page)))
-        # Some APIs call an opaque cursor "offset".
+        # Some APIs call an opaque cursor "offset", so check its value. From a link, it is a list of one text.
         is_offset = query.get("offset") in (len(page.rows), [str(len(page.rows))])
-        if is_offset and 1 < len(page.rows) < (page.total or 0):
+        can_overlap_pages = 1 < len(page.rows) < (page.total or 0)
+        if is_offset and can_overlap_pages:
             return self._create_pager(endpoint, query).read_by_offset()
         return pager.read_by_link(page)
 
@@ -73,7 +74,7 @@ class RestSource:
             keys = [pattern.replace("{resource}", resource).replace("{default}", default), resource]
         else:
             keys = [default, resource, "results"]
-        # An unknown API may reject the parameter, so it is sent only on request.
+        # An unknown API may reject "limit", so it gets that only if the user has set page_size.
         if self.PRESET or "page_size" in self._settings.model_fields_set:
             params = {"limit": self._settings.page_size, **params}
         return Pager(self._client, self._build_path(endpoint), params, keys)
