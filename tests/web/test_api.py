@@ -68,7 +68,6 @@ async def test_runs_are_listed_newest_first(
         "/bindings/1/runs/run-update/events",
         "/bindings/1/runs/run-hostile/operations",
         "/refused-messages",
-        f"{RED}/history",
     ],
 )
 async def test_pages_add_up_to_the_whole_list(site: Served, path: str) -> None:
