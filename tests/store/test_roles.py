@@ -93,7 +93,8 @@ FUNCTIONS = """
 """
 TABLES = """
     select table_name, max(column_name) from information_schema.columns
-    where table_schema = 'ledger' and is_identity = 'NO' group by table_name
+    join information_schema.tables using (table_schema, table_name)
+    where table_schema = 'ledger' and table_type = 'BASE TABLE' and is_identity = 'NO' group by table_name
 """
 
 
