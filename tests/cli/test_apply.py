@@ -172,7 +172,7 @@ def test_result_does_not_depend_on_the_run_record(cli: CommandLine, planned: dic
 def test_read_only_login_sees_runs_that_the_projections_lack(cli: CommandLine, planned: dict[str, Any]) -> None:
     auditor = {"APPLY_LEDGER_DSN": cli.get_dsns().reader}
     cli.expect(0, "commit", *reviewed(planned))
-    assert "events are not counted here yet" in cli.expect(0, "runs", **auditor)
+    assert planned["run_id"] in [run["run_id"] for run in cli.read(0, "runs", "--limit", "1000", **auditor)]
     assert cli.expect(0, "runs", "show", planned["run"], **auditor) == cli.expect(0, "runs", "show", planned["run"])
 
 
@@ -237,7 +237,7 @@ def test_signal_ends_the_run_between_two_operations(cli: CommandLine, number: si
     held = cli.sandbox.faults.add(FaultRule(branch=cli.branch, nth=2, hold="before-answer"))
     process = cli.start("apply", *reviewed(planned), "--output", "json")
     assert held.wait_reached(60)
-    assert f"run {planned['run_id']} running" in cli.expect(0, "runs", "show", planned["run"])
+    assert f"running  run {planned['run_id']}" in cli.expect(0, "runs", "show", planned["run"])
     process.send_signal(number)
     held.release()
     stdout, stderr = process.communicate(timeout=60)
