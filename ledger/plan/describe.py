@@ -105,7 +105,7 @@ def _list_name_parts(kind: str, identity: Mapping[str, Any], secrets: SecretFiel
         return ["#" + str(identity["id"]).removeprefix("#")[-_SHORT_ID_LENGTH:]]
     peer_names: list[str] = []
     values: list[str] = []
-    for field in sorted(identity, key=lambda field: (field != "name", field)):
+    for field in sorted(identity, key=_get_name_order):
         value = identity[field]
         if value in (None, "", _DEFAULT_NAMESPACE):
             continue
@@ -118,6 +118,11 @@ def _list_name_parts(kind: str, identity: Mapping[str, Any], secrets: SecretFiel
         else:
             values.append(format_field(kind, field, value, secrets=secrets))
     return peer_names + values
+
+
+def _get_name_order(field: str) -> tuple[bool, bool, str]:
+    """Sort ``name`` first, and the end of a range after its start."""
+    return field != "name", field.startswith("end"), field
 
 
 def short_repr(value: object) -> str:

@@ -18,6 +18,7 @@ MX80 = {"name": "MX80", "manufacturer": pair("OrganizationManufacturer", name="J
         (MX80, "Kind 'Juniper / MX80'"),
         ({"name": "xe-0/0/1", "device": pair("Device", name="fra-edge-1")}, "Kind 'fra-edge-1 / xe-0/0/1'"),
         ({"prefix": "10.0.0.0/8", "ip_namespace": pair("IpamNamespace", name="default")}, "Kind '10.0.0.0/8'"),
+        ({"end_address": "10.0.0.9", "start_address": "10.0.0.1"}, "Kind '10.0.0.1 / 10.0.0.9'"),
         ({"asn": 65001}, "Kind '65001'"),
         ({"id": "18d52a8a-7e7d"}, "Kind with id 18d52a8a-7e7d"),
         ({"name": "a\x1b[2J\n"}, "Kind 'a\\u001b[2J\\u000a'"),
