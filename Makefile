@@ -10,7 +10,7 @@ TOOLS := $(BIN)/.installed
 PIP_INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile
 STATE = .state/$@
 RUN = bash scripts/isolate.sh $(STATE) $(BIN)/python
-PYTEST = $(RUN) -m pytest --numprocesses 2 --dist loadfile
+PYTEST := -m pytest --numprocesses 2 --dist loadfile
 
 help: ## list the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
@@ -44,12 +44,15 @@ sandbox: $(PRODUCT) ## serve an in-memory Infrahub (PORT=8000 SCHEMA=FILE)
 
 test: $(TOOLS) ## run the tests that need only Python (PYTEST_ARGS="tests/writer -x")
 	@rm -rf $(STATE)
-	@$(PYTEST) -m "not (live or live_crash or slow or broker or browser or postgres15 or promtool)" $(PYTEST_ARGS)
+	@$(RUN) $(PYTEST) -m "not (live or live_crash or slow or broker or browser or postgres15 or promtool)" $(PYTEST_ARGS)
 
 test-full: $(TOOLS) ## add the Kafka, browser, PostgreSQL 15, promtool and slow tests, and measure coverage
 	@rm -rf $(STATE)
 	@bash scripts/require.sh postgresql-15 kafka chromium promtool
-	@$(PYTEST) -m "not (live or live_crash)" --cov $(PYTEST_ARGS)
+	@$(BIN)/coverage erase
+	@$(RUN) -m coverage run $(PYTEST) -m "not (live or live_crash)"
+	@$(BIN)/coverage combine --quiet
+	@$(BIN)/coverage report
 
 lint: $(TOOLS) ## run ruff, mypy --strict and import-linter
 	$(BIN)/ruff check .
