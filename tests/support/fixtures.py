@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
+import tempfile
 import uuid
 from collections.abc import Iterator
 from unittest import mock
@@ -16,13 +17,28 @@ from ledger.core.binding import DestinationBinding
 from tests.live.infrahub import LiveBranch, LiveInfrahub, get_live_infrahub
 from tests.support.servers.postgres import PostgresServer, get_shared_dsns, get_shared_server
 
+_MEMORY_FOLDER = "/dev/shm"
+
 
 def pytest_configure() -> None:
-    """Turn off the time limits of Hypothesis, which fail a correct test on a busy machine."""
+    """Keep temporary files in memory, and turn off Hypothesis's time limits, which a busy machine would exceed."""
+    if _has_room_in_memory():
+        tempfile.tempdir = os.environ["TMPDIR"] = _MEMORY_FOLDER
     hypothesis.settings.register_profile(
         "untimed", deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow]
     )
     hypothesis.settings.load_profile("untimed")
+
+
+def _has_room_in_memory() -> bool:
+    """Return whether the memory file system can hold plans, databases and PostgreSQL's programs.
+
+    It makes ``fsync`` free, but that of a container is often small and does not allow programs.
+    """
+    if not os.access(_MEMORY_FOLDER, os.W_OK):
+        return False
+    status = os.statvfs(_MEMORY_FOLDER)
+    return status.f_bavail * status.f_frsize > 2 * 1024**3 and not status.f_flag & os.ST_NOEXEC
 
 
 def pytest_collection_finish() -> None:

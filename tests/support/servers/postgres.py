@@ -63,7 +63,7 @@ class PostgresServer:
     @classmethod
     def start(cls, version: Version = "18", *, durable: bool = False) -> PostgresServer:
         """Create and start a private cluster. A ``durable`` one uses fsync and survives being killed."""
-        parent = _choose_parent_folder()
+        parent = Path(tempfile.gettempdir())
         _remove_abandoned_clusters(parent)
         folder = Path(tempfile.mkdtemp(prefix=f"{_PREFIX}{os.getpid()}-", dir=parent))
         folder.chmod(0o711)
@@ -149,14 +149,6 @@ async def migrate_fully(admin_dsn: str) -> None:
             await connection.execute(f"alter role {role} login password '{PASSWORD}'")
     finally:
         await connection.close()
-
-
-def _choose_parent_folder() -> Path:
-    """Prefer a file system in memory. That of a container is often too small."""
-    memory = Path("/dev/shm")
-    if os.access(memory, os.W_OK) and shutil.disk_usage(memory).free > 2 * 1024**3:
-        return memory
-    return Path(tempfile.gettempdir())
 
 
 def _remove_abandoned_clusters(parent: Path) -> None:
