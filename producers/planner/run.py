@@ -136,6 +136,7 @@ class Run:
             self.cache = CachingReader(reader, replace(policy, full_reason=exc.reason))
         # Forget the first attempt.
         self.warnings = earlier_warnings
+        self.rejections = Rejections(self.rejections.notes)
         for side in (SOURCE_SIDE, DESTINATION_SIDE):
             shutil.rmtree(self.directory / side, ignore_errors=True)
         return await plan()
