@@ -144,7 +144,10 @@ class FileDestination(InfrahubReader):
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._schema: DestinationSchema = real_schema()
-        self.binding = DestinationBinding(url="http://infrahub.example:8000", branch="main")
+
+    @property
+    def binding(self) -> DestinationBinding:
+        return DestinationBinding(url="http://infrahub.example:8000", branch="main")
 
     async def schema(self) -> DestinationSchema:
         return self._schema

@@ -268,7 +268,7 @@ def raise_for_findings(findings: Sequence[Finding]) -> None:
 def _parse_lines(model: type[_Record], lines: Sequence[bytes], name: str) -> tuple[tuple[_Record, ...], list[Finding]]:
     """Return the records of the valid lines of the file ``name``, and a finding for each invalid line."""
     records: list[_Record] = []
-    findings = []
+    findings: list[Finding] = []
     for number, line in enumerate(lines, start=1):
         try:
             records.append(_parse_line(model, line))

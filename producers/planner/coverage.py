@@ -89,6 +89,7 @@ class _LineBuilder:
         ]
         return CoverageLine.model_construct(
             kind=entry.kind,
+            identity={},
             action="none",
             tier=self._kind_tiers[entry.kind],
             entry=MappingEntry(index=entry.index, name=entry.endpoint),

@@ -81,7 +81,7 @@ class Inverse:
         templates = self._list_templates(item.kind)
         if not templates or node_id in self.history.now.objects or self._list_added_values(item):
             return False
-        copied_ids = set()
+        copied_ids: set[str] = set()
         for template in templates:
             for link in iter_links(template):
                 copied_ids.update((link.holder.id, link.peer.id))

@@ -32,6 +32,7 @@ from tests.support.plans.planning import entry, mapped, operations, plan
         ("List", "a, b", ["a", "b"]),
         ("List", "[1, 2]", [1, 2]),
         ("JSON", '{"a": 1}', {"a": 1}),
+        pytest.param("JSON", "[" * 100_000, "[" * 100_000, id="nested too deeply"),
     ],
 )
 def test_cell_takes_the_type_of_its_attribute(kind: str, cell: str, value: Any) -> None:

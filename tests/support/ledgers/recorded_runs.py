@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mappin
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
@@ -73,14 +74,16 @@ def make_plan(run_id: str = RUN, *, creates: int = 3, deletes: int = 1, source: 
     for tier, action, count in ((0, "create", creates), (1, "delete", deletes)):
         for number in range(count):
             identity = {"name": f"{action}-{number}"}
-            record = {
+            record: dict[str, Any] = {
                 "operation_id": operation_id(action, "BuiltinTag", identity),
                 "action": action,
                 "kind": "BuiltinTag",
                 "identity": identity,
                 "tier": tier,
             }
-            operations.append(PlannedOperation(**record, **({"payload": identity} if action == "create" else {})))
+            if action == "create":
+                record["payload"] = identity
+            operations.append(PlannedOperation(**record))
     operations.sort(key=lambda operation: (operation.tier, operation.operation_id))
     lines = b"".join(operation.line() for operation in operations)
     coverage = tuple(
