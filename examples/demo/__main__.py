@@ -110,22 +110,22 @@ async def apply_with_approval(app: Application, plan: Plan, sandbox: Sandbox) ->
     print_line(f"History of IpamASN 65013: deleted by {last.actor}, approved by {approver}")
 
 
-async def apply_during_merge(app: Application, sandbox: Sandbox) -> None:
-    print_step("5. Add a second source, the community's device-type library, while a merge locks Infrahub")
+async def apply_with_expiring_token(app: Application, sandbox: Sandbox) -> None:
+    print_step("5. Add a second source, the community's device-type library. Its token expires midway")
     plan = await app.plan(LIBRARY)
     print_plan(plan)
     with sandbox.reject_writes(nth=21):
         run = await app.acting_as("grace").apply(
             plan.run, expected_checksum=plan.plan_checksum, reason="CHG-1003 Add device types"
         )
-    require(run.applied == 20 and run.is_resumable, f"run {run.run_id} did not stop at the rejected write.")
+    require((run.applied, run.rejected) == (20, 1), f"run {run.run_id} did not stop at the rejected write.")
     print_line(
         f"Stopped at a write that Infrahub rejected: {run.applied} applied, {run.not_attempted:,} not attempted", "red"
     )
 
 
 async def add_library(app: Application) -> None:
-    print_step("6. The merge is over: plan and apply the rest")
+    print_step("6. With a valid token, plan and apply the rest")
     plan = await app.plan(LIBRARY)
     print_plan(plan)
     await apply(app, plan, "grace", "CHG-1003 Add device types")
@@ -195,7 +195,7 @@ async def run_demo(sandbox: Sandbox, settings_file: Path) -> None:
     add_setting(settings_file, APPROVAL)
     async with Application.open() as app:
         await sync_netbox(app, sandbox)
-        await apply_during_merge(app, sandbox)
+        await apply_with_expiring_token(app, sandbox)
         await add_library(app)
     add_setting(settings_file, PRECEDENCE)
     async with Application.open() as app:

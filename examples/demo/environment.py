@@ -101,8 +101,8 @@ class Sandbox:
         return self._inject_fault({"branch": branch, "nth": nth, "hold": "before-answer"})
 
     def reject_writes(self, nth: int) -> AbstractContextManager[None]:
-        """Reject the ``nth`` write and all later ones until the block ends, as Infrahub does during a merge."""
-        return self._inject_fault({"nth": nth, "count": None, "answer": "merge-in-progress"})
+        """Reject the ``nth`` write and all later ones until the block ends, as if the token had expired."""
+        return self._inject_fault({"nth": nth, "count": None, "answer": "unauthorised-401"})
 
     @contextmanager
     def _inject_fault(self, rule: dict[str, Any]) -> Iterator[None]:

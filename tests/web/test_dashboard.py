@@ -117,7 +117,7 @@ async def test_large_run_starts_with_its_kinds_and_groups(writable: WritableSite
     plan = make_covered_plan("run-grouped", "cmdb", updates, {name: {"description": "planned"} for name in names})
     await commit(writable.recording, plan, actor="ada", reason="")
     page = await _read(writable.server, "/bindings/1/runs/run-grouped")
-    assert 'description: "planned" → "active" 12 BuiltinTag' in page
+    assert 'description: "planned" → "active" BuiltinTag 12' in page
     assert page.index("BuiltinTag 12") < page.index("tag-0")
 
 

@@ -12,11 +12,12 @@ from ledger.web.dashboard.templating import href
 
 Period = Literal["24h", "7d", "30d", "all"]
 
+MIN_BARS = 12
 MAX_BARS = 48
 
 _LENGTHS: dict[Period, timedelta] = {"24h": timedelta(days=1), "7d": timedelta(days=7), "30d": timedelta(days=30)}
 _BUCKETS = (
-    *(timedelta(seconds=seconds) for seconds in (5, 15)),
+    *(timedelta(seconds=seconds) for seconds in (10, 30)),
     *(timedelta(minutes=minutes) for minutes in (1, 5, 15)),
     *(timedelta(hours=hours) for hours in (1, 6)),
     *(timedelta(days=days) for days in (1, 7, 28)),
@@ -76,6 +77,7 @@ async def load_activity(ledger: Ledger, period: Period | None, now: datetime) ->
         first, last = now - _LENGTHS[period], now
 
     bucket = next((size for size in _BUCKETS if last - first <= size * MAX_BARS), _BUCKETS[-1])
+    first = min(first, last - bucket * (MIN_BARS - 1))
     start = first - (first - _MONDAY) % bucket
     starts = [start + bucket * index for index in range((last - start) // bucket + 1)]
     bars = {time: Bar(time, time + bucket, {}) for time in starts}
