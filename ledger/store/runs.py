@@ -10,7 +10,7 @@ import json
 from collections.abc import Sequence
 from dataclasses import astuple, dataclass
 from datetime import datetime, timedelta
-from typing import Any, Literal, NamedTuple
+from typing import Any, NamedTuple
 
 from pydantic import Field
 
@@ -70,15 +70,10 @@ class RunFilter:
 
 @dataclass(frozen=True, slots=True)
 class OperationFilter:
-    """Selects operations of a run.
-
-    ``outcome`` is the outcome over all attempts. ``attempt_outcome`` matches any single attempt, even if a later one
-    succeeded.
-    """
+    """Selects operations of a run. ``outcome`` is the outcome over all attempts."""
 
     outcome: OutcomeName | None = None
     kind: str | None = None
-    attempt_outcome: Literal["failed", "unknown"] | None = None
     ordinals: Sequence[int] | None = None
 
 
@@ -108,14 +103,6 @@ class OperationCount(NamedTuple):
     failed: int
     rejected: int
     unknown: int
-
-
-class KindCount(NamedTuple):
-    """The number of applied operations with one kind and action. Steps do not count."""
-
-    kind: str
-    action: str
-    operations: int
 
 
 class RunQueries(Projector, PlanQueries, WorkerQueries):
@@ -168,11 +155,6 @@ class RunQueries(Projector, PlanQueries, WorkerQueries):
         """Return the first and the last time at which :meth:`count_operations` counts anything, or None."""
         [(first, last)] = await self._session.fetch_all("activity_span")
         return None if first is None else (first, last)
-
-    async def count_run_operations(self, run: Run) -> list[KindCount]:
-        """Count what a run has applied, by kind and action."""
-        rows = await self._session.fetch_all("count_run_operations", run.binding_id, run.run_id)
-        return [KindCount(*row) for row in rows]
 
     async def list_operations(
         self, run: Run, filters: OperationFilter = OperationFilter(), *, after: int = -1, limit: int | None = 100
@@ -243,13 +225,9 @@ def _add_activity(run: Run, activity: Any, binding: BindingRow, served: set[str]
 
 def _select_ordinals(run: Run, filters: OperationFilter) -> list[int] | None:
     """Return the ordinals that can match, or None for all. The run lists its failures, which saves a scan."""
-    if filters.outcome not in ("failed", "unknown") and filters.attempt_outcome is None:
+    if filters.outcome not in ("failed", "unknown"):
         return None if filters.ordinals is None else list(filters.ordinals)
-    ordinals = []
-    for operation in run.attempts:
-        attempt_outcomes = [attempt.outcome for attempt in operation.attempts]
-        if filters.outcome in (None, operation.outcome) and filters.attempt_outcome in (None, *attempt_outcomes):
-            ordinals.append(operation.ordinal)
+    ordinals = [operation.ordinal for operation in run.attempts if operation.outcome == filters.outcome]
     return [ordinal for ordinal in ordinals if filters.ordinals is None or ordinal in filters.ordinals]
 
 

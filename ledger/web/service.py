@@ -15,26 +15,15 @@ from ledger.app.reviews import Reviews
 from ledger.app.schedules import SyncStatus, list_syncs
 from ledger.app.settings import Settings
 from ledger.app.tokens import Caller
-from ledger.audit.records import is_canonical
 from ledger.audit.verify import VerifyReport, verify_binding
 from ledger.core.errors import ForbiddenError, NotFoundError, TamperingError
-from ledger.core.models import View
 from ledger.events.catalog import StoredEvent
-from ledger.events.chain import GENESIS, event_hash
 from ledger.projections.run import Run
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
 from ledger.store.runs import Operation
 
 _log = structlog.get_logger(__name__)
-
-
-class EventCheck(View):
-    """Whether an event matches its hash, links to its predecessor and has a canonical body."""
-
-    hash_matches: bool
-    link_matches: bool
-    canonical: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,30 +77,13 @@ class WebService:
     async def get_event(self, binding_id: int, position: int) -> StoredEvent:
         """Return the event at a position, or raise ``NotFoundError``."""
         row = await self.get_binding_row(binding_id)
-        event = await self._find_event(binding_id, position)
-        if event is None:
+        events = await self.ledger.list_events(binding_id, after=position - 1, until=position, limit=1)
+        if not events:
             raise NotFoundError(
                 f"Event {position} of binding {binding_id} does not exist.",
                 next_action=f"check the position; the log ends at {row.head_position}",
             )
-        return event
-
-    async def check_event(self, binding_id: int, event: StoredEvent) -> EventCheck:
-        """Recompute an event's hash, and compare its link with the previous event, which may have been deleted (G8)."""
-        try:
-            hash_matches = event_hash(event) == event.hash
-        except ValueError:  # A column was edited to a value that cannot be encoded.
-            hash_matches = False
-        if event.position == 1:
-            link_matches = event.prev_hash == GENESIS
-        else:
-            previous = await self._find_event(binding_id, event.position - 1)
-            link_matches = previous is not None and event.prev_hash == previous.hash
-        return EventCheck(hash_matches=hash_matches, link_matches=link_matches, canonical=is_canonical(event.body))
-
-    async def _find_event(self, binding_id: int, position: int) -> StoredEvent | None:
-        events = await self.ledger.list_events(binding_id, after=position - 1, until=position, limit=1)
-        return events[0] if events else None
+        return events[0]
 
     async def list_syncs(self) -> Sequence[SyncStatus]:
         """Return the status of every source."""

@@ -75,12 +75,6 @@ order by 1, 2;
 -- name: activity_span
 select min(last_outcome_at), max(last_outcome_at) from ledger.run;
 
--- name: count_run_operations
--- The objects that run $2 has written, by kind and action.
-select kind, action, count(*) as operations from ledger.operation
-where binding_id = $1 and run_id = $2 and outcome = 'applied' and not is_step
-group by 1, 2 order by 1, 2;
-
 -- name: run_operations
 -- Up to $5 operations of plan $3 after ordinal $4, with their attempts in run $2. Optionally only those with the
 -- ordinals $6, of kind $7, with an attempt whose outcome is $8, or without any attempt ($9).

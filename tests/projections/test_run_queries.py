@@ -53,7 +53,6 @@ async def test_completed_run_lists_all_operations_in_order(ledger: Ledger) -> No
     ids = [operation.operation_id for operation in APPLIED.operations]
     assert (run.applied_operations, run.skipped_delete_operations, run.skipped_delete_count) == (ids[:3], ids[3:], 2)
     assert (run.title, run.command_state, run.plan_stored) == ("netbox: 3 created", "done", True)
-    assert await ledger.count_run_operations(run) == [("BuiltinTag", "create", 3)]
 
 
 @pytest.mark.rules("P112", "P132", "P133", "G3", "G5")
@@ -84,7 +83,6 @@ async def test_operations_are_filtered_by_outcome(ledger: Ledger) -> None:
     cases = [
         (OperationFilter("applied"), [0, 1]),
         (OperationFilter("failed"), []),
-        (OperationFilter(attempt_outcome="failed"), [1]),
         (OperationFilter("unknown"), [2]),
         (OperationFilter("not_attempted"), [3]),
     ]
