@@ -176,7 +176,8 @@ class ObjectOwnership(BaseModel):
             if owner is None or field in forced or precedence.outranks(source, owner, self.kind, field):
                 self.owners[field] = source
         for field in previous.fields:
-            if field not in claimed_fields and self.owners[field] == source:
+            # A field has no owner if only a null was claimed, which a plan from elsewhere can do.
+            if field not in claimed_fields and self.owners.get(field) == source:
                 self._release(field, previous.get(field), precedence)
 
         if self.claimants:

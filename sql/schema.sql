@@ -974,6 +974,7 @@ create table ledger.artifact (
     stored_at timestamptz not null default clock_timestamp(),
     primary key (binding_id, run_id)
 );
+create index artifact_by_source on ledger.artifact (binding_id, source, plan_checksum);
 select ledger.protect_table('ledger.artifact');
 
 -- Store a plan. Storing the same one again changes nothing. The body has the digests of the coverage lines and the
@@ -1416,6 +1417,7 @@ create table ledger.run (
 ) with (fillfactor = 80);
 create index run_by_time on ledger.run (committed_at, binding_id, run_id);
 create index run_by_source on ledger.run (source, committed_at);
+create index run_by_activity on ledger.run (binding_id, source, position);
 create index run_by_outcome_time on ledger.run (last_outcome_at);
 create index run_by_id on ledger.run (run_id);
 
@@ -1450,7 +1452,7 @@ create index operation_by_run on ledger.operation (binding_id, run_id, ordinal);
 create index operation_by_node on ledger.operation (binding_id, node_id, position) where node_id is not null;
 create index operation_without_node on ledger.operation (binding_id, object_key, position) where node_id is null;
 create index operation_by_time on ledger.operation (recorded_at);
-create index operation_unsuccessful on ledger.operation (binding_id, object_key) where outcome in ('failed', 'unknown');
+create index operation_unsuccessful on ledger.operation (recorded_at) where outcome in ('failed', 'unknown');
 
 -- One row for each Infrahub object that a run wrote, tried to write or claimed, with its latest name.
 create table ledger.node (

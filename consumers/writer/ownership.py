@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property, lru_cache
 from typing import Any, NamedTuple
@@ -54,7 +54,14 @@ async def check_ownership(
     await ledger.wait_for_ownership(binding_id)
     ownership = await ledger.read_ownership(binding_id, _collect_nodes(effects, artifact))
     rules = _Rules(source, artifact, destination.schema, effects, ownership)
-    result = await asyncio.to_thread(rules.check, history)
+    result = await asyncio.to_thread(rules.check, history, {})
+    if rules.unnamed_nodes:
+        # Only a refusal needs names, and it mentions few nodes. So look them up afterwards, and word it again.
+        nodes = await ledger.list_nodes([binding_id], rules.unnamed_nodes)
+        names = {node.key: (node.kind, node.identity) for node in nodes}
+        rules = _Rules(source, artifact, destination.schema, effects, ownership)
+        result = await asyncio.to_thread(rules.check, history, names)
+
     peers = await asyncio.to_thread(_collect_peers, artifact.operations, history)
     renamed = await _check_renamed_peers(ledger, binding_id, destination, peers, source)
     return OwnershipResult(result.findings + renamed, result.notes)
@@ -77,11 +84,16 @@ class _LinkEnd(NamedTuple):
 
 
 class _Rules:
-    """Collects at most one error for each field, removed peer and object."""
+    """One check of a plan, which collects at most one error for each field, removed peer and object.
+
+    Attributes:
+        unnamed_nodes: The nodes that the messages could show only by their id.
+    """
 
     def __init__(
         self, source: str, artifact: PlanArtifact, schema: DestinationSchema, effects: PlanEffects, ownership: Ownership
     ) -> None:
+        self.unnamed_nodes: set[str] = set()
         self._source = source
         self._artifact = artifact
         self._schema = schema
@@ -89,11 +101,14 @@ class _Rules:
         self._precedence = ownership.precedence
         self._get_ownership = lru_cache(_CACHED_OBJECTS)(ownership.objects.get)  # Each lookup parses a document.
         self._secrets = SecretFields(schema)
+        self._names: Mapping[str, NodeKey] = {}
         self._written: dict[NodeField, Any] = {}
         self._forced: set[NodeField] = set()
         self._errors: dict[tuple[str, ...], OwnershipConflictError] = {}
 
-    def check(self, history: RunHistory) -> OwnershipResult:
+    def check(self, history: RunHistory, names: Mapping[str, NodeKey]) -> OwnershipResult:
+        """Apply the rules. ``names`` are for the messages, and cover nodes that neither plan nor claims name."""
+        self._names = names
         self._written = self._effects.values | dict(self._iter_written_links())
         for change in self._artifact.claims or ():
             self._check_claim(change, is_resumed=history.started)
@@ -257,9 +272,12 @@ class _Rules:
         if node in self._effects.names:
             return format_object(*self._effects.names[node], secrets=self._secrets)
         state = self._get_ownership(node)
-        if state is None or not state.claimants:
-            return f"node {node}"
-        return format_object(state.kind, state.claims[state.claimants[0]].identity or {}, secrets=self._secrets)
+        if state is not None and state.claimants:
+            return format_object(state.kind, state.claims[state.claimants[0]].identity or {}, secrets=self._secrets)
+        if node in self._names:
+            return format_object(*self._names[node], secrets=self._secrets)
+        self.unnamed_nodes.add(node)
+        return f"node {node}"
 
     def _name_field(self, written: NodeField) -> str:
         return f"{written.name} of {self._name(written.node)}"

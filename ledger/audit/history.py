@@ -105,7 +105,8 @@ class Blame(View):
 
 async def get_history(ledger: Ledger, node: Node, *, before: int | None = None, limit: int | None = None) -> History:
     """Return the attempts to write an object: all of them, or the last ``limit`` before a position."""
-    positions = await list_positions(ledger, node, before=before, limit=None if limit is None else limit + 1)
+    lookahead = None if limit is None else limit + 1  # One more position shows whether there are earlier entries.
+    positions = await list_positions(ledger, node, before=before, limit=lookahead)
     names = await ledger.list_node_names(node.binding_id, [node.key])
     entries = await _load_entries(ledger, node, positions[:limit])
     return History(
@@ -134,6 +135,7 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
     owned = await ledger.read_ownership_at(node.binding_id, at, [node.key])
     ownership = owned.get(node.key) or ObjectOwnership(kind=node.kind)
 
+    # No event has position 0, so it stands for "none".
     deletion = state.deletion.position if state.deletion else 0
     recorded_delete = state.recorded_delete or 0
     written = {write.position for write in (*state.writes.values(), *state.in_doubt)}

@@ -171,7 +171,8 @@ async def find_nodes(ledger: Ledger, binding_ids: Sequence[int], selector: Selec
     for match in matches:
         holders[object_key(match.node.kind, match.identity)].add((match.node.binding_id, match.node.key))
     # One object can match with several of its names, so several names alone are no ambiguity.
-    if all(len(group) < len(nodes) for group in holders.values()):
+    share_one_name = any(len(group) == len(nodes) for group in holders.values())
+    if not share_one_name:
         raise AmbiguousNameError(str(selector), nodes)
     return nodes
 

@@ -227,7 +227,7 @@ def _build_state(
 ) -> ObjectState:
     state = ObjectState(node, milestones.identity or node.identity)
     all_writes = [*writes, *_list_unconfirmed_writes(attempts, {write.position for write in writes})]
-    last_sent = 0
+    last_sent = 0  # The last confirmed write that named this object, which shows that it still existed.
     for write in sorted(all_writes, key=lambda write: write.position):
         if write.action == "unlink" and write.field not in state.writes:
             continue  # The ledger did not write the link that the delete removed.

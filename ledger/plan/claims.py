@@ -20,7 +20,7 @@ from ledger.plan.describe import escape_name
 from ledger.plan.errors import build_finding
 from ledger.plan.files import CLAIMS_FILE
 from ledger.plan.manifest import ClaimsRecord
-from ledger.plan.model import StrictModel
+from ledger.plan.model import KeyText, StrictModel
 
 
 class Claim(StrictModel):
@@ -40,8 +40,8 @@ class Claim(StrictModel):
     identity: dict[str, Any] | None = None
     rows: dict[str, str] = Field(default_factory=dict)
     values: dict[str, Any] = Field(default_factory=dict)
-    links: dict[str, str] = Field(default_factory=dict)
-    peers: dict[str, list[str]] = Field(default_factory=dict)
+    links: dict[str, KeyText] = Field(default_factory=dict)
+    peers: dict[str, list[KeyText]] = Field(default_factory=dict)
 
     @property
     def fields(self) -> list[str]:
@@ -85,7 +85,7 @@ class ClaimChange(StrictModel):
     """
 
     kind: str
-    node: str
+    node: KeyText
     claim: Claim | None = None
     forced: list[str] = Field(default_factory=list)
     contested: dict[str, OwnedValue] = Field(default_factory=dict)

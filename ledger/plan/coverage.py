@@ -23,6 +23,7 @@ from ledger.plan.files import COVERAGE_FILE
 from ledger.plan.manifest import CoverageRecord
 from ledger.plan.model import (
     DECODED,
+    KeyText,
     OperationId,
     PlannedOperation,
     StrictModel,
@@ -132,7 +133,7 @@ class CoverageLine(StrictModel):
     action: CoverageAction
     tier: int = Field(default=0, ge=0)
     operation_id: OperationId | None = None
-    destination_id: str | None = None
+    destination_id: KeyText | None = None
     differences: dict[str, Difference] = Field(default_factory=dict)
     peer_ids: dict[str, list[str]] = Field(default_factory=dict)
     inherited: list[str] = Field(default_factory=list)

@@ -26,6 +26,10 @@ OperationId = Annotated[str, Field(pattern=r"^op_[0-9a-f]{16}$")]
 Sha256Hex = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
 NonEmptyText = Annotated[str, Field(min_length=1)]
 
+MAX_KEY_LENGTH = 255
+KeyText = Annotated[str, Field(max_length=MAX_KEY_LENGTH)]
+"""A node id or a field name. The projections index these, and a row too long for its index would block them forever."""
+
 DECODED: Final[Mapping[str, bool]] = {"decoded": True}
 """The validation context that skips the conversion of values, for callers whose values are already canonical."""
 
@@ -142,6 +146,8 @@ class RelationshipReference(StrictModel):
             raise ValueError(f"relationship {self.field!r} has cardinality one and {len(self.peers)} peers")
         if not all(self.peers):
             raise ValueError(f"relationship {self.field!r} has a peer with an empty identity")
+        if any(len(get_node_id(peer) or "") > MAX_KEY_LENGTH for peer in self.peers):
+            raise ValueError(f"relationship {self.field!r} has a peer id of more than {MAX_KEY_LENGTH} characters")
         return self
 
 
@@ -156,11 +162,11 @@ class RemovedObject(StrictModel):
         peer_identities: The keys of its peers by node id, for display.
     """
 
-    id: NonEmptyText
+    id: KeyText = Field(min_length=1)
     kind: NonEmptyText
     identity: Identity
-    values: dict[str, Any]
-    links: dict[str, dict[str, str]]
+    values: dict[KeyText, Any]
+    links: dict[KeyText, dict[str, str]]
     secrets: list[str]
     peer_identities: dict[str, Identity] = Field(default_factory=dict, exclude_if=lambda value: not value)
 
@@ -184,7 +190,7 @@ class PlannedOperation(StrictModel):
     tier: int = Field(ge=0)
     payload: dict[str, Any] | None = None
     relationships: list[RelationshipReference] | None = None
-    destination_id: str | None = None
+    destination_id: KeyText | None = None
     step: int | None = Field(default=None, ge=1)
     created_by: OperationId | None = None
     cascade: list[RemovedObject] | None = None

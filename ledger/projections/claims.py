@@ -61,8 +61,8 @@ class StoredOwnership(Mapping[str, ObjectOwnership]):
 
 async def read_precedence(session: Session, binding_id: int, position: int | None = None) -> Precedence:
     """Return the precedence that was in force at a position, or else the last recorded one."""
-    body = await session.fetch_value("policy_at", binding_id, position)
-    return Precedence() if body is None else PolicyChanged.model_validate_json(body).precedence
+    row = await session.fetch_one("policy_at", binding_id, position)
+    return Precedence() if row is None else PolicyChanged.model_validate_json(row["body"]).precedence
 
 
 async def fold_transfer(tx: Transaction, transfer: OwnershipTransferred, position: int) -> None:
@@ -106,9 +106,9 @@ class _RunEnd:
         if self._run.removed:
             await self._fold_deletes()
 
-    def _get_object(self, batch: _Batch, node_id: str, kind: str) -> ObjectOwnership:
-        # A create is an upsert, so one that hits an object with an ownership did not create it.
+    def _get_or_add_object(self, batch: _Batch, node_id: str, kind: str) -> ObjectOwnership:
         if node_id not in batch.objects:
+            # A create is an upsert, so it counts as the creation only if the object has no ownership yet.
             creator = self._run.source if node_id in self._run.created else None
             batch.objects[node_id] = ObjectOwnership(kind=kind, created_by=creator)
         return batch.objects[node_id]
@@ -137,7 +137,7 @@ class _RunEnd:
     def _apply_claims(self, batch: _Batch, due: Mapping[str, ClaimChange], names: Mapping[str, Name]) -> None:
         source = self._run.source
         for node_id, change in due.items():
-            owned = self._get_object(batch, node_id, change.kind)
+            owned = self._get_or_add_object(batch, node_id, change.kind)
             claim, forced = self._run.build_claim(change, previous=owned.claims.get(source, Claim()))
             owned.set_claim(source, claim, self._precedence, forced)
             if change.restore is not None:
@@ -151,7 +151,7 @@ class _RunEnd:
         for node_ids in split_batches(sorted(written)):
             batch = await _Batch.load(self._tx, self._position, node_ids)
             for node_id in node_ids:
-                self._get_object(batch, node_id, self._run.new_writes[node_id])
+                self._get_or_add_object(batch, node_id, self._run.new_writes[node_id])
             await batch.save()
 
     # Plans from other tools
@@ -172,7 +172,7 @@ class _RunEnd:
 
     def _apply_writes(self, batch: _Batch, writes: Iterable[tuple[str, PlannedOperation]]) -> None:
         for node_id, operation in writes:
-            owned = self._get_object(batch, node_id, operation.kind)
+            owned = self._get_or_add_object(batch, node_id, operation.kind)
             written = _build_implicit_claim(operation, batch.index)
             owned.claim_write(self._run.source, written, operation.field_values.keys(), self._precedence)
 

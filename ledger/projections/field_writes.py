@@ -228,7 +228,8 @@ class _WriteBatch:
             if not self._is_sent(result, field, value, last, is_changed=field in observed):
                 continue
             new = canonical_json_text(value)
-            row = result.build_row(node_id, field, old=_find_old_value(result, field, new, observed, last), new=new)
+            old = _find_old_value(result, field, new, observed, last)
+            row = result.build_row(node_id, field, old=old, new=new)
             if field in result.peer_names:
                 row = row._replace(peer_ids=[self._index.find(peer) for peer in result.peer_names[field]])
             if row.confirmed:

@@ -84,7 +84,8 @@ class Projector:
             return
         errors = []
         for row in await self._session.fetch_all("projection_progress", binding_id):
-            if row["position"] == row["head_position"] and row["hash"] == row["logged_hash"]:
+            is_current = row["position"] == row["head_position"] and row["hash"] == row["logged_hash"]
+            if is_current:
                 continue
             try:
                 await self.update_projections(row["binding_id"], wait=False)
@@ -148,18 +149,21 @@ async def _rebuild(tx: Transaction, former: Cursor, *, page_size: int) -> Rebuil
 
     # Compare at the former cursor, because the old rows do not include later events.
     end = min(former.position, head)
-    cursor = Cursor()
-    while cursor.position < end:
-        cursor = await _fold_page(tx, cursor, min(page_size, end - cursor.position))
+    cursor = await _fold_until(tx, Cursor(), end, page_size)
     new_digests = await tx.session.fetch_all("digest_projections", tx.binding_id)
     changed_tables = [new["name"] for old, new in zip(old_digests, new_digests, strict=True) if old != new]
 
-    while cursor.position < head:
-        cursor = await _fold_page(tx, cursor, min(page_size, head - cursor.position))
+    cursor = await _fold_until(tx, cursor, head, page_size)
     await tx.session.fetch_all("move_cursor", tx.binding_id, *cursor)
     if head > end:
         new_digests = await tx.session.fetch_all("digest_projections", tx.binding_id)
     return Rebuild(head, sum(table["count"] for table in new_digests), changed_tables)
+
+
+async def _fold_until(tx: Transaction, cursor: Cursor, end: int, page_size: int) -> Cursor:
+    while cursor.position < end:
+        cursor = await _fold_page(tx, cursor, min(page_size, end - cursor.position))
+    return cursor
 
 
 async def _fold_page(tx: Transaction, cursor: Cursor, limit: int) -> Cursor:

@@ -103,8 +103,8 @@ class OwnershipHistory:
             origin = {"created_by": before.created_by, "former_ids": [*before.former_ids, node.id]}
             restore = restore.model_copy(update=origin)
         else:
-            later = self._translate_claim(after, get_name), self._translate_claim(now, get_name)
-            restored = _merge_claims(restored, *later)
+            claim_after, claim_now = self._translate_claim(after, get_name), self._translate_claim(now, get_name)
+            restored = _merge_claims(restored, claim_after, claim_now)
             if not owners and same_bytes(dict(restored), dict(now.claims.get(self.source, Claim()))):
                 return None
 
@@ -137,9 +137,8 @@ class OwnershipHistory:
             if not same_bytes(after.claims[holder].get(name), now.claims[holder].get(name)):
                 continue
             # A source can always give a field back, but it cannot take one from a source that outranks it.
-            can_take_back = previous == self.source and not self.now.precedence.outranks(
-                holder, previous, node.kind, name
-            )
+            is_outranked = self.now.precedence.outranks(holder, previous, node.kind, name)
+            can_take_back = previous == self.source and not is_outranked
             if holder == self.source or can_take_back:
                 previous_owners[name] = previous
         return previous_owners

@@ -35,12 +35,6 @@ select not exists (
           select from ledger.event where binding_id = $1 and run_id = e.run_id and kind = 'run.started'))
 );
 
--- name: policy_at
--- The body of the last policy.changed up to position $2, or of the whole log if that is null.
-select body from ledger.event
-where binding_id = $1 and kind = 'policy.changed' and position <= coalesce($2::bigint, 9223372036854775807)
-order by position desc limit 1;
-
 -- name: attempt_events
 -- The events of run $2 without its outcomes. The condition is that of the index event_run_lifecycle.
 select position, kind from ledger.event

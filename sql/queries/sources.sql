@@ -1,19 +1,26 @@
 -- What each source has applied so far.
 
 -- name: has_other_sources
--- Whether a source other than $2 has had a plan admitted, or may have received claims.
-select exists (select from ledger.artifact where binding_id = $1 and source <> $2)
+-- Whether a source other than $2 has had a plan admitted, or may have received claims. Comparing the first and the last
+-- source reads two index entries, whereas `source <> $2` would read every run of a ledger with one source.
+select coalesce((select min(source) <> $2 or max(source) <> $2 from ledger.artifact where binding_id = $1), false)
     or exists (select from ledger.event where binding_id = $1 and kind = 'ownership.transferred');
 
--- name: last_policy
--- The writer's settings as they were last recorded.
+-- name: policy_at
+-- The last policy.changed up to position $2, or of the whole log if that is null.
 select position, body from ledger.event
-where binding_id = $1 and kind = 'policy.changed'
+where binding_id = $1 and kind = 'policy.changed' and position <= coalesce($2::bigint, 9223372036854775807)
 order by position desc limit 1;
 
 -- name: source_revision
 -- The revision of source $2, leaving out run $3. An effect is a write, or the end of a run that changes claims.
-with effect as not materialized (
+-- The effects come from the log. ledger.run only narrows down where to look, so it may be behind.
+with projected as (
+    -- Giving both ends of a range makes the planner use an index.
+    select coalesce(c.position, 0) as position, b.head_position
+    from ledger.binding b left join ledger.projection_cursor c on c.binding_id = b.id
+    where b.id = $1
+), effect as not materialized (
     select a.run_id, a.plan_checksum, e.position
     from ledger.artifact a
     join ledger.event e using (binding_id, run_id)
@@ -21,12 +28,27 @@ with effect as not materialized (
       and (e.kind = 'operation.applied'
            or e.kind = 'run.applied'
               and exists (select from ledger.plan p where p.checksum = a.plan_checksum and p.claims <> ''))
+), recent_effect as (
+    -- The last effect of the source's most recently active run that has any. An older run can have a later effect only
+    -- if this one was resumed or refused afterwards, without a write.
+    select last.position
+    from ledger.run r
+    cross join lateral (select position from effect where effect.run_id = r.run_id order by position desc limit 1) last
+    where r.binding_id = $1 and r.source = $2
+    order by r.position desc limit 1
+), candidate as (
+    -- The runs that have an event since that effect, or one that ledger.run does not include yet.
+    select run_id from ledger.run
+    where binding_id = $1 and source = $2
+      and position between (select position from recent_effect) and (select position from projected)
+    union
+    select run_id from ledger.event
+    where binding_id = $1
+      and position > (select position from projected) and position <= (select head_position from projected)
 ), last_plan as (
-    -- One lookup for each run of the source, so that the cost does not grow with the number of operations.
-    select a.plan_checksum
-    from ledger.artifact a
-    cross join lateral (select position from effect where effect.run_id = a.run_id order by position desc limit 1) last
-    where a.binding_id = $1 and a.source = $2
+    select last.plan_checksum
+    from candidate c
+    cross join lateral (select * from effect where effect.run_id = c.run_id order by position desc limit 1) last
     order by last.position desc limit 1
 )
 select (select encode(plan_checksum, 'hex') from last_plan) as last_plan,

@@ -53,6 +53,14 @@ def test_force_wins_open_conflict_but_not_against_precedence() -> None:
     assert not device.decide_write("cmdb", "note", "edge", Precedence(sources=["netbox"]), force=True).may_write
 
 
+def test_claim_of_a_null_can_be_released_after_its_field_has_lost_its_owner() -> None:
+    device = build_device(netbox="core")
+    device.set_claim("cmdb", Claim(values={"note": None}), NO_PRECEDENCE)
+    device.set_claim("netbox", None, NO_PRECEDENCE)
+    device.set_claim("cmdb", None, NO_PRECEDENCE)
+    assert (device.claims, device.owners) == ({}, {})
+
+
 def test_forced_claim_takes_field_over() -> None:
     device = build_device(netbox="core")
     device.set_claim("cmdb", claim_note("edge"), NO_PRECEDENCE, forced=["note"])

@@ -187,6 +187,7 @@ FORGERIES: dict[str, tuple[str, Callable[[Lines], Lines]]] = {
     "action: Input should be": (COVERAGE_FILE, replace_text(b'"none"', b'"move"')),
     "is repeated or out of order": (CLAIMS_FILE, lambda lines: lines[::-1]),
     "both a value and a link": (CLAIMS_FILE, replace_text(b'{"values"', b'{"links":{"asset":"x"},"values"')),
+    "node: String should have at most": (CLAIMS_FILE, replace_text(b'"node":"', b'"node":"' + b"x" * 3000)),
 }
 
 

@@ -71,6 +71,25 @@ async def test_revision_follows_the_effects_of_one_source_and_never_recurs(recor
     assert await get_revision(without_run="a.again") == SourceRevision(last_plan=b, progress=1)
 
 
+@pytest.mark.parametrize("projected_runs", range(4))
+async def test_revision_does_not_depend_on_how_far_the_tables_are(
+    recorder: Recorder, ledger: Ledger, projected_runs: int
+) -> None:
+    lease = recorder.lease
+    for number, run_id in enumerate("abc", start=1):
+        await recorder.run(run_id, ended=False)
+        if number == projected_runs:
+            await ledger.update_projections(lease.binding_id)
+    get_revision = partial(ledger.get_source_revision, lease.binding_id, "one")
+    b, c = (SourceRevision(last_plan=TinyPlan.of([name]).checksum, progress=1) for name in "bc")
+
+    # The oldest run becomes the most recently active one, but has no further effect.
+    await recorder.writer.append(lease, [run_applied(lease, run_id="a")])
+    assert (await get_revision(), await get_revision(without_run="c")) == (c, b)
+    await ledger.update_projections(lease.binding_id)
+    assert (await get_revision(), await get_revision(without_run="c")) == (c, b)
+
+
 async def test_baseline_is_the_last_complete_run_that_was_not_reverted(recorder: Recorder) -> None:
     assert await recorder.get_baseline() is None
     await recorder.run("first")

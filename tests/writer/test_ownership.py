@@ -124,7 +124,7 @@ async def test_link_is_protected_from_both_ends(sources: Sources) -> None:
         link(MAKER, "New", many("device_types", "DcimDeviceType", model.identity)),
         link(MAKER, "M", many("device_types", "DcimDeviceType"), await sources.find("M")),
     ):
-        assert_refused(await sources.write("second", operation), "first", "'M")
+        assert_refused(await sources.write("second", operation), "first", "OrganizationManufacturer 'M'")
 
 
 async def test_peer_set_must_keep_peers_of_other_sources(sources: Sources) -> None:
