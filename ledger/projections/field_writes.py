@@ -9,7 +9,7 @@ import asyncio
 import json
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from decimal import Decimal
 from functools import cached_property, partial
@@ -44,6 +44,11 @@ class FieldWrite(NamedTuple):
     confirmed: bool
     repeats: int
 
+    @property
+    def is_relationship(self) -> bool:
+        """Whether the field is a relationship. Even an empty one has a list of peer ids."""
+        return self.peer_ids is not None
+
 
 @dataclass
 class _Result:
@@ -65,6 +70,10 @@ class _Result:
     @property
     def may_have_written(self) -> bool:
         return self.event.kind in ("operation.applied", "operation.unknown")
+
+    @property
+    def is_step_of_update(self) -> bool:
+        return bool(self.operation.step and self.operation.destination_id)
 
     @property
     def node_id(self) -> str | None:
@@ -108,7 +117,7 @@ async def fold_outcomes(tx: Transaction, entries: Sequence[Entry]) -> None:
             for result in batch:
                 await _fold_delete(tx, result)
         else:
-            await _WriteBatch(tx, list(batch)).fold()
+            await _fold_writes(tx, list(batch))
 
 
 def _parse_results(binding_id: int, entries: Iterable[Entry]) -> list[_Result]:
@@ -128,82 +137,100 @@ def _parse_results(binding_id: int, entries: Iterable[Entry]) -> list[_Result]:
 # Creates and updates
 
 
-class _WriteBatch:
-    """Consecutive outcomes of one run's creates, updates and recorded deletes.
+async def _fold_writes(tx: Transaction, results: Sequence[_Result]) -> None:
+    """Record consecutive outcomes of one run's creates, updates and recorded deletes."""
+    first = results[0]
+    results = await _add_coverage_to_steps(tx, results)
+    index = await _load_index(tx, results)
+    previous_start = await tx.session.fetch_value(
+        "last_applied_start", tx.binding_id, first.source, first.event.position
+    )
+    builder = _RowBuilder(
+        index=index,
+        last_writes=await _load_last_writes(tx, results, index),
+        has_partial_updates=await _has_partial_updates(tx, first.checksum),
+        previous_run_start=previous_start or 0,
+    )
+    rows = await asyncio.to_thread(builder.build_rows, results)
+    await index.save()
+    await tx.insert("field_write", rows)
+    await _delete_unsent_nulls(tx, results)
 
-    The batch reads what it needs in a few queries, and keeps that current as it goes through the outcomes. The rows are
-    therefore the same wherever a page splits the run (G9).
+
+async def _add_coverage_to_steps(tx: Transaction, results: Sequence[_Result]) -> Sequence[_Result]:
+    """Return the results, in which each step on an existing object has the coverage line of its main update."""
+    node_ids = [result.operation.destination_id for result in results if result.is_step_of_update]
+    if not node_ids:
+        return results
+    rows = await tx.session.fetch_all("fold_read_updates", bytes.fromhex(results[0].checksum), node_ids)
+    records = [json.loads(row["line"]) for row in rows]
+    coverage = {record["destination_id"]: record for record in records}
+    return [
+        replace(result, coverage=coverage.get(result.operation.destination_id)) if result.is_step_of_update else result
+        for result in results
+    ]
+
+
+async def _load_index(tx: Transaction, results: Sequence[_Result]) -> NodeIndex:
+    node_ids = [result.node_id for result in results if result.node_id]
+    names = await asyncio.to_thread(_list_names, results)
+    return await NodeIndex.load(tx, node_ids, names)
+
+
+def _list_names(results: Sequence[_Result]) -> list[Name]:
+    """Return the names to look up: those of peers, and of objects whose node id is not known."""
+    names = []
+    for result in results:
+        if result.node_id is None:
+            names.append(result.name)
+        for peers in result.peer_names.values():
+            names += peers
+    return names
+
+
+async def _load_last_writes(
+    tx: Transaction, results: Sequence[_Result], index: NodeIndex
+) -> dict[tuple[str, str], FieldWrite]:
+    node_ids, fields = [], []
+    for result in results:
+        # Not ``find_current``: a node that has another name now may get this one back earlier in the batch.
+        node_id = result.node_id or index.find(result.name)
+        if node_id is not None and node_id in index:
+            for field in result.operation.field_values:
+                node_ids.append(node_id)
+                fields.append(field)
+    rows = await tx.session.fetch_all("fold_read_last_writes", tx.binding_id, node_ids, fields)
+    return {(row["node_id"], row["field"]): FieldWrite(*row) for row in rows}
+
+
+async def _has_partial_updates(tx: Transaction, checksum: str) -> bool:
+    plan = await tx.get_plan(checksum)
+    return plan is not None and json.loads(plan.body).get("partial_updates") is True
+
+
+@dataclass
+class _RowBuilder:
+    """Turns the outcomes of one run into rows, without a query.
+
+    It keeps ``index`` and ``last_writes`` current as it goes, so the rows are the same wherever a page ends (G9).
+
+    Attributes:
+        index: The nodes that the outcomes write or link to.
+        last_writes: The last confirmed write, by node id and field.
+        has_partial_updates: Whether the plan's updates send a part of an identity only if it changes.
+        previous_run_start: The position at which the source's last fully applied run started, or 0.
     """
 
-    def __init__(self, tx: Transaction, results: Sequence[_Result]) -> None:
-        self._tx = tx
-        self._results = results
-        self._index = NodeIndex(tx)
-        self._last_writes: dict[tuple[str, str], FieldWrite] = {}
-        self._has_partial_updates = False
-        self._previous_run_start = 0
+    index: NodeIndex
+    last_writes: dict[tuple[str, str], FieldWrite]
+    has_partial_updates: bool
+    previous_run_start: int
 
-    async def fold(self) -> None:
-        await self._load_run()
-        await self._load_coverage_of_steps()
-        await self._load_nodes()
-        await self._load_last_writes()
-        rows = await asyncio.to_thread(self._build_rows)
-        await self._index.save()
-        await self._tx.insert("field_write", rows)
-        await self._delete_unsent_nulls()
-
-    async def _load_run(self) -> None:
-        tx, first = self._tx, self._results[0]
-        plan = await tx.get_plan(first.checksum)
-        self._has_partial_updates = plan is not None and json.loads(plan.body).get("partial_updates") is True
-        start = await tx.session.fetch_value("last_applied_start", tx.binding_id, first.source, first.event.position)
-        self._previous_run_start = start or 0
-
-    async def _load_coverage_of_steps(self) -> None:
-        """Give each step on an existing object the coverage line of that object's main update."""
-        steps = [result for result in self._results if result.operation.step and result.operation.destination_id]
-        if not steps:
-            return
-        node_ids = [step.operation.destination_id for step in steps]
-        rows = await self._tx.session.fetch_all("fold_read_updates", bytes.fromhex(steps[0].checksum), node_ids)
-        records = [json.loads(row["line"]) for row in rows]
-        coverage = {record["destination_id"]: record for record in records}
-        for step in steps:
-            step.coverage = coverage.get(step.operation.destination_id)
-
-    async def _load_nodes(self) -> None:
-        node_ids = [result.node_id for result in self._results if result.node_id]
-        names = await asyncio.to_thread(self._list_names)
-        self._index = await NodeIndex.load(self._tx, node_ids, names)
-
-    async def _load_last_writes(self) -> None:
-        tx = self._tx
-        node_ids, fields = [], []
-        for result in self._results:
-            node_id = result.node_id or self._index.find(result.name)
-            if node_id is not None and node_id in self._index:
-                for field in result.operation.field_values:
-                    node_ids.append(node_id)
-                    fields.append(field)
-        for row in await tx.session.fetch_all("fold_read_last_writes", tx.binding_id, node_ids, fields):
-            self._last_writes[row["node_id"], row["field"]] = FieldWrite(*row)
-
-    def _list_names(self) -> list[Name]:
-        """Return the names to look up: those of peers, and of objects whose node id is not known."""
-        names = []
-        for result in self._results:
-            if result.node_id is None:
-                names.append(result.name)
-            for peers in result.peer_names.values():
-                names += peers
-        return names
-
-    def _build_rows(self) -> list[FieldWrite]:
+    def build_rows(self, results: Iterable[_Result]) -> list[FieldWrite]:
         rows = []
-        for result in self._results:
+        for result in results:
             # A create is an upsert, so an unconfirmed one may have written to the node that has its name.
-            node_id = result.node_id or self._index.find_current(result.name)
+            node_id = result.node_id or self.index.find_current(result.name)
             if node_id is None:
                 continue
             if result.may_have_written:
@@ -212,62 +239,44 @@ class _WriteBatch:
         return rows
 
     def _record_node(self, result: _Result, node_id: str) -> None:
-        is_new, position = node_id not in self._index, result.event.position
+        is_new, position = node_id not in self.index, result.event.position
         if result.applied:
-            self._index.set_name(node_id, result.name, position)
+            self.index.set_name(node_id, result.name, position)
             if is_new and result.operation.action == "create":
-                self._index.mark_created(node_id, position)
+                self.index.mark_created(node_id, position)
         elif is_new:
-            self._index.add_name(node_id, result.name, position)
+            self.index.add_name(node_id, result.name, position)
 
     def _build_writes(self, result: _Result, node_id: str) -> list[FieldWrite]:
         observed = observed_values(result.coverage)
         rows = []
         for field, value in result.operation.field_values.items():
-            last = self._last_writes.get((node_id, field))
-            if not self._is_sent(result, field, value, last, is_changed=field in observed):
+            last = self.last_writes.get((node_id, field))
+            if self._only_names_object(result, field, observed) or _is_unsent_null(result, field, last):
                 continue
             new = canonical_json_text(value)
             old = _find_old_value(result, field, new, observed, last)
             row = result.build_row(node_id, field, old=old, new=new)
             if field in result.peer_names:
-                row = row._replace(peer_ids=[self._index.find(peer) for peer in result.peer_names[field]])
+                row = row._replace(peer_ids=[self.index.find(peer) for peer in result.peer_names[field]])
             if row.confirmed:
                 if last is not None and field in observed:
                     row = row._replace(repeats=self._count_repeats(row, last))
-                self._last_writes[node_id, field] = row
+                self.last_writes[node_id, field] = row
             rows.append(row)
         return rows
 
-    def _is_sent(self, result: _Result, field: str, value: Any, last: FieldWrite | None, *, is_changed: bool) -> bool:
-        operation = result.operation
-        is_partial = self._has_partial_updates and operation.action == "update"
-        if is_partial and field in operation.identity and not is_changed:
-            return False  # It only names the object.
-        if value is not None or field in result.peer_names:
-            return True
-        # A null in the payload is not sent if the field is a relationship. Only an applied outcome says which are.
-        if result.applied:
-            return field not in result.applied.omitted_fields
-        return last is None or last.peer_ids is None
+    def _only_names_object(self, result: _Result, field: str, observed: Collection[str]) -> bool:
+        """Return whether a field is an unchanged part of the identity, which a partial update does not send."""
+        is_partial = self.has_partial_updates and result.operation.action == "update"
+        return is_partial and field in result.operation.identity and field not in observed
 
     def _count_repeats(self, row: FieldWrite, last: FieldWrite) -> int:
         """Return how many runs in a row have had to write this value. A high count means that it does not last."""
-        is_consecutive = last.source == row.source and last.position >= self._previous_run_start
+        is_consecutive = last.source == row.source and last.position >= self.previous_run_start
         if not is_consecutive or not _is_same_json(last.new, row.new):
             return 1
         return last.repeats if last.run_id == row.run_id else last.repeats + 1
-
-    async def _delete_unsent_nulls(self) -> None:
-        """Clear the doubt about the nulls of earlier unknown outcomes that have turned out to be relationships."""
-        unsent = []
-        for result in self._results:
-            if result.applied:
-                for field in result.applied.omitted_fields:
-                    unsent.append((result.applied.node_id, field, result.event.position))
-        if unsent:
-            columns = zip(*unsent, strict=True)
-            await self._tx.session.fetch_all("fold_delete_unsent_nulls", self._tx.binding_id, *columns)
 
 
 def _find_old_value(
@@ -294,6 +303,33 @@ def _is_same_json(left: str, right: str) -> bool:
 
     parse = partial(json.loads, parse_float=parse_number, parse_int=parse_number)
     return bool(parse(left) == parse(right))
+
+
+# Nulls that are not sent
+#
+# A null in a payload clears an attribute, but is left out of the request if its field is a relationship. The fold has
+# no schema to tell the two apart. An applied outcome lists what was left out. An unknown one does not, so its null is
+# recorded as in doubt unless an earlier write shows a relationship, and is deleted if a later outcome lists the field.
+
+
+def _is_unsent_null(result: _Result, field: str, last: FieldWrite | None) -> bool:
+    payload = result.operation.payload or {}
+    if field in result.peer_names or payload.get(field) is not None:
+        return False
+    if result.applied:
+        return field in result.applied.omitted_fields
+    return last is not None and last.is_relationship
+
+
+async def _delete_unsent_nulls(tx: Transaction, results: Iterable[_Result]) -> None:
+    unsent = []
+    for result in results:
+        if result.applied:
+            for field in result.applied.omitted_fields:
+                unsent.append((result.applied.node_id, field, result.event.position))
+    if unsent:
+        columns = zip(*unsent, strict=True)
+        await tx.session.fetch_all("fold_delete_unsent_nulls", tx.binding_id, *columns)
 
 
 # Deletes
