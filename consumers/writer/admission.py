@@ -28,7 +28,6 @@ from ledger.plan.errors import DeletesNotAllowedError, PlanArtifactError
 from ledger.plan.files import require_inside, resolve_inside
 from ledger.plan.model import collect_removed
 from ledger.plan.read import ObservedValues, PlanArtifact, RawPlanArtifact, read_raw_artifact, require_applicable
-from ledger.plan.remote import ObjectStore, fetch_run
 from ledger.plan.validation.validate import validate_operations
 from ledger.plan.verify import check_plan
 from ledger.store.ledger import Ledger
@@ -52,16 +51,14 @@ class AdmittedPlan:
     freshness: FreshnessMonitor
 
 
-def read_committed_plan(root: Path | ObjectStore, commit: PlanCommit) -> RawPlanArtifact:
+def read_committed_plan(root: Path, commit: PlanCommit) -> RawPlanArtifact:
     """Read each file of the committed plan once.
 
     Raises:
         RefusalError: The commit does not point to a run directory below ``root``, or that has no readable plan.
-        UnavailableError: The object store cannot be reached.
     """
     require_valid_location(commit)
-    with fetch_run(root, commit.artifact) as local_root:
-        return read_raw_artifact(resolve_inside(local_root, commit.artifact))
+    return read_raw_artifact(resolve_inside(root, commit.artifact))
 
 
 def require_valid_location(commit: PlanCommit) -> None:

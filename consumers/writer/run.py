@@ -7,12 +7,14 @@ from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Literal, cast
 
 import structlog
 
 from consumers.freshness import FreshnessMonitor
-from consumers.writer.admission import Admission, AdmittedPlan, read_committed_plan
+from consumers.writer.admission import Admission, AdmittedPlan, read_committed_plan, require_valid_location
 from consumers.writer.apply import ApplyLoop, Ending, RemainderRefused
 from consumers.writer.approval import GateResult, check_approval
 from consumers.writer.commands import build_command_error, is_executed, load_commit, parse_policy
@@ -44,6 +46,7 @@ from ledger.events.commit import PlanCommit, Policy
 from ledger.events.refusals import StoppedBeforeStartError, get_refusal_exit_code
 from ledger.infrahub.destination import DestinationOpener, OpenDestination
 from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.read import RawPlanArtifact
 from ledger.store.errors import StoreError
 from ledger.store.inbox import RunCommand
 from ledger.store.ledger import Ledger
@@ -190,12 +193,22 @@ class _Run:
 
     # Admission
 
+    async def _read_plan(self, commit: PlanCommit, resources: AsyncExitStack) -> RawPlanArtifact:
+        root = self._keeper.settings.artifact_root
+        if isinstance(root, Path):
+            return await asyncio.to_thread(read_committed_plan, root, commit)
+        require_valid_location(commit)
+        # The download must outlive this call, because admission reads the source snapshots from it.
+        downloads = Path(resources.enter_context(TemporaryDirectory(prefix="apply-ledger-run-")))
+        await asyncio.to_thread(root.fetch, commit.artifact, downloads)
+        return await asyncio.to_thread(read_committed_plan, downloads, commit)
+
     async def _admit(
         self, commit: PlanCommit, policy: Policy, connections: AsyncExitStack
     ) -> tuple[AdmittedPlan, GateResult]:
         self._keeper.hooks.on_failpoint(Failpoint.BEFORE_ADMISSION)
         settings, binding_id = self._keeper.settings, self._session.binding_id
-        raw = await asyncio.to_thread(read_committed_plan, settings.artifact_root, commit)
+        raw = await self._read_plan(commit, connections)
         destination = await self._control.read(partial(self._open_destination, connections))
         recorded_policy = await record_policy(self._ledger, self._keeper, destination.schema)
         approval = await self._get_approval(commit)

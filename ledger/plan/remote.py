@@ -14,7 +14,6 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
-from tempfile import TemporaryDirectory
 from typing import Any
 
 from ledger.core.errors import ConfigurationError, UnavailableError
@@ -185,18 +184,3 @@ def _create_client() -> Any:
 def _describe_error(exc: OSError) -> str:
     """Return the code and text of an AWS error, without pyarrow's long preamble."""
     return str(exc).rpartition("AWS Error ")[2][:200]
-
-
-@contextmanager
-def fetch_run(root: Path | ObjectStore, artifact: str) -> Iterator[Path]:
-    """Yield a local directory that contains the run ``artifact``.
-
-    A local ``root`` is yielded unchanged. From an object store, the run is downloaded into a temporary directory,
-    which is removed on exit. See :meth:`ObjectStore.fetch` for errors.
-    """
-    if isinstance(root, Path):
-        yield root
-        return
-    with TemporaryDirectory(prefix="apply-ledger-run-") as directory:
-        root.fetch(artifact, Path(directory))
-        yield Path(directory)

@@ -17,7 +17,7 @@ from ledger.cli import runs as run_display
 from ledger.cli.output import OutputFormat, print_error, write_rows
 from ledger.cli.progress import TerminalReporter
 from ledger.cli.runs import MAX_ITEMS, print_run
-from ledger.core.errors import ApplyLedgerError, ConfigurationError, ErrorGroup, Finding, RefusalError, Remedy
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, ErrorGroup, Finding, RefusalError
 from ledger.core.logs import configure_logging
 from tests.support.ledgers.run_documents import make_run
 
@@ -155,16 +155,21 @@ def test_errors_with_the_same_next_step_share_it() -> None:
     assert render(make_group(*findings))[:3] == ["error: Row 1 is bad.", "error: Row 2 is bad.", "  Correct it."]
 
 
+REFUSAL = {
+    "position": 9,
+    "kind": "plan.refused",
+    "recorded_at": "2026-01-01T00:00:00Z",
+    "body": {"findings": [{"code": "x", "message": "", "next_action": "", "remedy": "replan"}]},
+}
+
+
 @pytest.mark.parametrize(
     ("changes", "commands"),
     [
         ({"state": "applied"}, ["replay"]),
         ({"state": "stopped"}, ["resume"]),
         ({"state": "failed"}, ["resume", "plan"]),
-        (
-            {"state": "refused", "findings": [Finding(code="x", message="", next_action="", remedy=Remedy.REPLAN)]},
-            ["plan"],
-        ),
+        ({"state": "refused", "ending": REFUSAL}, ["plan"]),
         ({"state": "open"}, ["work", "apply"]),
         ({"state": "open", "served": True}, ["runs"]),
     ],

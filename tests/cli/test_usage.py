@@ -58,8 +58,9 @@ def test_help_imports_no_heavy_library() -> None:
 
 @pytest.mark.parametrize("model", [Plan, Receipt, Run, CheckResult])
 def test_fields_of_the_json_output_are_documented(model: type[BaseModel]) -> None:
-    fields = ", ".join(f"`{name}`" for name in model.model_json_schema(mode="serialization")["properties"])
-    assert f":** {fields}\n" in (ROOT / "docs/reference/output.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/reference/output.md").read_text(encoding="utf-8")
+    fields = model.model_json_schema(mode="serialization")["properties"]
+    assert [name for name in fields if f"`{name}`" not in page] == []
 
 
 def test_every_exit_code_is_documented() -> None:

@@ -13,7 +13,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.plan.errors import InvalidPlanError, PlanArtifactError
 from ledger.plan.files import MANIFEST_FILE, OPERATIONS_FILE
 from ledger.plan.read import read_raw_artifact
-from ledger.plan.remote import ObjectStore, fetch_run
+from ledger.plan.remote import ObjectStore
 from ledger.plan.saved import read_saved_plan
 from tests.support.harness.cli import CommandLine
 from tests.support.plans.artifacts import RUN_ID, tags, write_plan
@@ -75,12 +75,11 @@ def test_fetched_copy_ignores_later_changes_and_unrelated_objects(
     publish(store, write_plan(tmp_path, tags("a"))[0])
     s3.call("PUT", get_key(store, "unrelated"), b"x")
 
-    with fetch_run(store, RUN) as root:
-        s3.call("PUT", get_key(store, OPERATIONS_FILE), b"{}\n")
-        assert read_saved_plan(root / RUN).problems == ()
-        assert not (root / RUN / "unrelated").exists()
-
-    assert not root.exists()
+    root = tmp_path / "downloads"
+    store.fetch(RUN, root)
+    s3.call("PUT", get_key(store, OPERATIONS_FILE), b"{}\n")
+    assert read_saved_plan(root / RUN).problems == ()
+    assert not (root / RUN / "unrelated").exists()
 
 
 @pytest.mark.rules("G1", "G7")
@@ -127,7 +126,8 @@ def test_writer_applies_the_stored_copy_and_waits_while_the_store_is_unavailable
     )
     assert (outage.returncode, cli.mutations()) == (ExitCode.BUSY, 0), outage.stderr
 
-    assert (cli.apply(planned).returncode, cli.mutations()) == (ExitCode.DONE, 1)
+    applied = cli.apply(planned)
+    assert (applied.returncode, cli.mutations()) == (ExitCode.DONE, 1), applied.stderr
 
 
 @pytest.mark.rules("G1")

@@ -163,7 +163,7 @@ async def test_unsupported_value_error_names_kind_and_field(
         await pipeline.plan({}, [DEVICES])
     assert caught.value.exit_code is ExitCode.REFUSED
     messages = {number: str(f) for f in caught.value.findings for number in range(18) if f"id {number})" in str(f)}
-    messages |= {number: str(f) for f in caught.value.findings for number in range(18) if f'"d{number}"' in str(f)}
+    messages |= {number: str(f) for f in caught.value.findings for number in range(18) if f"'d{number}'" in str(f)}
     assert len(caught.value.findings) == len(INVALID_VALUES)
     for number, (field, _, detail) in enumerate(INVALID_VALUES, start=1):
         assert all(fragment in messages[number] for fragment in ("LabDevice", field, detail)), messages[number]
