@@ -185,67 +185,93 @@ class _IdentityPart(NamedTuple):
 class _OwnWrites:
     """The effects that a run's attempted operations can have on fields that it writes later.
 
-    Without these, a run would find its own writes and take them for somebody's edits.
+    Without these, a run would find its own writes and take them for somebody's edits. There are four, each with one
+    method that records it and one that asks about it: steps, links, profiles and templates.
     """
 
     def __init__(self, schema: DestinationSchema, stepped: Container[str], updated_fields: Container[str]) -> None:
         """Track the objects in ``stepped``, which are written twice, and the relationships in ``updated_fields``."""
         self._schema = schema
         self._stepped = stepped
-        self._tracked_links: set[str | None] = set()
-        for kind in schema.kinds.values():
-            self._tracked_links.update(
-                end.identifier for end in kind.relationships.values() if end.name in updated_fields
-            )
+        self._tracked_identifiers = _collect_identifiers(schema, updated_fields)
         self._first_values: dict[tuple[str, str], Any] = {}
-        self._links: set[tuple[str | None, str | None]] = set()
-        self._profile_fields: set[str] = set()
-        self._reprofiled: set[str] = set()
-        self._templated: set[str] = set()
+        """The first value that the run gave to each field of a stepped object, by target and field."""
+        self._written_ends: set[tuple[str | None, str | None]] = set()
+        """The node id and relationship identifier of each tracked end that the run wrote."""
+        self._changed_profile_fields: set[str] = set()
+        self._targets_with_new_profiles: set[str] = set()
+        self._templated_create_ids: set[str] = set()
 
     def add(self, operation: PlannedOperation, node_id: str | None) -> None:
         """Record an operation that has succeeded or whose outcome is unknown."""
-        values = operation.field_values
-        if operation.target in self._stepped:
-            for name, value in values.items():
-                self._first_values.setdefault((operation.target, name), value)  # The last one is the desired value.
-        for reference in operation.relationships or ():
-            identifier = self._schema.kinds[operation.kind].relationships[reference.field].identifier
-            if identifier in self._tracked_links:
-                self._links.add((node_id, identifier))
-        if operation.kind.startswith("Profile"):
-            # A deleted profile, which is the first of its cascade, takes all its values with it.
-            changed_fields = operation.cascade[0].values if operation.cascade else values
-            self._profile_fields.update(changed_fields)
-        if PROFILES_FIELD in values:
-            self._reprofiled.add(operation.target)
-        if operation.action == "create" and values.get(TEMPLATE_FIELD):
-            self._templated.add(operation.operation_id)
+        self._record_step(operation)
+        self._record_links(operation, node_id)
+        self._record_profiles(operation)
+        self._record_template(operation)
 
-    def get_values(self, operation: PlannedOperation, name: str) -> list[Any]:
+    # Steps: between two writes of one object, a field has neither its observed nor its desired value.
+
+    def _record_step(self, operation: PlannedOperation) -> None:
+        if operation.target in self._stepped:
+            for name, value in operation.field_values.items():
+                self._first_values.setdefault((operation.target, name), value)  # The last one is the desired value.
+
+    def get_intermediate_values(self, operation: PlannedOperation, name: str) -> list[Any]:
         """Return the value that an earlier step gave to a field, if any."""
         key = operation.target, name
         return [self._first_values[key]] if key in self._first_values else []
 
+    # Links: writing one end also changes the peer's end, which has the same identifier.
+
+    def _record_links(self, operation: PlannedOperation, node_id: str | None) -> None:
+        for reference in operation.relationships or ():
+            identifier = self._schema.kinds[operation.kind].relationships[reference.field].identifier
+            if identifier in self._tracked_identifiers:
+                self._written_ends.add((node_id, identifier))
+
     def wrote_link(self, node_id: str | None, identifier: str | None) -> bool:
         """Return whether the run wrote a node's end of the relationship with this identifier."""
-        return (node_id, identifier) in self._links
+        return (node_id, identifier) in self._written_ends
+
+    # Profiles: changing a profile, or which profiles an object has, changes the values that the object inherits.
+
+    def _record_profiles(self, operation: PlannedOperation) -> None:
+        if PROFILES_FIELD in operation.field_values:
+            self._targets_with_new_profiles.add(operation.target)
+        if operation.kind.startswith("Profile"):
+            # A deleted profile, which is the first of its cascade, takes all its values with it.
+            changed_fields = operation.cascade[0].values if operation.cascade else operation.field_values
+            self._changed_profile_fields.update(changed_fields)
 
     def changed_profile(self, operation: PlannedOperation, name: str) -> bool:
         """Return whether the run may have changed the value that a field gets from a profile."""
-        if operation.target in self._reprofiled:
+        if operation.target in self._targets_with_new_profiles:
             return True
         # A profile's priority and its list of nodes can affect any field.
-        return not self._profile_fields.isdisjoint((name, "profile_priority", "related_nodes"))
+        return not self._changed_profile_fields.isdisjoint((name, "profile_priority", "related_nodes"))
+
+    # Templates: creating an object from a template also creates its components.
+
+    def _record_template(self, operation: PlannedOperation) -> None:
+        if operation.action == "create" and operation.field_values.get(TEMPLATE_FIELD):
+            self._templated_create_ids.add(operation.operation_id)
 
     def is_templated(self, kind: str, identity: Identity) -> bool:
         """Return whether the run created this object, or one of its parents, from a template."""
-        if not self._templated:
+        if not self._templated_create_ids:
             return False
-        if canonical_operation_id("create", kind, identity) in self._templated:
+        if canonical_operation_id("create", kind, identity) in self._templated_create_ids:
             return True
         parents = filter(is_reference, identity.values())
         return any(self.is_templated(parent["peer_kind"], parent["identity"]) for parent in parents)
+
+
+def _collect_identifiers(schema: DestinationSchema, names: Container[str]) -> set[str | None]:
+    """Return the identifiers of the relationships, of any kind, that have one of these names."""
+    identifiers: set[str | None] = set()
+    for kind in schema.kinds.values():
+        identifiers.update(end.identifier for end in kind.relationships.values() if end.name in names)
+    return identifiers
 
 
 class ObjectCheck:
@@ -445,7 +471,7 @@ class ObjectCheck:
         return [{"destination_id": peer_id} for peer_id in peer_ids]
 
     def _list_expected(self, target: _Target, name: str) -> list[Any]:
-        intermediate = self._own_writes.get_values(target.operation, name)
+        intermediate = self._own_writes.get_intermediate_values(target.operation, name)
         return [self._get_baseline(target, name), target.desired[name], *intermediate]
 
     # Comparing
@@ -496,21 +522,27 @@ class ObjectCheck:
         return self._is_partly_written(lookup, target, node, name)
 
     def _is_partly_written(self, lookup: NodeLookup, target: _Target, node: ObservedObject, name: str) -> bool:
-        """Return whether the run itself has moved a relationship towards its desired peers.
+        """Return whether the run itself has moved a relationship from an expected value towards its desired peers.
 
-        Both ends of a link agree in a plan, so a write to the peer's end changes this one. An operation that is in
-        doubt may have written only some of its peers.
+        For example, a rack's devices are to go from {a} to {b, c}. Once the run has set the rack of b, they are {a, b}.
         """
-        identifier = self._get_kind(target).relationships[name].identifier
         current: set[str | None] = {peer.id for peer in get_pointers(node, name)}
-        not_yet_desired = current ^ lookup.get_peer_ids(target.desired[name])  # Still to be added or removed.
-        in_doubt = target.operation.operation_id in self._history.in_doubt and name in node.many
+        desired = lookup.get_peer_ids(target.desired[name])
         for value in self._list_expected(target, name):
-            moved = current ^ lookup.get_peer_ids(value)  # Added or removed since the field had this value.
-            moved_by_run = in_doubt or all(self._own_writes.wrote_link(peer, identifier) for peer in moved)
-            if moved_by_run and moved.isdisjoint(not_yet_desired):
+            earlier = lookup.get_peer_ids(value)
+            added = current - earlier
+            dropped = earlier - current
+            is_towards_desired = added <= desired and dropped.isdisjoint(desired)
+            if is_towards_desired and self._may_have_moved(target, node, name, added | dropped):
                 return True
         return False
+
+    def _may_have_moved(self, target: _Target, node: ObservedObject, name: str, peer_ids: set[str | None]) -> bool:
+        """Return whether the run's own writes can explain that all these peers joined or left a relationship."""
+        if name in node.many and target.operation.operation_id in self._history.in_doubt:
+            return True  # The operation may have written only some of its peers.
+        identifier = self._get_kind(target).relationships[name].identifier
+        return all(self._own_writes.wrote_link(peer_id, identifier) for peer_id in peer_ids)
 
     def _check_existence(self, target: _Target) -> Iterator[Finding]:
         """Report a deleted node, or an existing one for which the destination would reject the create."""

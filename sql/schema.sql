@@ -583,7 +583,12 @@ begin
     where binding_id = p_binding_id
       and (command_id = p_command_id or (run_id = p_run_id and kind = p_kind and state = 'open'))
     order by command_id = p_command_id desc limit 1;
-    if found then
+    if p_kind = 'stop' and v_first.command_id is distinct from p_command_id then
+        -- Otherwise the next scheduled pass would write the rest. If the stop is refused, the pause is rolled back.
+        perform ledger.pause_source(
+            p_binding_id, p_run_id, p_body::jsonb ->> 'actor', 'Run ' || p_run_id || ' was stopped.');
+    end if;
+    if v_first.inbox_id is not null then
         if (v_first.kind, v_first.run_id, v_first.body::jsonb -> 'policy')
            is distinct from (p_kind, p_run_id, p_body::jsonb -> 'policy') then
             raise exception 'a conflicting command exists' using errcode = 'LG018';

@@ -11,8 +11,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Coroutine, Sequence
-from contextlib import suppress
+from collections.abc import Coroutine, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import Any, Self, TypeVar
 
 import structlog
@@ -78,13 +78,7 @@ class LeaseKeeper:
 
     async def __aexit__(self, *_exc_info: object) -> None:
         """Stop renewing, and release the lease if it is still held."""
-        if self._renewal is not None:
-            self._renewal.cancel()
-            with suppress(asyncio.CancelledError):
-                await self._renewal
-        if self._lost is None:
-            self.hooks.on_failpoint(Failpoint.BEFORE_RELEASE)
-            await run_to_completion(self._release())
+        await run_to_completion(self._close())
 
     @property
     def seconds_left(self) -> float:
@@ -118,13 +112,10 @@ class LeaseKeeper:
         self.raise_if_lost()
         async with self._store_lock:
             self.hooks.on_failpoint(Failpoint.INSIDE_APPEND)
-            try:
+            with self._mark_lost_if_fenced():
                 await self._store.append(
                     self.lease, events, in_flight=in_flight, settle=settle, close_commands=close_commands
                 )
-            except FencedError:
-                self._mark_lost("another process has claimed it")
-                raise
         self.hooks.on_append(events)
         if settle is not None:
             self.extend_settle_period(settle)
@@ -134,7 +125,8 @@ class LeaseKeeper:
         """Close a command that has nothing left to do, without recording an event."""
         self.raise_if_lost()
         async with self._store_lock:
-            await self._store.append(self.lease, [], close_commands=[(inbox_id, "done")])
+            with self._mark_lost_if_fenced():
+                await self._store.append(self.lease, [], close_commands=[(inbox_id, "done")])
 
     async def renew_if_needed(self) -> None:
         """Renew the lease if half of the time in which a request may start has passed.
@@ -161,11 +153,8 @@ class LeaseKeeper:
     async def _renew(self) -> None:
         async with self._store_lock:
             sent_at = read_clock()
-            try:
+            with self._mark_lost_if_fenced():
                 await self._store.renew(self.lease)
-            except FencedError:
-                self._mark_lost("another process has claimed it")
-                raise
             self._deadline = sent_at + self.settings.lease_ttl
 
     async def _keep_renewing(self) -> None:
@@ -186,6 +175,16 @@ class LeaseKeeper:
                 _log.warning("lease renewal failed, retrying", error=str(error))
                 delay = min(interval, _RENEWAL_RETRY_DELAY)
 
+    async def _close(self) -> None:
+        if self._renewal is not None:
+            self._renewal.cancel()
+            # This runs shielded in a task of its own, so a cancellation here can only be that of the renewal.
+            with suppress(asyncio.CancelledError):
+                await self._renewal
+        if self._lost is None:
+            self.hooks.on_failpoint(Failpoint.BEFORE_RELEASE)
+            await self._release()
+
     async def _release(self) -> None:
         async with self._store_lock:
             try:
@@ -193,6 +192,14 @@ class LeaseKeeper:
             except StoreError as error:
                 # The lease expires anyway, and this error must not mask the one that ended the block.
                 _log.warning("could not release the lease, leaving it to expire", error=str(error))
+
+    @contextmanager
+    def _mark_lost_if_fenced(self) -> Iterator[None]:
+        try:
+            yield
+        except FencedError:
+            self._mark_lost("another process has claimed it")
+            raise
 
     def _mark_lost(self, reason: str) -> LeaseLostError:
         if self._lost is None:

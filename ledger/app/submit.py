@@ -162,10 +162,6 @@ async def stop_run(
     run_id = parse_run_id(run)
     row = await select_run_binding(context, run_id, target)
     ledger = await context.get_ledger()
-    is_repeat = command_id is not None and await ledger.get_command(row.id, command_id) is not None
-    if not is_repeat:
-        # Otherwise the next scheduled pass would write the rest.
-        await ledger.pause_source(row.id, run_id, actor=context.actor, reason=f"Run {run_id} was stopped.")
     stored = await ledger.submit_stop(row.id, run_id=run_id, actor=context.actor, reason=reason, command_id=command_id)
     await _check_repeat(context, row, stored, command_id, {"actor": context.actor, "reason": reason})
     return await build_receipt(ledger, row, run_id, stored)
@@ -342,23 +338,33 @@ def _check_default_branch(context: Context, planned: DestinationBinding, policy:
 
 
 async def _deliver(context: Context, commit: PlanCommit, destination: DestinationSettings) -> Receipt:
-    """Publish a commit if Kafka is configured and the inbox does not have it yet. Otherwise submit it directly."""
+    """Publish a new commit if Kafka is configured. Submit any other directly to the inbox."""
     # Kafka cannot vouch for an actor, so an authenticated commit bypasses it.
     use_kafka = context.settings.kafka.is_configured and not commit.authenticated
-    if use_kafka and not ledger_exists(context.settings):
-        return await _publish(context, commit, None)
+    if use_kafka and not ledger_exists(context.settings):  # This producer can reach only Kafka.
+        return await _publish(context, commit, row=None)
+
     ledger = await context.get_ledger()
     await require_single_binding(ledger, destination.binding, destination.alias_bindings)
     row = await ledger.get_binding(commit.binding)
-    earlier = None if row is None else await ledger.get_run_commit(row.id, commit.run_id)
-    if use_kafka and earlier is None:
+    if row is not None:
+        earlier = await ledger.get_run_commit(row.id, commit.run_id)
+        if earlier is not None:  # Only the inbox can say at once what a repeat does.
+            await _upload(context, commit)
+            stored = await _repeat_commit(context, row, commit, earlier)
+            return await build_receipt(ledger, row, commit.run_id, stored)
+    if use_kafka:
         return await _publish(context, commit, row)
+    return await _submit(context, commit, row)
+
+
+async def _submit(context: Context, commit: PlanCommit, row: BindingRow | None) -> Receipt:
+    """Add a new commit to the inbox. ``row`` is None if the ledger does not know its binding yet."""
     await _upload(context, commit)
-    row = row or await _register_binding(ledger, commit.binding)
-    if earlier is None:
-        stored = await ledger.submit_commit(row.id, commit)
-    else:
-        stored = await _repeat_commit(context, row, commit, earlier)
+    ledger = await context.get_ledger()
+    if row is None:
+        row = await _register_binding(ledger, commit.binding)
+    stored = await ledger.submit_commit(row.id, commit)
     return await build_receipt(ledger, row, commit.run_id, stored)
 
 

@@ -174,9 +174,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except (typer.Abort, KeyboardInterrupt):
         stderr.print("Interrupted.", style="yellow")
         return ExitCode.INTERRUPTED
-    except BrokenPipeError:  # The reader closed the pipe, as `| head` does.
-        _discard_output()
-        return ExitCode.DONE
+    except BrokenPipeError:
+        return _handle_broken_pipe()
+    except SystemExit as error:
+        if isinstance(error.__context__, BrokenPipeError):  # Typer and Rich catch it first, and exit with 1.
+            return _handle_broken_pipe()
+        raise
     except OSError as error:
         return _report_system_error(error)
     except ApplyLedgerError as error:
@@ -198,6 +201,12 @@ def _report_system_error(error: OSError) -> int:
     path = f": {error.filename}" if error.filename else ""
     stderr.print(escape_text(f"error: {error.strerror or error}{path}."), style="red")
     return ExitCode.ERROR
+
+
+def _handle_broken_pipe() -> int:
+    """End quietly, as `| head` expects, but not with 0: the command was cut short, and may have been about to fail."""
+    _discard_output()
+    return ExitCode.BROKEN_PIPE
 
 
 def _discard_output() -> None:

@@ -20,6 +20,7 @@ class ExitCode(IntEnum):
     TAMPERED = 9
     USAGE = 64
     INTERRUPTED = 130
+    BROKEN_PIPE = 141
 
 
 EXIT_CODE_DESCRIPTIONS: dict[ExitCode, str] = {
@@ -37,4 +38,5 @@ EXIT_CODE_DESCRIPTIONS: dict[ExitCode, str] = {
     ExitCode.TAMPERED: "verification failed: the ledger was altered, is incomplete, or was restored from an older copy",
     ExitCode.USAGE: "invalid command-line usage",
     ExitCode.INTERRUPTED: "interrupted by a signal, or stopped by another user; the run records who and why",
+    ExitCode.BROKEN_PIPE: "stdout was closed early, as by head; implies nothing about the run",
 }

@@ -2,6 +2,10 @@
 
 Infrahub has no preview of a delete. It follows every relationship with ``on_delete: cascade``, refuses if a mandatory
 link from outside remains, and drops optional links silently.
+
+A link usually has two ends, such as a device's ``rack`` and that rack's ``devices``. The end whose holder depends on
+the peer is a dependency, which messages call a reference. Deleting the rack takes something from the device, but
+deleting the device takes nothing from the rack.
 """
 
 from __future__ import annotations
@@ -32,17 +36,16 @@ class Link(NamedTuple):
         reverse = schema.find_reverse(schema.kinds[self.holder.kind].relationships[self.field], self.peer.kind)
         return [self, Link(self.peer, reverse.name, self.holder)] if reverse else [self]
 
+    def is_dependency(self, schema: DestinationSchema) -> bool:
+        """Return whether the holder depends on the peer, as a device does on its rack."""
+        end = schema.kinds[self.holder.kind].relationships[self.field]
+        return _is_dependent_end(end, schema.find_reverse(end, self.peer.kind))
 
-def is_reference(schema: DestinationSchema, link: Link) -> bool:
-    """Return whether the holder of a link depends on its peer."""
-    end = schema.kinds[link.holder.kind].relationships[link.field]
-    return is_dependent(end, schema.find_reverse(end, link.peer.kind))
 
+def _is_dependent_end(end: Relationship, reverse: Relationship | None) -> bool:
+    """Return whether an end is a dependency, like a device's rack, and not only the reverse of one.
 
-def is_dependent(end: Relationship, reverse: Relationship | None) -> bool:
-    """Return whether an end is a reference of its own, like a device's rack, and not only the reverse of one.
-
-    If the schema does not tell the ends apart, both are references.
+    If the schema does not tell the ends apart, both are dependencies.
     """
     if not end.optional:
         return True
@@ -52,7 +55,7 @@ def is_dependent(end: Relationship, reverse: Relationship | None) -> bool:
 
 
 def _rank(end: Relationship) -> tuple[bool, ...]:
-    """Return the signs that users set this end of a link rather than the other, strongest first."""
+    """Return the signs that users set this end rather than the other. The first sign that differs decides."""
     is_writable = not end.read_only
     is_mandatory = not end.optional
     is_one = end.cardinality == "one"
@@ -132,7 +135,7 @@ class DeleteGraph:
         references: list[Link] = []
         for node_id in members:
             inbound = [link for link in self.links[node_id] if link.holder.id not in members]
-            references += [link for link in inbound if is_reference(self.schema, link)]
+            references += [link for link in inbound if link.is_dependency(self.schema)]
         return sorted(references)
 
     def get_label(self, node_id: str) -> str:
@@ -265,7 +268,9 @@ def _list_one_way_ends(
                 reverse = schema.find_reverse(end, target)
                 # The read of the target has already returned the links of a writable reverse end.
                 is_seen = reverse is not None and not reverse.read_only and kind.kind in get_kinds(reverse.peer)
-                if not is_seen and end.name not in kind.closed_ends and is_dependent(end, reverse):
+                if is_seen or end.name in kind.closed_ends:
+                    continue
+                if _is_dependent_end(end, reverse):
                     searches[kind.kind, end] += ids_by_kind[target]
     return searches
 

@@ -31,6 +31,9 @@ _Item = TypeVar("_Item")
 NodeKey = tuple[str, Mapping[str, Any]]
 """A kind and the values of some of its fields."""
 
+_EncodedKey = tuple[str, ...]
+"""The values of a key in a form that is equal for a plan and a node: one text per field."""
+
 
 def iter_batches(items: Iterable[_Item], size: int) -> Iterator[list[_Item]]:
     """Yield consecutive lists of at most ``size`` items."""
@@ -184,29 +187,47 @@ class NodeLookup:
         return [path.field for path in keys[0]] if keys else []
 
     async def _search(self, kind: Kind, keys: Sequence[Mapping[str, Any]]) -> list[list[str]]:
-        """Return the ids for each of some keys that have the same fields."""
+        """Return the ids for each of some keys that have the same fields.
+
+        Filters match every combination of their values, so the destination returns more nodes than were asked for.
+        These candidates are indexed by their own keys, and each wanted key is then looked up in that index.
+        """
         links = sorted(keys[0].keys() & kind.relationships.keys())
-        names = [*links, *sorted(keys[0].keys() - links)]
+        attributes = sorted(keys[0].keys() - links)
+        names = [*links, *attributes]  # Links come first, so that sorted keys are grouped by parent.
         await self.resolve(key[name] for key in keys for name in links)
 
-        encoded_keys = [tuple(self._encode(kind, name, key[name]) for name in names) for key in keys]
-        searchable: dict[tuple[str, ...], Mapping[str, Any]] = {}
-        for encoded, key in zip(encoded_keys, keys, strict=True):
+        encoded_keys: list[_EncodedKey] = []
+        searchable: dict[_EncodedKey, Mapping[str, Any]] = {}
+        for key in keys:
+            encoded = tuple(self._encode(kind, name, key[name]) for name in names)
+            encoded_keys.append(encoded)
             has_missing_peer = any(None in self.get_peer_ids(key[name]) for name in links)
             if not has_missing_peer:
                 searchable[encoded] = key
 
-        found: dict[tuple[str, ...], set[str]] = defaultdict(set)
-        # Filters match every combination of their values. Sorting by parent keeps the surplus small.
-        for batch in iter_batches(sorted(searchable), READ_BATCH_SIZE):
-            filters = self._build_filters(kind, names, [searchable[encoded] for encoded in batch])
-            for node in await self._reader.find(kind.kind, self._select(kind.kind, names), filters):
-                changing_fields = self._changing.get(node.id, ())
-                keeps_key = node.id not in self._removed and set(names).isdisjoint(changing_fields)
-                if keeps_key:
+        sorted_keys = [searchable[encoded] for encoded in sorted(searchable)]  # Few parents mean few combinations.
+        candidates = await self._index_candidates(kind, names, sorted_keys)
+        return [sorted(candidates.get(encoded, ())) for encoded in encoded_keys]
+
+    async def _index_candidates(
+        self, kind: Kind, names: Sequence[str], keys: Sequence[Mapping[str, Any]]
+    ) -> dict[_EncodedKey, set[str]]:
+        """Read the nodes that may have one of the keys, and return their ids by the key that they do have."""
+        selection = self._select(kind.kind, names)
+        candidates: dict[_EncodedKey, set[str]] = defaultdict(set)
+        for batch in iter_batches(keys, READ_BATCH_SIZE):
+            for node in await self._reader.find(kind.kind, selection, self._build_filters(kind, names, batch)):
+                if self._keeps_key(node.id, names):
                     encoded = tuple(self._encode_current(node, name) for name in names)
-                    found[encoded].add(node.id)
-        return [sorted(found[encoded]) for encoded in encoded_keys]
+                    candidates[encoded].add(node.id)
+        return candidates
+
+    def _keeps_key(self, node_id: str, names: Sequence[str]) -> bool:
+        """Return whether the plan neither deletes a node nor changes one of these fields."""
+        if node_id in self._removed:
+            return False
+        return set(names).isdisjoint(self._changing.get(node_id, ()))
 
     def _build_filters(
         self, kind: Kind, names: Sequence[str], keys: Sequence[Mapping[str, Any]]

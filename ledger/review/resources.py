@@ -173,7 +173,9 @@ def _describe_origin(resource: Resource) -> str:
 
 def _format_filter(item: Mapping[str, Any]) -> str:
     condition = f"{escape_name(str(item.get('field')))} {escape_name(str(item.get('operation')))}"
-    return f"{condition} {format_value(item['value'])}" if "value" in item else condition
+    if "value" not in item or item.get("operation") in ("is_empty", "is_not_empty"):
+        return condition
+    return f"{condition} {format_value(item['value'])}"
 
 
 def print_recorded_deletes(printer: Printer, saved: SavedPlan, resources: Iterable[Resource], *, detail: bool) -> None:

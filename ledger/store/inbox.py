@@ -118,7 +118,7 @@ class InboxQueries(BindingQueries):
     async def submit_stop(
         self, binding_id: int, *, run_id: str, actor: str, reason: str, command_id: uuid.UUID | None = None
     ) -> Receipt:
-        """Submit a command to stop a run after its current operation.
+        """Submit a command to stop a run after its current operation, and pause the schedule of its source.
 
         Raises:
             CommandRefusedError: The run is not open.

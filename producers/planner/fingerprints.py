@@ -7,7 +7,7 @@ missing merely because they are hidden. So every plan records these fingerprints
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sized
 from typing import Any
 
 from ledger.plan.canonical import config_version
@@ -63,7 +63,14 @@ def find_changed_fingerprints(current: Mapping[str, str], history: Iterable[Plan
 def _select_address_settings(settings: Mapping[str, Any]) -> dict[str, str]:
     """Return the settings that say where the rows are. A plug-in's unknown setting counts, to be safe."""
     others = {*_CONNECTION_SETTINGS, *find_secret_settings(settings), "username", "params"}
-    return {name: str(value) for name, value in settings.items() if value and name not in others}
+    return {name: str(value) for name, value in settings.items() if _is_set(value) and name not in others}
+
+
+def _is_set(value: Any) -> bool:
+    """Return whether a setting is neither null nor empty. False and 0 are values, and can hide rows."""
+    if isinstance(value, Sized):
+        return len(value) > 0
+    return value is not None
 
 
 def _list_filters(config: SyncConfiguration, settings: Mapping[str, Any]) -> list[str]:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
-from ledger.infrahub.cascades import Link, is_reference, iter_links
+from ledger.infrahub.cascades import Link, iter_links
 from ledger.infrahub.nodes import NodeLookup, is_readable, list_peers
 from ledger.infrahub.objects import NodeReader, PeerPointer
 from ledger.plan.canonical import Identity, object_key
@@ -93,7 +93,7 @@ class ChangedLinks:
 
     def is_reference(self, link: Link) -> bool:
         """Return whether the holder depends on the peer, as a device does on its rack."""
-        return is_reference(self._schema, link)
+        return link.is_dependency(self._schema)
 
     def is_single(self, link: Link) -> bool:
         """Return whether the holder's relationship has cardinality one."""

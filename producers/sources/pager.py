@@ -7,7 +7,7 @@ meantime may or may not be included. The host of a ``next`` link is ignored, bec
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any
 from urllib.parse import parse_qs, urljoin, urlsplit
@@ -39,6 +39,44 @@ class SourcePage:
     def has_ids(self) -> bool:
         """Whether every row has an id."""
         return all(isinstance(row.get("id"), str | int) for row in self.rows)
+
+
+@dataclass(slots=True)
+class _OffsetScan:
+    """The position of one pass through an endpoint, in which each page starts with the last row of the one before.
+
+    Attributes:
+        offset: Where the next page starts.
+        stride: How far the offset last advanced.
+        steps_back: How often the scan has stepped back since it last found new rows.
+        ids: The rows that this pass has read.
+    """
+
+    offset: int = 0
+    stride: int = 0
+    steps_back: int = 0
+    ids: set[str | int] = field(default_factory=set)
+
+    def has_gap_before(self, page: SourcePage) -> bool:
+        """Return whether the overlap is missing, which means that deletions have moved unread rows before the page."""
+        return self.offset > 0 and not any(row["id"] in self.ids for row in page.rows)
+
+    def step_back(self) -> None:
+        """Move back by one page."""
+        self.offset = max(self.offset - self.stride, 0)
+        self.steps_back += 1
+
+    def advance(self, page: SourcePage) -> bool:
+        """Move to the last row of a page. Return False if the scan is stuck, as when the server ignores the offset."""
+        new_ids = {row["id"] for row in page.rows} - self.ids
+        self.ids |= new_ids
+        self.stride = len(page.rows) - 1
+        self.offset += self.stride
+        if new_ids:
+            self.steps_back = 0
+            return True
+        # Known rows are normal after a step back or an insertion, as long as the scan moves and rows remain.
+        return self.stride != 0 and self.offset < (page.total or 0)
 
 
 class Pager:
@@ -146,34 +184,19 @@ class Pager:
         return (query, None) if query else None
 
     def _scan_offsets(self) -> Generator[Row, None, int]:
-        """Yield the unseen rows of one scan, and return the lowest total that the server reported.
-
-        Each page starts with the last row of the one before. A page without a known row shows that deletions have
-        moved unread rows in front of it, so the scan steps back.
-        """
-        offset = 0
-        step = 0  # How far the offset last advanced.
-        steps_back = 0  # Since the last page with new rows.
-        scanned: set[str | int] = set()  # Unlike ``_seen``, only the ids of this scan.
+        """Yield the unseen rows of one scan, and return the lowest total that the server reported."""
+        scan = _OffsetScan()
         totals = []
-        while steps_back <= _MAX_STEPS_BACK:
-            page = self._fetch_consistent({"offset": offset})
+        while scan.steps_back <= _MAX_STEPS_BACK:
+            page = self._fetch_consistent({"offset": scan.offset})
             totals.append(page.total or 0)
-            ids = {row["id"] for row in page.rows}
-            if offset and scanned.isdisjoint(ids):
-                offset = max(offset - step, 0)
-                steps_back += 1
+            if scan.has_gap_before(page):
+                scan.step_back()
                 continue
-            has_new_rows = not ids <= scanned
-            scanned |= ids
             yield from self._take_unseen(page)
             if page.next_query is None:
                 return min(totals)
-            step = len(page.rows) - 1
-            offset += step
-            if has_new_rows:
-                steps_back = 0
-            elif step == 0 or offset >= totals[-1]:  # The server ignores the offset.
+            if not scan.advance(page):
                 break
         raise self._build_incomplete_error("its pages do not continue each other")
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 import shlex
 import subprocess
 import sys
@@ -133,3 +134,12 @@ def test_broken_stdout_gives_no_traceback(redirection: str, code: int) -> None:
     command = f"{shlex.join(PROGRAM)} --version {redirection}"
     result = subprocess.run(command, shell=True, capture_output=True, text=True, check=False)
     assert (result.returncode, "Traceback" in result.stderr) == (code, False)
+
+
+def test_closed_pipe_is_not_success() -> None:
+    reader, writer = os.pipe()
+    os.close(reader)
+    command = [sys.executable, "-m", "ledger.cli.main", "--version"]
+    result = subprocess.run(command, stdout=writer, stderr=subprocess.PIPE, cwd=ROOT, check=False)
+    os.close(writer)
+    assert (result.returncode, result.stderr) == (ExitCode.BROKEN_PIPE, b"")

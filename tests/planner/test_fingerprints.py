@@ -34,3 +34,11 @@ def test_fingerprints_follow_what_selects_rows(tmp_path: Path, change: dict[str,
         return compute_fingerprints(write_config(tmp_path, {}, [mapping]).config, source.effective_settings)
 
     assert [name for name, _ in compute().items() - compute(**change).items()] == expected
+
+
+def test_false_and_zero_are_settings_but_empty_values_are_not(tmp_path: Path) -> None:
+    config = write_config(tmp_path, {}, [TAGS]).config
+    unset = compute_fingerprints(config, {})
+    assert compute_fingerprints(config, {"include_archived": False}) != unset
+    assert compute_fingerprints(config, {"depth": 0}) != unset
+    assert compute_fingerprints(config, {"site": None, "role": "", "tags": [], "verify_ssl": False}) == unset

@@ -196,6 +196,17 @@ async def test_pass_waits_for_queued_run_and_stop_pauses(site: Installation) -> 
     assert (status.paused_by, status.error) == ("ada", None)
 
 
+async def test_stop_that_is_not_stored_does_not_pause(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def refuse(*_arguments: object, **_options: object) -> None:
+        raise ApplyLedgerError("Simulated refusal.", next_action="try again")
+
+    queued = await site.plan()
+    monkeypatch.setattr("ledger.store.ledger.Ledger.submit_stop", refuse)
+    with pytest.raises(ApplyLedgerError, match="Simulated"):
+        await site.app.stop(str(queued.last_run))
+    assert not (await site.get_status()).paused_by
+
+
 async def test_revert_pauses_sync(site: Installation, caplog: pytest.LogCaptureFixture) -> None:
     await site.sync()
     site.write(description="new")

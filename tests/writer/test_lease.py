@@ -126,6 +126,30 @@ async def test_deadline_counts_from_before_a_slow_renewal(harness: Harness, monk
         assert 400 < session.keeper.seconds_left <= 500
 
 
+async def test_cancellation_while_renewal_stops_is_not_lost(harness: Harness) -> None:
+    async def hold_lease() -> None:
+        async with harness.create_writer().claim():
+            asyncio.get_running_loop().call_soon(task.cancel)
+
+    task = asyncio.create_task(hold_lease())
+    with pytest.raises(asyncio.CancelledError):
+        await task
+    async with harness.create_writer().claim():  # The lease was released all the same.
+        pass
+
+
+async def test_fenced_close_of_a_command_loses_the_lease(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def refuse(*_arguments: object, **_options: object) -> None:
+        raise FencedError("Simulated takeover.", next_action="wait")
+
+    async with harness.create_writer().claim() as session:
+        monkeypatch.setattr(WriterStore, "append", refuse)
+        with pytest.raises(FencedError):
+            await session.keeper.close_command(1)
+        with pytest.raises(LeaseLostError):
+            session.keeper.raise_if_lost()
+
+
 def test_lease_must_be_longer_than_a_request(harness: Harness) -> None:
     harness.changes["lease_ttl"] = 250.0
     with pytest.raises(ValueError, match="lease_ttl"):

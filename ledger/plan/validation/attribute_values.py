@@ -219,10 +219,11 @@ def _is_datetime(attribute: Attribute, text: str) -> bool:
         return attribute.optional
     if _DURATION.search(text):
         return True
-    if "W" in text or (text.isdigit() and len(text) != len("20260101")):
+    timestamp = _ZONE_SUFFIX.sub("", text).upper()
+    if "W" in timestamp or (timestamp.isdigit() and len(timestamp) != len("20260101")):
         return False  # Python parses week dates and other all-digit forms, but Infrahub does not.
     try:
-        datetime.fromisoformat(_ZONE_SUFFIX.sub("", text.upper()))
+        datetime.fromisoformat(timestamp)
     except ValueError:
         return False
     return True

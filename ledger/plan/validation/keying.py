@@ -3,6 +3,9 @@
 The key is the kind's human-friendly id or, without one, any uniqueness constraint. Updates are keyed by id and
 are not checked. Planning, admission and the destination adapter all use these functions.
 
+There are two checks. Coverage asks whether the identity names the fields of a key. The value check asks whether the
+operation gives each of those fields a usable value.
+
 ADR 0025 lists the key parts that an identity may lack. The optional ``schema`` argument is used to find the keys of
 peers, and to mask their secret fields in error messages (G12).
 """
@@ -18,6 +21,58 @@ from ledger.plan.errors import UnaccountedIdentityComponentError, UnkeyedCreateR
 from ledger.plan.model import NODE_ID, PlannedOperation, RelationshipReference, is_placeholder
 
 Key = tuple[KeyPath, ...]
+
+
+# The keys of a kind
+
+
+def get_candidate_keys(kind: Kind, given: Container[str] | None = None) -> tuple[Key, ...]:
+    """Return the keys of which a create must cover one.
+
+    That is the human-friendly id. If there is none or the server generates it, any uniqueness constraint will do. A
+    computed part is replaced by its inputs. If ``given`` names the attributes that the create sets, parts that are
+    left to their defaults are omitted.
+    """
+    declared: list[Key] = [kind.human_friendly_id] if kind.human_friendly_id else []
+    if not declared or kind.has_generated_key:
+        declared += kind.uniqueness_constraints
+    keys = [_expand_computed_parts(kind, key) for key in declared]
+    if given is not None:
+        keys = [_drop_defaulted_parts(kind, key, given) for key in keys]
+    return tuple(dict.fromkeys(keys))
+
+
+def is_unique_by(kind: Kind, fields: Container[str]) -> bool:
+    """Return whether the fields cover a candidate key or any uniqueness constraint of the kind."""
+    keys = (*get_candidate_keys(kind, fields), *kind.uniqueness_constraints)
+    return any(_is_within(key, fields) for key in keys)
+
+
+def _expand_computed_parts(kind: Kind, key: Key) -> Key:
+    parts: list[KeyPath] = []
+    for path in key:
+        attribute = kind.attributes.get(path.field)
+        if attribute is not None and attribute.computed_from:
+            parts += [parse_key_path(name, kind.relationships) for name in attribute.computed_from]
+        else:
+            parts.append(path)
+    return tuple(parts)
+
+
+def _drop_defaulted_parts(kind: Kind, key: Key, given: Container[str]) -> Key:
+    required = tuple(path for path in key if path.field in given or not _has_default(kind, path.field))
+    return required or key  # An empty key would match every object.
+
+
+def _has_default(kind: Kind, name: str) -> bool:
+    return name in kind.attributes and kind.attributes[name].default is not None
+
+
+def _is_within(key: Key, fields: Container[str]) -> bool:
+    return all(path.field in fields for path in key)
+
+
+# Coverage
 
 
 def check_key_coverage(operation: PlannedOperation, kind: Kind, *, schema: DestinationSchema | None = None) -> None:
@@ -43,113 +98,32 @@ def check_key_coverage(operation: PlannedOperation, kind: Kind, *, schema: Desti
             found="neither, so every write would create a duplicate",
             next_action=f"remove {kind.kind} from the mapping, or declare a key for it in the destination's schema",
         )
-    problems = "; or ".join(_describe_uncovered(operation, kind, key) for key in keys)
+    problems = _format_problems([_list_uncovered_parts(operation, kind, key) for key in keys])
     raise UnkeyedCreateRefusedError(
         f"Cannot create {name} because its key is incomplete: {problems}.",
         checked=checked,
-        expected=f"an identity that covers {' or '.join(_format_key(key) for key in keys)}",
+        expected=f"an identity that covers {_format_keys(keys)}",
         found=problems,
         next_action="add these fields to the identifiers of the mapping entry and make a new plan",
     )
 
 
-def check_key_values(operation: PlannedOperation, kind: Kind, *, schema: DestinationSchema | None = None) -> None:
-    """Check that every key field of a create has a usable value.
-
-    A direct field is read from the payload. A field across a relationship is read from the peer's identity.
-
-    Raises:
-        UnaccountedIdentityComponentError: No key has usable values in all its fields.
-    """
-    if operation.action != "create" or is_placeholder(operation.identity):
-        return
-    keys = get_covered_keys(operation, kind) or get_candidate_keys(kind, operation.payload or {})
-    problems_by_key = [_check_key(operation, key, schema) for key in keys]
-    has_usable_key = any(not problems for problems in problems_by_key)
-    if has_usable_key or not keys:  # check_key_coverage reports a kind without a key.
-        return
-    name = _describe_object(operation, kind, schema)
-    details = "; or ".join(", ".join(problems) for problems in problems_by_key)
-    raise UnaccountedIdentityComponentError(
-        f"Cannot create {name} because its key is incomplete: {details}.",
-        checked=f"the key values of create {name} ({operation.operation_id})",
-        expected=f"a usable value for each part of {' or '.join(_format_key(key) for key in keys)}",
-        found=details,
-        next_action="add these values to the source object, or exclude it with a filter, and make a new plan",
-    )
-
-
-def check_create_key(operation: PlannedOperation, kind: Kind, *, schema: DestinationSchema | None = None) -> None:
-    """Run both key checks for planning, which reports either failure with the same error.
-
-    Raises:
-        UnkeyedCreateRefusedError: The key is not covered, or one of its fields has no usable value.
-    """
-    check_key_coverage(operation, kind, schema=schema)
-    try:
-        check_key_values(operation, kind, schema=schema)
-    except UnaccountedIdentityComponentError as exc:
-        raise UnkeyedCreateRefusedError(
-            exc.message, checked=exc.checked, expected=exc.expected, found=exc.found, next_action=exc.next_action
-        ) from exc
-
-
-def get_candidate_keys(kind: Kind, given: Container[str] | None = None) -> tuple[Key, ...]:
-    """Return the keys of which a create must cover one.
-
-    That is the human-friendly id. If there is none or the server generates it, any uniqueness constraint will do. A
-    computed part is replaced by its inputs. If ``given`` names the attributes that the create sets, parts that are
-    left to their defaults are omitted.
-    """
-    keys: tuple[Key, ...] = (kind.human_friendly_id,) if kind.human_friendly_id else ()
-    if not keys or kind.has_generated_key:
-        keys += kind.uniqueness_constraints
-    return tuple(dict.fromkeys(_reduce_key(kind, key, given) for key in keys))
-
-
-def is_unique_by(kind: Kind, fields: Container[str]) -> bool:
-    """Return whether the fields cover a candidate key or any uniqueness constraint of the kind."""
-    keys = (*get_candidate_keys(kind, fields), *kind.uniqueness_constraints)
-    return any(all(path.field in fields for path in key) for key in keys)
-
-
-def _reduce_key(kind: Kind, key: Key, given: Container[str] | None) -> Key:
-    """Replace the computed parts of a key by their inputs, and drop those that are left to their defaults."""
-    parts: list[KeyPath] = []
-    for path in key:
-        attribute = kind.attributes.get(path.field)
-        if attribute is not None and attribute.computed_from:
-            parts += [parse_key_path(name, kind.relationships) for name in attribute.computed_from]
-        else:
-            parts.append(path)
-    if given is None:
-        return tuple(parts)
-    required = [path for path in parts if path.field in given or not _has_default(kind, path.field)]
-    return tuple(required or parts)  # An empty key would match every object.
-
-
-def _has_default(kind: Kind, name: str) -> bool:
-    return name in kind.attributes and kind.attributes[name].default is not None
-
-
 def get_covered_keys(operation: PlannedOperation, kind: Kind) -> tuple[Key, ...]:
     """Return the candidate keys whose fields are all writable and part of the operation's identity."""
     keys = get_candidate_keys(kind, operation.payload or {})
-    return tuple(key for key in keys if not _find_uncovered(operation, kind, key))
+    return tuple(key for key in keys if not _list_uncovered_parts(operation, kind, key))
 
 
-def is_usable(value: Any) -> bool:
-    """Return whether a value can be part of a key. Null, blank and empty values cannot, but 0 and False can."""
-    if isinstance(value, str):
-        return bool(value.strip())
-    if isinstance(value, (list, dict)):
-        return bool(value) and not is_pool_request(value)
-    return value is not None
-
-
-def is_pool_request(value: Any) -> bool:
-    """Return whether a value requests an allocation from a pool, which gives a different result each time."""
-    return isinstance(value, dict) and "from_pool" in value
+def _list_uncovered_parts(operation: PlannedOperation, kind: Kind, key: Key) -> list[str]:
+    """Return one phrase for each part of a key that the create does not cover, such as "name is read-only"."""
+    problems = []
+    for path in key:
+        unwritable = explain_unwritable_key(kind, path)
+        if unwritable:
+            problems.append(f"{path.raw} {unwritable}")
+        elif path.field not in operation.identity and not _is_implied(operation, kind, path):
+            problems.append(f"{path.raw} is not in the identity")
+    return problems
 
 
 def explain_unwritable_key(kind: Kind, path: KeyPath) -> str | None:
@@ -169,34 +143,54 @@ def explain_unwritable_key(kind: Kind, path: KeyPath) -> str | None:
     return "comes from a pool" if attribute.kind == "NumberPool" else None
 
 
-def _find_uncovered(operation: PlannedOperation, kind: Kind, key: Key) -> list[tuple[KeyPath, str]]:
+def _is_implied(operation: PlannedOperation, kind: Kind, path: KeyPath) -> bool:
+    """Return whether a create sets this part of its human-friendly id, and is identified by another constraint."""
+    if path not in kind.human_friendly_id:
+        return False
+    is_set = path.field in (operation.payload or {}) or _find_reference(operation, path.field) is not None
+    return is_set and any(_is_within(key, operation.identity) for key in kind.uniqueness_constraints)
+
+
+# Values
+
+
+def check_key_values(operation: PlannedOperation, kind: Kind, *, schema: DestinationSchema | None = None) -> None:
+    """Check that every key field of a create has a usable value.
+
+    A direct field is read from the payload. A field across a relationship is read from the peer's identity.
+
+    Raises:
+        UnaccountedIdentityComponentError: No key has usable values in all its fields.
+    """
+    if operation.action != "create" or is_placeholder(operation.identity):
+        return
+    keys = get_covered_keys(operation, kind) or get_candidate_keys(kind, operation.payload or {})
+    problems_by_key = [_list_missing_values(operation, key, schema) for key in keys]
+    has_usable_key = any(not problems for problems in problems_by_key)
+    if has_usable_key or not keys:  # check_key_coverage reports a kind without a key.
+        return
+    name = _describe_object(operation, kind, schema)
+    details = _format_problems(problems_by_key)
+    raise UnaccountedIdentityComponentError(
+        f"Cannot create {name} because its key is incomplete: {details}.",
+        checked=f"the key values of create {name} ({operation.operation_id})",
+        expected=f"a usable value for each part of {_format_keys(keys)}",
+        found=details,
+        next_action="add these values to the source object, or exclude it with a filter, and make a new plan",
+    )
+
+
+def _list_missing_values(operation: PlannedOperation, key: Key, schema: DestinationSchema | None) -> list[str]:
+    """Return one phrase for each part of a key that has no usable value, such as "name is blank"."""
     problems = []
     for path in key:
-        reason = explain_unwritable_key(kind, path)
-        if reason is None and path.field not in operation.identity and not _is_implied(operation, kind, path):
-            reason = "is not in the identity"
-        if reason is not None:
-            problems.append((path, reason))
+        reason = _explain_missing_value(operation, path, schema)
+        if reason:
+            problems.append(f"{path.raw} {reason}")
     return problems
 
 
-def _is_implied(operation: PlannedOperation, kind: Kind, path: KeyPath) -> bool:
-    """Return whether a create sets this part of its human-friendly id, and is identified by another constraint."""
-    is_set = path.field in (operation.payload or {}) or _find_reference(operation, path.field) is not None
-    is_unique = any(all(part.field in operation.identity for part in key) for key in kind.uniqueness_constraints)
-    return is_set and is_unique and path in kind.human_friendly_id
-
-
-def _describe_uncovered(operation: PlannedOperation, kind: Kind, key: Key) -> str:
-    return ", ".join(f"{path.raw} {reason}" for path, reason in _find_uncovered(operation, kind, key))
-
-
-def _check_key(operation: PlannedOperation, key: Key, schema: DestinationSchema | None) -> list[str]:
-    reasons = [(path, _check_key_field(operation, path, schema)) for path in key]
-    return [f"{path.raw} {reason}" for path, reason in reasons if reason]
-
-
-def _check_key_field(operation: PlannedOperation, path: KeyPath, schema: DestinationSchema | None) -> str | None:
+def _explain_missing_value(operation: PlannedOperation, path: KeyPath, schema: DestinationSchema | None) -> str | None:
     if path.relationship is None:
         payload = operation.payload or {}
         return "is absent from the payload" if path.field not in payload else _explain_unusable(payload[path.field])
@@ -207,21 +201,25 @@ def _check_key_field(operation: PlannedOperation, path: KeyPath, schema: Destina
         return f"has no single peer: relationship {path.relationship} is given as many"
     if reference.is_clear:
         return f"has no peer: relationship {path.relationship} is cleared"
-    return _check_peer(reference, path, schema)
+    return _explain_missing_peer_value(reference, path, schema)
 
 
-def _check_peer(reference: RelationshipReference, path: KeyPath, schema: DestinationSchema | None) -> str | None:
+def _explain_missing_peer_value(
+    reference: RelationshipReference, path: KeyPath, schema: DestinationSchema | None
+) -> str | None:
     """Return why the identity of a peer does not supply a part of the key, or None if it does."""
-    peer = reference.peers[0]
-    if NODE_ID in peer:
+    identity = reference.peers[0]
+    if NODE_ID in identity:
         return None
-    peer_kind = None if schema is None else schema.node(reference.peer_kind)
-    has_other_key = path.attribute not in peer and peer_kind is not None and is_unique_by(peer_kind, peer)
-    if path.attribute is None or has_other_key:
-        return None if any(is_usable(value) for value in peer.values()) else "has a peer without any usable value"
-    if path.attribute not in peer:
-        return f"is not supplied: the identity of the peer {reference.peer_kind} has no {path.attribute}"
-    return _explain_unusable(peer[path.attribute])
+    if path.attribute is not None:
+        if path.attribute in identity:
+            return _explain_unusable(identity[path.attribute])
+        peer_kind = None if schema is None else schema.node(reference.peer_kind)
+        if peer_kind is None or not is_unique_by(peer_kind, identity):
+            return f"is not supplied: the identity of the peer {reference.peer_kind} has no {path.attribute}"
+    # The key names the peer as a whole, or the peer is identified by other fields than the one in the key.
+    has_usable_value = any(is_usable(value) for value in identity.values())
+    return None if has_usable_value else "has a peer without any usable value"
 
 
 def _explain_unusable(value: Any) -> str | None:
@@ -234,12 +232,49 @@ def _explain_unusable(value: Any) -> str | None:
     return "is blank" if isinstance(value, str) and value else "is empty"
 
 
+def is_usable(value: Any) -> bool:
+    """Return whether a value can be part of a key. Null, blank and empty values cannot, but 0 and False can."""
+    if isinstance(value, str):
+        return bool(value.strip())
+    if isinstance(value, (list, dict)):
+        return bool(value) and not is_pool_request(value)
+    return value is not None
+
+
+def is_pool_request(value: Any) -> bool:
+    """Return whether a value requests an allocation from a pool, which gives a different result each time."""
+    return isinstance(value, dict) and "from_pool" in value
+
+
+# Both checks
+
+
+def check_create_key(operation: PlannedOperation, kind: Kind, *, schema: DestinationSchema | None = None) -> None:
+    """Run both key checks for planning, which reports either failure with the same error.
+
+    Raises:
+        UnkeyedCreateRefusedError: The key is not covered, or one of its fields has no usable value.
+    """
+    check_key_coverage(operation, kind, schema=schema)
+    try:
+        check_key_values(operation, kind, schema=schema)
+    except UnaccountedIdentityComponentError as exc:
+        raise UnkeyedCreateRefusedError(
+            exc.message, checked=exc.checked, expected=exc.expected, found=exc.found, next_action=exc.next_action
+        ) from exc
+
+
 def _find_reference(operation: PlannedOperation, field: str) -> RelationshipReference | None:
     return next((reference for reference in operation.relationships or () if reference.field == field), None)
 
 
-def _format_key(key: Sequence[KeyPath]) -> str:
-    return "(" + ", ".join(path.raw for path in key) + ")"
+def _format_keys(keys: Sequence[Key]) -> str:
+    alternatives = [", ".join(path.raw for path in key) for key in keys]
+    return " or ".join(f"({parts})" for parts in alternatives)
+
+
+def _format_problems(problems_by_key: Sequence[Sequence[str]]) -> str:
+    return "; or ".join(", ".join(problems) for problems in problems_by_key)
 
 
 def _describe_object(operation: PlannedOperation, kind: Kind, schema: DestinationSchema | None) -> str:

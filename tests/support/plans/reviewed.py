@@ -61,7 +61,7 @@ def save_sample_plan(run_dir: Path, **manifest: Any) -> Path:
                 "site": Difference(observed=pair("LocationSite", name="dc0"), desired=site),
             },
             entry=MappingEntry(index=12, name="dcim.devices"),
-            filters=[{"field": "name", "operation": "is_not_empty"}],
+            filters=[{"field": "name", "operation": "is_not_empty", "value": None}],
         ),
         line("update", "LocationSite", {"name": "dc1"}, differences={"asns": Difference(observed=asns, desired=[])}),
         line("remove", "BuiltinTag", {"name": "old"}),
