@@ -119,8 +119,8 @@ MUTANTS = (
     Mutant(
         "a peer set keeps the peers of other sources",
         "producers/planner/ownership.py",
-        "        if is_claimed:\n",
-        "        if False:\n",
+        "            if is_claimed:\n",
+        "            if False:\n",
         "tests/ownership/test_conflicts.py::test_owner_keeps_its_field_and_tags_are_merged",
     ),
     Mutant(

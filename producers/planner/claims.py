@@ -2,12 +2,15 @@
 
 This runs last, because a skipped row must neither claim nor release anything. The writer records the result when it
 applies the plan.
+
+A node is *untouched* if the plan leaves out a change to it. Whatever its row has claimed so far is carried over. All
+other claims are built anew from the rows, so a value or an object that the source has dropped is released.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Set
+from collections.abc import Iterator, Set
 
 from ledger.plan.canonical import canonical_operation_id, same_bytes
 from ledger.plan.claims import Claim, ClaimChange
@@ -49,7 +52,7 @@ class _ClaimBuilder:
             for item in self._objects.values()
             if item.node is None
         }
-        # The claimed peers by object and relationship: for ends of cardinality one, and for links that have none.
+        # By object and relationship: the peer of each end of cardinality one, and the links that have no such end.
         self._links: dict[ObjectId, dict[str, str]] = defaultdict(dict)
         self._peer_lists: dict[ObjectId, dict[str, list[str]]] = defaultdict(dict)
         for item in self._objects.values():
@@ -57,55 +60,77 @@ class _ClaimBuilder:
                 for peer in peers:
                     self._add_link(item, name, peer)
 
-    def _get_claim_id(self, object_id: ObjectId) -> str:
-        return self._create_ids.get(object_id, object_id)
-
-    def _add_link(self, item: DesiredObject, name: str, peer: ObjectRef) -> None:
-        """Claim a link on its ends of cardinality one or, if it has none, in the list of the row that has it."""
-        peer_id = self._resolution.matches.get_id(peer)
-        reverse = self._context.mapping.get_reverse(item.row.kind, name, peer.kind)
-        ends: dict[End, ObjectId] = {}  # Each end of cardinality one, with the object that it points to.
-        if item.kind.relationships[name].cardinality == "one":
-            ends[item.id, name] = peer_id
-        if reverse is not None and reverse.cardinality == "one":
-            ends[peer_id, reverse.name] = item.id
-        if not ends:
-            self._peer_lists[item.id].setdefault(name, []).append(self._get_claim_id(peer_id))
-        # A link that lost on one end is not written, so it must not make this source the owner of the other end.
-        lost_ends = self._resolution.lost_links.get((item.id, name, peer_id))
-        for object_id, field in lost_ends or ends:
-            self._links[object_id][field] = self._get_claim_id(ends[object_id, field])
-
     def iter_changes(self) -> Iterator[ClaimChange]:
         """Yield a change for each claim that is new, different or released, or that takes over a field."""
         for object_id in {*self._objects, *self._links, *self._claims.own}:
             previous = self._claims.get_own_claim(object_id)
-            claim = self._build_claim(object_id, previous)
+            claim = self._decide_claim(object_id, previous)
             shared_fields = self._list_shared_fields(object_id)
             forced = sorted(shared_fields.intersection(self._resolution.forced.get(object_id, ())))
-            if _is_same(claim, previous) and not forced and not self._outranks_an_owner(object_id, shared_fields):
-                continue
-            state = self._claims.get(object_id)
-            yield ClaimChange(
-                kind=state.kind if state else self._get_kind(object_id),
-                node=self._get_claim_id(object_id),
-                claim=claim,
-                forced=forced,
-                # The writer refuses the plan if these owners or their values have changed since the review.
-                contested=state.find_contested(self._context.source, claim) if state else {},
-            )
+            # A field changes its owner only when a claim is recorded, so a takeover records even an unchanged claim.
+            takes_over = bool(forced) or self._outranks_an_owner(object_id, shared_fields)
+            if takes_over or not _is_same(claim, previous):
+                yield self._build_change(object_id, claim, forced)
+
+    def _build_change(self, object_id: ObjectId, claim: Claim | None, forced: list[str]) -> ClaimChange:
+        state = self._claims.get(object_id)
+        return ClaimChange(
+            kind=state.kind if state else self._get_kind(object_id),
+            node=self._get_claim_id(object_id),
+            claim=claim,
+            forced=forced,
+            # The writer refuses the plan if these owners or their values have changed since the review.
+            contested=state.find_contested(self._context.source, claim) if state else {},
+        )
+
+    def _get_claim_id(self, object_id: ObjectId) -> str:
+        return self._create_ids.get(object_id, object_id)
 
     def _get_kind(self, object_id: ObjectId) -> str:
         node = self._context.destination.nodes.get(object_id)
         return node.kind if node else self._objects[object_id].row.kind
 
-    def _build_claim(self, object_id: ObjectId, previous: Claim | None) -> Claim | None:
+    def _decide_claim(self, object_id: ObjectId, previous: Claim | None) -> Claim | None:
         """Return the claim on an object after the plan, or None if the source releases the object."""
-        links = self._links.get(object_id, {})
-        if previous is not None and self._untouched:
-            links = self._list_untouched_links(object_id, previous) | links
-            if object_id in self._untouched and previous.identity is not None:
-                return previous.model_copy(update={"links": links})
+        planned_links = self._links.get(object_id, {})
+        if previous is None or not self._untouched:  # There is nothing to carry over.
+            return self._build_new_claim(object_id, planned_links)
+        # Links are carried over one by one, because the row at either end may have set them.
+        links = self._carry_over_links(object_id, previous) | planned_links
+        had_own_row = previous.identity is not None
+        if had_own_row and object_id in self._untouched:
+            return previous.model_copy(update={"links": links})
+        return self._build_new_claim(object_id, links)
+
+    # What the planned rows claim
+
+    def _add_link(self, item: DesiredObject, name: str, peer: ObjectRef) -> None:
+        """Claim a link on its ends of cardinality one or, if it has none, in the list of the row that has it."""
+        peer_id = self._resolution.matches.get_id(peer)
+        ends = self._find_ends_of_cardinality_one(item, name, peer, peer_id)
+        if not ends:
+            self._peer_lists[item.id].setdefault(name, []).append(self._get_claim_id(peer_id))
+            return
+        # A link that lost a conflict is not written. It is claimed only where it lost, so that it can take over there
+        # later. Claiming its other end would make this source the owner of a value that the destination lacks.
+        lost_ends = self._resolution.lost_links.get((item.id, name, peer_id))
+        claimed_ends = lost_ends or ends.keys()
+        for object_id, field in claimed_ends:
+            self._links[object_id][field] = self._get_claim_id(ends[object_id, field])
+
+    def _find_ends_of_cardinality_one(
+        self, item: DesiredObject, name: str, peer: ObjectRef, peer_id: ObjectId
+    ) -> dict[End, ObjectId]:
+        """Return none, one or both ends of a link, each with the object that it points to."""
+        ends = {}
+        if item.kind.relationships[name].cardinality == "one":
+            ends[item.id, name] = peer_id
+        reverse = self._context.mapping.get_reverse(item.row.kind, name, peer.kind)
+        if reverse is not None and reverse.cardinality == "one":
+            ends[peer_id, reverse.name] = item.id
+        return ends
+
+    def _build_new_claim(self, object_id: ObjectId, links: dict[str, str]) -> Claim | None:
         item = self._objects.get(object_id)
         if item is None:  # The source does not map the object, but a row may still set a link from the other end.
             return Claim(links=links) if links else None
@@ -118,15 +143,23 @@ class _ClaimBuilder:
             peers={name: sorted(peers) for name, peers in self._peer_lists.get(object_id, {}).items()},
         )
 
-    def _list_untouched_links(self, node_id: str, previous: Claim) -> dict[str, str]:
-        return {name: peer for name, peer in previous.links.items() if self._is_link_untouched(node_id, name, peer)}
+    # What is carried over
 
-    def _is_link_untouched(self, node_id: str, name: str, peer_id: str) -> bool:
-        """Return whether a recorded link may have come from a row that is now skipped, at either of its ends."""
+    def _carry_over_links(self, node_id: str, previous: Claim) -> dict[str, str]:
+        """Return the recorded links that the row of an untouched node could have set."""
+        links = {}
+        for name, peer_id in previous.links.items():
+            setters = self._list_possible_setters(node_id, name, peer_id)
+            if any(setter in self._untouched for setter in setters):
+                links[name] = peer_id
+        return links
+
+    def _list_possible_setters(self, node_id: str, name: str, peer_id: str) -> list[str]:
+        """Return the nodes whose rows could have set a recorded link. The claim does not say, but the mapping does."""
         if not self._is_mapped_from_peer(node_id, name, peer_id):
-            return node_id in self._untouched
+            return [node_id]
         is_mapped_here = name in self._mapped_fields.get(self._get_kind(node_id), ())
-        return peer_id in self._untouched or (is_mapped_here and node_id in self._untouched)
+        return [node_id, peer_id] if is_mapped_here else [peer_id]
 
     def _is_mapped_from_peer(self, node_id: str, name: str, peer_id: str) -> bool:
         """Return whether the mapping sets a link from the peer's end, as that of sites does if it lists devices."""
@@ -137,6 +170,8 @@ class _ClaimBuilder:
         reverse = self._context.mapping.get_reverse(nodes[node_id].kind, name, peer_kind)
         return reverse is not None and reverse.name in self._mapped_fields.get(peer_kind, ())
 
+    # Takeovers from other sources
+
     def _list_shared_fields(self, object_id: ObjectId) -> set[str]:
         """Return the fields to which planned rows give a value, if another source has a claim on the object."""
         if object_id not in self._claims.shared:
@@ -146,13 +181,16 @@ class _ClaimBuilder:
             names.update(name for name, value in item.values.items() if value is not None)
         return names
 
-    def _outranks_an_owner(self, object_id: ObjectId, names: Iterable[str]) -> bool:
-        """Return whether a new precedence gives this source a field. Only recording the claim again passes it on."""
+    def _outranks_an_owner(self, object_id: ObjectId, names: Set[str]) -> bool:
+        """Return whether a new precedence gives this source a field that another source still owns."""
         state = self._claims.get_shared(object_id)
         if state is None:
             return False
         source, precedence = self._context.source, self._claims.precedence
-        return any(precedence.outranks(source, state.owners[name], state.kind, name) for name in names)
+        for name, owner in state.owners.items():
+            if name in names and precedence.outranks(source, owner, state.kind, name):
+                return True
+        return False
 
 
 def _is_same(claim: Claim | None, other: Claim | None) -> bool:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any, Self
 
 from ledger.core.errors import Finding
@@ -136,17 +137,11 @@ class DeclaredPlanner:
         will_be_refused = computed.findings and not self.context.options.continue_on_error
         if will_be_refused or not rejections.notes:
             return computed
-        rejections.deleted_first = self._gone_nodes
-        rejections.record_deletes(computed.operations)
-        wanted = set(collect_removed(computed.operations))
-        while True:  # A node that stays can fail a write, and a skipped write can keep another node.
-            computed = self._compute_once(declaration, last, rejections)
-            newly_undeleted = wanted.difference(collect_removed(computed.operations), rejections.undeleted)
-            if not newly_undeleted:
-                return computed
-            rejections.undeleted |= newly_undeleted
+        plan_again = partial(self._compute_once, declaration, last)
+        return _leave_out_rejected(computed, plan_again, rejections, deleted_first=self._gone_nodes)
 
     def _compute_once(self, declaration: Declaration, last: _Deletion, rejections: Rejections) -> ComputedPlan:
+        """Plan all three parts. Each rejection that they meet is added to ``rejections.matched``."""
         writes = compute_plan(self.context, declaration, rejections)
         if not self._first.origins and not last.origins:
             return writes
@@ -205,6 +200,38 @@ class DeclaredPlanner:
         lines = [cover_delete(item, providers, origin=deletion.origins.get(item.target)) for item in operations]
         lines += cover_blocked_deletes(plan, providers)
         return replace(computed, operations=[*computed.operations, *operations], coverage=[*computed.coverage, *lines])
+
+
+def _leave_out_rejected(
+    wanted: ComputedPlan,
+    plan_again: Callable[[Rejections], ComputedPlan],
+    rejections: Rejections,
+    deleted_first: Sequence[Node],
+) -> ComputedPlan:
+    """Return the ``wanted`` plan without the rejected changes, and without those that need them.
+
+    Writes and deletes are planned separately, but depend on each other. Suppose that a document deletes device a,
+    creates device b with a's name, and moves a cable from device c to b so that c can be deleted. If the delete of a
+    was rejected, the first round finds that a stays. The second skips the writes that need its name, so c stays too.
+    The third finds nothing new.
+
+    The rounds pass on what they learn through two fields of ``rejections``:
+
+    - ``matched`` grows inside a round, whenever ``plan_deletes`` or ``order_changes`` meets a rejected change. Each of
+      those repeats its own work until it is stable, but sees only its own part of the plan.
+    - ``undeleted`` grows only here, between rounds. It tells the writes which nodes are not gone after all. Every
+      round but the last adds a node that ``wanted`` deletes, so the loop ends.
+    """
+    rejections.deleted_first = deleted_first
+    # Recognize the rejected deletes now. Leaving out other changes can alter their cascades, and so their fingerprints.
+    rejections.record_deletes(wanted.operations)
+    to_delete = set(collect_removed(wanted.operations))
+    while True:
+        computed = plan_again(rejections)
+        undeleted = to_delete.difference(collect_removed(computed.operations))
+        if undeleted <= rejections.undeleted:
+            return computed
+        rejections.undeleted |= undeleted
 
 
 def _count_tiers(operations: Sequence[PlannedOperation]) -> int:

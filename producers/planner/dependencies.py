@@ -3,13 +3,18 @@
 Infrahub rejects a write that takes a unique value from another object, or that links to a peer which has no room for
 another link. The write must therefore wait for the update or the delete that releases the value or the peer. If there
 is none, its row gets an error now, instead of stopping the run later.
+
+A write changes a link from one end, but the rules of the peer's end decide whether Infrahub accepts it. Links are
+therefore checked in two passes: first each change on its own, and then together all changes that compete for an end
+with limited room.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Mapping, Sequence, Set
+from collections.abc import Callable, Collection, Mapping, Sequence, Set
 from dataclasses import dataclass, field
+from functools import cache, partial
 from typing import NamedTuple
 
 from ledger.core.schema import Relationship
@@ -49,11 +54,11 @@ class Dependencies:
 
 def find_dependencies(context: Context, diff: Diff, removed: Set[str], problems: Problems) -> Dependencies:
     """Return what each draft waits for. The ``removed`` nodes are deleted, which releases their values and links."""
-    finder = _Finder(context, diff, removed, problems)
-    finder.add_link_dependencies()
+    recorder = _Recorder(context, diff, removed, problems)
+    _add_link_dependencies(context, diff, removed, recorder)
     for draft in diff.drafts:
-        finder.add_value_dependencies(draft)
-    return finder.dependencies
+        _add_value_dependencies(draft, removed, recorder)
+    return recorder.dependencies
 
 
 def is_required_by_peer(end: Relationship, reverse: Relationship | None) -> bool:
@@ -64,15 +69,84 @@ def is_required_by_peer(end: Relationship, reverse: Relationship | None) -> bool
     return end.optional and reverse is not None and not reverse.optional
 
 
+class _Recorder:
+    """Collects ``dependencies``, and adds an error to each row whose write can never be accepted."""
+
+    def __init__(self, context: Context, diff: Diff, removed: Set[str], problems: Problems) -> None:
+        self.dependencies = Dependencies(UniqueValues(context.schema, context.destination, diff.drafts, removed))
+        self.drafts = {draft.desired.id: draft for draft in diff.drafts}
+        self._nodes = context.destination.nodes
+        self._objects = diff.objects
+        self._problems = problems
+
+    def wait_for_write(self, draft: Draft, name: str, releaser: Draft) -> None:
+        """Let a field of a draft wait for another write."""
+        self.dependencies.releases.setdefault(draft, []).append(Dependency(name, releaser))
+
+    def wait_for_link(self, change: _LinkChange, releaser: Draft, released_field: str) -> None:
+        """Let a change wait for another write, which gives up a peer in ``released_field``."""
+        self.wait_for_write(change.draft, change.field, releaser)
+        self.dependencies.awaited_ends.add((releaser.desired.id, released_field))
+
+    def wait_for_delete(self, draft: Draft, name: str, node_id: str) -> None:
+        """Let a field of a draft wait until a node is gone."""
+        self.dependencies.awaited_deletes.setdefault(draft, {})[self._nodes[node_id]] = name
+
+    def add_error(self, draft: Draft, name: str, problem: str, advice: str) -> None:
+        """Report that a field cannot be written, unless its row is already skipped."""
+        if not self._problems.is_skipped(draft.record):  # The first problem of a row often causes the others.
+            message = f"Field {name!r} of {draft.row.label} cannot be written: {problem}."
+            self._problems.add_error(draft.record, InvalidRowError(message, next_action=advice))
+
+    def describe(self, object_id: ObjectId) -> str:
+        """Return the name of an object in an error about another one."""
+        if item := self._objects.get(object_id):
+            return item.row.peer_label
+        node = self._nodes.get(object_id)
+        return object_id if node is None else node.label
+
+
+# Unique values
+
+
+def _add_value_dependencies(draft: Draft, removed: Set[str], recorder: _Recorder) -> None:
+    """Let a draft wait for the objects that give up the unique values which it takes."""
+    unique = recorder.dependencies.unique_values
+    for value in unique.list_taken(draft):
+        fields = value.constraint.fields
+        # A create can take a value without sending any of its fields, through their defaults.
+        changed = [name for name in fields if name in draft.changed] or list(fields)
+        rivals = [holder for holder in unique.get_final_holders(value) if holder != draft.desired.id]
+        if rivals and draft.node is not None:  # For a create, ``check_collisions`` reports this.
+            problem = f"{', '.join(fields)} must be unique, and {recorder.describe(rivals[0])} has the same"
+            recorder.add_error(draft, changed[0], problem, "change the value of one of them")
+        for holder in unique.list_releasers(value):
+            # If the two objects swap values, a field that can be null for a while breaks the cycle.
+            name = next((name for name in changed if unique.can_clear(draft, name)), changed[0])
+            if holder in removed:
+                recorder.wait_for_delete(draft, name, holder)
+            else:
+                recorder.wait_for_write(draft, name, recorder.drafts[holder])
+
+
+# Links, one change at a time
+
+
 @dataclass(frozen=True, slots=True)
 class _LinkChange:
-    """A peer that a draft adds to or removes from ``field``. ``reverse`` is the peer's end of the link."""
+    """A peer that a draft adds to or removes from ``field``.
+
+    Attributes:
+        reverse: The peer's end of the link.
+        wanted_by_peer: The objects that the peer's own row gives for that end, or None if no row maps it.
+    """
 
     draft: Draft
     field: str
     peer_id: ObjectId
     reverse: Relationship
     is_added: bool
+    wanted_by_peer: Set[ObjectId] | None
 
     @property
     def object_id(self) -> ObjectId:
@@ -86,10 +160,77 @@ class _LinkChange:
     def peer_end(self) -> End:
         return self.peer_id, self.reverse.name
 
+    @property
+    def is_contradicted(self) -> bool:
+        """Whether the peer's row omits a link that this adds, or has a link that this removes."""
+        if self.wanted_by_peer is None:
+            return False
+        is_wanted = self.object_id in self.wanted_by_peer
+        return is_wanted != self.is_added
+
+
+def _add_link_dependencies(context: Context, diff: Diff, removed: Set[str], recorder: _Recorder) -> None:
+    """Check every added or removed link against the peer's end of that link."""
+    competing: dict[End, list[_LinkChange]] = defaultdict(list)  # The changes at each end that has a capacity.
+    for change in _list_link_changes(context, diff):
+        if not change.reverse.optional:
+            recorder.dependencies.required_ends.add((change.object_id, change.field))
+        if change.peer_id in removed and is_required_by_peer(change.relationship, change.reverse):
+            recorder.wait_for_delete(change.draft, change.field, change.peer_id)
+        elif change.is_contradicted:
+            problem = f"{recorder.describe(change.peer_id)} contradicts it in {change.reverse.name}"
+            recorder.add_error(change.draft, change.field, problem, "make both ends agree, or set only one of them")
+        elif _get_capacity(change.reverse):
+            competing[change.peer_end].append(change)
+
+    for peer_end, holders in _find_holders(context, competing).items():
+        end = _build_limited_end(competing[peer_end], holders, removed, recorder.drafts)
+        _keep_mandatory_end_linked(end, recorder)
+        _make_room(end, recorder)
+
+
+def _list_link_changes(context: Context, diff: Diff) -> list[_LinkChange]:
+    find_wanted = cache(partial(_find_wanted_peers, diff))  # Thousands of changes can have the same peer.
+    changes = []
+    for draft in diff.drafts:
+        for name in draft.list_changed_links():
+            changes += _compare_peers(context, draft, name, find_wanted)
+    return changes
+
+
+def _compare_peers(
+    context: Context, draft: Draft, name: str, find_wanted: Callable[[End], Set[ObjectId] | None]
+) -> list[_LinkChange]:
+    """Return the peers that a field gains or loses, if they have an end of their own."""
+    current = draft.node.get_pointers(name) if draft.node else ()
+    before = {pointer.id: pointer.kind for pointer in current if pointer.id in context.destination.nodes}
+    after = {pointer.id: pointer.kind for pointer in draft.links[name]}
+    changes = []
+    for peer_id in sorted(before.keys() ^ after.keys()):
+        is_added = peer_id in after
+        peer_kind = after[peer_id] if is_added else before[peer_id]
+        reverse = context.mapping.get_reverse(draft.row.kind, name, peer_kind)
+        if reverse is not None:
+            wanted_by_peer = find_wanted((peer_id, reverse.name))
+            changes.append(_LinkChange(draft, name, peer_id, reverse, is_added, wanted_by_peer))
+    return changes
+
+
+def _find_wanted_peers(diff: Diff, end: End) -> set[ObjectId] | None:
+    """Return the peers that an object's own row gives for a relationship, or None if no row does."""
+    object_id, name = end
+    item = diff.objects.get(object_id)
+    if item is None or name not in item.peers:
+        return None
+    return set(diff.matches.get_ids(item.peers[name]))
+
+
+# Links that compete for an end with limited room
+
 
 @dataclass(frozen=True, slots=True)
 class _LimitedEnd:
-    """An end that has room for only ``capacity`` links, and what happens to it in the plan.
+    """An end that has room for a limited number of links, and what happens to it in the plan.
 
     For example, an address has one port. If the source lists the address under port q instead of port p, then p is
     the holder and a leaver, and q is a taker, which must wait for p. If the address's own row also names q as its port,
@@ -97,202 +238,115 @@ class _LimitedEnd:
 
     Attributes:
         holders: The objects that are linked to it now.
+        deleted: The holders that the plan deletes.
         takers, leavers: The changes by which other objects link to it or let go of it.
         wanted: Its links according to its own row, or None if no row maps this end.
-        mover: The write of that row. It moves the links in one step.
+        mover: The write of that row. It moves the links in one operation.
     """
 
-    capacity: int
+    relationship: Relationship
     holders: Set[ObjectId]
+    deleted: Set[ObjectId]
     takers: Mapping[ObjectId, _LinkChange]
     leavers: Mapping[ObjectId, _LinkChange]
     wanted: Set[ObjectId] | None
     mover: Draft | None
 
+    @property
+    def capacity(self) -> int:
+        return _get_capacity(self.relationship)
 
-class _Finder:
-    """Fills in ``dependencies``, and adds an error to each row whose write can never be accepted."""
+    def find_final_holders(self) -> Set[ObjectId]:
+        """Return the objects that are linked to it after the plan."""
+        if self.wanted is not None:
+            return self.wanted
+        staying = self.holders - self.leavers.keys() - self.deleted
+        return staying | self.takers.keys()
 
-    def __init__(self, context: Context, diff: Diff, removed: Set[str], problems: Problems) -> None:
-        self.dependencies = Dependencies(UniqueValues(context.schema, context.destination, diff.drafts, removed))
-        self._mapping = context.mapping
-        self._nodes = context.destination.nodes
-        self._diff = diff
-        self._drafts = {draft.desired.id: draft for draft in diff.drafts}
-        self._removed = removed
-        self._problems = problems
-        self._wanted: dict[End, set[ObjectId] | None] = {}
 
-    # Unique values
+def _find_holders(context: Context, ends: Collection[End]) -> dict[End, set[ObjectId]]:
+    """Return the current peers of each end, from whichever side of the link was read."""
+    if not ends:  # Spare the pass over the whole destination.
+        return {}
+    nodes = context.destination.nodes
+    holders: dict[End, set[ObjectId]] = {end: set() for end in ends}
+    for node in nodes.values():
+        for name, pointer in node.iter_links():
+            if (node.id, name) in holders and pointer.id in nodes:
+                holders[node.id, name].add(pointer.id)
+            reverse = context.mapping.get_reverse(node.kind, name, pointer.kind)
+            if reverse is not None and (pointer.id, reverse.name) in holders:
+                holders[pointer.id, reverse.name].add(node.id)
+    return holders
 
-    def add_value_dependencies(self, draft: Draft) -> None:
-        """Let a draft wait for the objects that give up the unique values which it takes."""
-        unique = self.dependencies.unique_values
-        for value in unique.list_taken(draft):
-            fields = value.constraint.fields
-            # A create can take a value without sending any of its fields, through their defaults.
-            changed = [name for name in fields if name in draft.changed] or list(fields)
-            rivals = [holder for holder in unique.get_final_holders(value) if holder != draft.desired.id]
-            if rivals and draft.node is not None:  # For a create, ``check_collisions`` reports this.
-                problem = f"{', '.join(fields)} must be unique, and {self._describe(rivals[0])} has the same"
-                self._add_error(draft, changed[0], problem, "change the value of one of them")
-            for holder in unique.list_releasers(value):
-                # If the two objects swap values, a field that can be null for a while breaks the cycle.
-                name = next((name for name in changed if unique.can_clear(draft, name)), changed[0])
-                if holder in self._removed:
-                    self._wait_for_delete(draft, name, holder)
-                else:
-                    self._wait_for_write(draft, name, self._drafts[holder])
 
-    # Links
+def _build_limited_end(
+    changes: Sequence[_LinkChange], holders: Set[ObjectId], removed: Set[str], drafts: Mapping[ObjectId, Draft]
+) -> _LimitedEnd:
+    first = changes[0]  # All changes have the same peer's end.
+    return _LimitedEnd(
+        relationship=first.reverse,
+        holders=holders,
+        deleted=holders & removed,
+        takers={change.object_id: change for change in changes if change.is_added},
+        leavers={change.object_id: change for change in changes if not change.is_added},
+        wanted=first.wanted_by_peer,
+        mover=None if first.wanted_by_peer is None else drafts.get(first.peer_id),
+    )
 
-    def add_link_dependencies(self) -> None:
-        """Check every added or removed link against the other end of that link."""
-        limited: dict[End, list[_LinkChange]] = defaultdict(list)  # The changes at each end that has a capacity.
-        for change in self._list_link_changes():
-            if not change.reverse.optional:
-                self.dependencies.required_ends.add((change.object_id, change.field))
-            wanted = self._get_wanted_peers(change.peer_end)
-            is_contradicted = wanted is not None and (change.object_id in wanted) != change.is_added
-            if change.peer_id in self._removed and is_required_by_peer(change.relationship, change.reverse):
-                self._wait_for_delete(change.draft, change.field, change.peer_id)
-            elif is_contradicted:
-                problem = f"{self._describe(change.peer_id)} contradicts it in {change.reverse.name}"
-                self._add_error(change.draft, change.field, problem, "make both ends agree, or set only one of them")
-            elif _get_capacity(change.reverse):
-                limited[change.peer_end].append(change)
 
-        holders = self._find_holders(limited) if limited else {}
-        for peer_end, changes in limited.items():
-            end = self._build_limited_end(changes, holders[peer_end])
-            for change in end.leavers.values():
-                self._check_leaver(end, change)
-            peak = len(end.holders | end.takers.keys())  # If all takers came before any holder has left.
-            if peak > end.capacity:
-                self._make_room(end)
+def _keep_mandatory_end_linked(end: _LimitedEnd, recorder: _Recorder) -> None:
+    """Handle the writes that drop the only link of a mandatory end, such as a site that stops listing a device.
 
-    def _list_link_changes(self) -> list[_LinkChange]:
-        changes = []
-        for draft in self._diff.drafts:
-            for name in draft.list_changed_links():
-                changes += self._compare_peers(draft, name)
-        return changes
-
-    def _compare_peers(self, draft: Draft, name: str) -> list[_LinkChange]:
-        """Return the peers that a field gains or loses, if they have an end of their own."""
-        current = draft.node.get_pointers(name) if draft.node else ()
-        before = {pointer.id: pointer.kind for pointer in current if pointer.id in self._nodes}
-        after = {pointer.id: pointer.kind for pointer in draft.links[name]}
-        changes = []
-        for peer_id in sorted(before.keys() ^ after.keys()):
-            reverse = self._mapping.get_reverse(draft.row.kind, name, after.get(peer_id) or before[peer_id])
-            if reverse is not None:
-                changes.append(_LinkChange(draft, name, peer_id, reverse, is_added=peer_id in after))
-        return changes
-
-    def _get_wanted_peers(self, end: End) -> set[ObjectId] | None:
-        """Return the peers that an object's own row gives for a relationship, or None if no row does."""
-        if end not in self._wanted:
-            object_id, name = end
-            item = self._diff.objects.get(object_id)
-            peers = None if item is None else item.peers.get(name)
-            self._wanted[end] = None if peers is None else set(self._diff.matches.get_ids(peers))
-        return self._wanted[end]
-
-    def _find_holders(self, ends: Collection[End]) -> dict[End, set[ObjectId]]:
-        """Return the current peers of each end, from whichever side of the link was read."""
-        holders: dict[End, set[ObjectId]] = {end: set() for end in ends}
-        for node in self._nodes.values():
-            for name, pointer in node.iter_links():
-                if (node.id, name) in holders and pointer.id in self._nodes:
-                    holders[node.id, name].add(pointer.id)
-                reverse = self._mapping.get_reverse(node.kind, name, pointer.kind)
-                if reverse is not None and (pointer.id, reverse.name) in holders:
-                    holders[pointer.id, reverse.name].add(node.id)
-        return holders
-
-    def _build_limited_end(self, changes: Sequence[_LinkChange], holders: Set[ObjectId]) -> _LimitedEnd:
-        wanted = self._get_wanted_peers(changes[0].peer_end)
-        return _LimitedEnd(
-            capacity=_get_capacity(changes[0].reverse),
-            holders=holders,
-            takers={change.object_id: change for change in changes if change.is_added},
-            leavers={change.object_id: change for change in changes if not change.is_added},
-            wanted=wanted,
-            mover=None if wanted is None else self._drafts.get(changes[0].peer_id),
-        )
-
-    def _check_leaver(self, end: _LimitedEnd, change: _LinkChange) -> None:
-        """Handle a write that drops a peer whose end is mandatory, such as a site that stops listing a device.
-
-        The device's own update must move it to another site first. Without one, the write can never be accepted.
-        """
-        if end.capacity != 1 or change.reverse.optional:
-            return
-        name = change.reverse.name
+    The device's own update must move it to another site first. Without one, the write can never be accepted.
+    """
+    if end.capacity != 1 or end.relationship.optional:
+        return
+    name = end.relationship.name
+    for leaver in end.leavers.values():
         if end.mover is not None:
-            self._wait_for_link(change, end.mover, name)
+            recorder.wait_for_link(leaver, end.mover, name)
         else:
-            problem = f"{self._describe(change.peer_id)} would lose its mandatory {name}"
-            self._add_error(change.draft, change.field, problem, f"set {name} on the peer instead of this field")
+            problem = f"{recorder.describe(leaver.peer_id)} would lose its mandatory {name}"
+            recorder.add_error(leaver.draft, leaver.field, problem, f"set {name} on the peer instead of this field")
 
-    def _make_room(self, end: _LimitedEnd) -> None:
-        """Let the writes that link to a full end wait until its holders have left."""
-        final = end.wanted
-        if final is None:
-            final = (end.holders - end.leavers.keys() - self._removed) | end.takers.keys()
-        for change in end.takers.values():
-            if len(final) > end.capacity:
-                self._report_full_end(end, change, rival=min(final - {change.object_id}))
-                continue
-            for holder in sorted(end.holders - final):
-                self._wait_for_holder(end, change, holder)
 
-    def _wait_for_holder(self, end: _LimitedEnd, change: _LinkChange, holder: ObjectId) -> None:
-        """Let a taker wait for the change that ends one current link: the holder's write, the mover, or a delete."""
-        leaver = end.leavers.get(holder)
-        # If both ends have a limit, the taker and the mover would each wait for the other, so the leaver goes first.
-        has_two_limits = _get_capacity(change.relationship) > 0
-        if leaver is not None and (end.mover is None or has_two_limits):
-            self._wait_for_link(change, leaver.draft, leaver.field)
-        elif end.mover is not None:
-            self._wait_for_link(change, end.mover, change.reverse.name)
-        elif holder in self._removed:
-            self._wait_for_delete(change.draft, change.field, holder)
+def _make_room(end: _LimitedEnd, recorder: _Recorder) -> None:
+    """Let the takers of a full end wait until its holders have left, or report that too few of them leave."""
+    peak = len(end.holders | end.takers.keys())  # If all takers came before any holder has left.
+    if peak <= end.capacity:
+        return
+    final = end.find_final_holders()
+    for taker in end.takers.values():
+        if len(final) > end.capacity:
+            _report_full_end(end, taker, min(final - {taker.object_id}), recorder)
+            continue
+        for holder in sorted(end.holders - final):
+            _wait_for_holder(end, taker, holder, recorder)
 
-    def _report_full_end(self, end: _LimitedEnd, change: _LinkChange, rival: ObjectId) -> None:
-        name = change.reverse.name
-        limit = f"one {name}" if end.capacity == 1 else f"{end.capacity} peers in {name}"
-        problem = (
-            f"{self._describe(change.peer_id)} can have only {limit}, and is also linked to {self._describe(rival)}"
-        )
-        advice = "remove the other link"
-        if end.wanted is None and len(end.takers) == 1:
-            advice = f"set {name} on the peer to move it, or {advice}"
-        self._add_error(change.draft, change.field, problem, advice)
 
-    # Results
+def _wait_for_holder(end: _LimitedEnd, taker: _LinkChange, holder: ObjectId, recorder: _Recorder) -> None:
+    """Let a taker wait for the change that ends one current link: the holder's write, the mover, or a delete."""
+    leaver = end.leavers.get(holder)
+    # If both ends have a limit, the taker and the mover would each wait for the other, so the leaver goes first.
+    has_two_limits = _get_capacity(taker.relationship) > 0
+    if leaver is not None and (end.mover is None or has_two_limits):
+        recorder.wait_for_link(taker, leaver.draft, leaver.field)
+    elif end.mover is not None:
+        recorder.wait_for_link(taker, end.mover, end.relationship.name)
+    elif holder in end.deleted:
+        recorder.wait_for_delete(taker.draft, taker.field, holder)
 
-    def _wait_for_write(self, draft: Draft, name: str, releaser: Draft) -> None:
-        self.dependencies.releases.setdefault(draft, []).append(Dependency(name, releaser))
 
-    def _wait_for_link(self, change: _LinkChange, releaser: Draft, released_field: str) -> None:
-        self._wait_for_write(change.draft, change.field, releaser)
-        self.dependencies.awaited_ends.add((releaser.desired.id, released_field))
-
-    def _wait_for_delete(self, draft: Draft, name: str, node_id: str) -> None:
-        self.dependencies.awaited_deletes.setdefault(draft, {})[self._nodes[node_id]] = name
-
-    def _add_error(self, draft: Draft, name: str, problem: str, advice: str) -> None:
-        if not self._problems.is_skipped(draft.record):  # The first problem of a row often causes the others.
-            message = f"Field {name!r} of {draft.row.label} cannot be written: {problem}."
-            self._problems.add_error(draft.record, InvalidRowError(message, next_action=advice))
-
-    def _describe(self, object_id: ObjectId) -> str:
-        if item := self._diff.objects.get(object_id):
-            return item.row.peer_label
-        node = self._nodes.get(object_id)
-        return object_id if node is None else node.label
+def _report_full_end(end: _LimitedEnd, taker: _LinkChange, rival: ObjectId, recorder: _Recorder) -> None:
+    name = end.relationship.name
+    peer = recorder.describe(taker.peer_id)
+    limit = f"one {name}" if end.capacity == 1 else f"{end.capacity} peers in {name}"
+    problem = f"{peer} can have only {limit}, and is also linked to {recorder.describe(rival)}"
+    advice = "remove the other link"
+    if end.wanted is None and len(end.takers) == 1:
+        advice = f"set {name} on the peer to move it, or {advice}"
+    recorder.add_error(taker.draft, taker.field, problem, advice)
 
 
 def _get_capacity(relationship: Relationship) -> int:

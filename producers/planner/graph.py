@@ -3,16 +3,29 @@
 A write follows the creates and renames of the peers that it names, and whatever must release something for it. If
 writes wait for each other, one of them is split: its main operation leaves a field out, and a later *step* writes it.
 
-For example, a new device has a primary address, which is on a new interface, which is on that device. The device is
-created without the address, and a step sets it last. Likewise, if two objects swap a unique value, one is first set to
-null, and its step writes the new value.
+For example, a new device has a primary address, which is on a new interface, which is on that device. Of the three
+references, only the primary address is optional, so it moves to a step::
+
+    tier 0   create the device, without the address
+    tier 1   create the interface                     waits for the device
+    tier 2   create the address                       waits for the interface
+    tier 3   step: set the device's primary address   waits for the device and the address
+
+If devices a and b swap their unique serial numbers, the main operation must also release the old value::
+
+    tier 0   set a's serial to null
+    tier 1   set b's serial to 1                      waits for a to release 1
+    tier 2   step: set a's serial to 2                waits for b to release 2
+
+Start with :func:`order_operations`. Each of its phases takes a graph and returns a new one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
-from typing import Any
+from enum import Enum, auto
 
 from ledger.plan.describe import is_reference
 from ledger.plan.model import PlannedOperation
@@ -22,7 +35,7 @@ from producers.planner.diff import RecordedDelete, build_operation
 from producers.planner.extract.records import ObjectRef
 from producers.planner.model import Context, Draft, Matches
 from producers.planner.tiers import Edge, Graph, Tiers, assign_tiers, follow_positions
-from producers.planner.unique_values import UniqueValue
+from producers.planner.unique_values import UniqueValue, UniqueValues
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,47 +46,94 @@ class Ordering:
     cycles: Sequence[Sequence[Draft]] = ()
 
 
-class OperationGraph:
-    """One attempt to order some drafts and deletes. The vertices are operation ids."""
+@dataclass(frozen=True, slots=True)
+class _OperationGraph:
+    """Operations and what they wait for. The vertices are operation ids.
+
+    Attributes:
+        edges: The edges from each vertex to those that must come first.
+        operations: The operation of each vertex, except for executed deletes, which stay in their ``DeletePlan``.
+        drafts: The draft of each vertex that is a write or a step.
+    """
+
+    edges: Graph
+    operations: Mapping[str, PlannedOperation]
+    drafts: Mapping[str, Draft]
+
+    def with_edges(self, added: Graph) -> _OperationGraph:
+        """Return a copy with more edges. A key of ``added`` that is not a vertex yet becomes one."""
+        extended = {vertex: [*self.edges.get(vertex, ()), *edges] for vertex, edges in added.items()}
+        return replace(self, edges=self.edges | extended)
+
+    def list_drafts(self, vertices: Sequence[str]) -> list[Draft]:
+        """Return the drafts of some vertices, in order and without repeats."""
+        return list(dict.fromkeys(self.drafts[vertex] for vertex in vertices if vertex in self.drafts))
+
+
+def order_operations(
+    context: Context,
+    matches: Matches,
+    drafts: Sequence[Draft],
+    dependencies: Dependencies,
+    recorded: Sequence[RecordedDelete],
+    pruned: DeletePlan,
+) -> Ordering:
+    """Give a tier to every write, step, recorded delete and executed delete, or return the cycles that prevent it."""
+    graph = _WriteGraphBuilder(context, matches, drafts, dependencies).build()
+    graph = _add_recorded_deletes(graph, recorded)
+    graph = _add_awaited_deletes(graph, dependencies, pruned)
+
+    positions = _find_positions(graph, context.mapping.order)  # Empty unless the configuration has an ``order:``.
+    graph, deferred_by_order = _apply_explicit_order(graph, positions)
+
+    result = assign_tiers(graph.edges, deferred_by_order)
+    if result.deferred and not result.cycles:
+        splits = _split_drafts(context, dependencies, graph, result)
+        graph = _add_steps(graph, splits)
+        graph = _add_turns_through_null(graph, splits, dependencies.unique_values)
+        graph = _make_deletes_follow_steps(graph, splits, pruned)
+        graph = _make_edges_mandatory(graph)  # Defer nothing more: a draft has at most one step.
+        result = assign_tiers(graph.edges)
+    if result.cycles:
+        return Ordering(cycles=[graph.list_drafts(cycle) for cycle in result.cycles])
+
+    tiers = result.tiers
+    if positions:
+        tiers = follow_positions(graph.edges, tiers, positions, len(context.mapping.order))
+    return Ordering(_list_operations(graph, tiers, pruned))
+
+
+def _list_operations(graph: _OperationGraph, tiers: Mapping[str, int], pruned: DeletePlan) -> list[PlannedOperation]:
+    # The deletes that no write waits for go last, so that a run that stops has deleted as little as possible.
+    first_free_tier = max(tiers.values(), default=-1) + 1
+    final_tiers = dict(tiers)
+    for operation in pruned.operations:
+        final_tiers.setdefault(operation.operation_id, first_free_tier + operation.tier)
+    operations = [*graph.operations.values(), *pruned.operations]
+    return [item.model_copy(update={"tier": final_tiers[item.operation_id]}) for item in operations]
+
+
+# Writes
+
+
+class _WriteGraphBuilder:
+    """Builds the first graph, which has one vertex for each draft."""
 
     def __init__(self, context: Context, matches: Matches, drafts: Sequence[Draft], dependencies: Dependencies) -> None:
         self._context = context
         self._matches = matches
         self._dependencies = dependencies
+        self._drafts = drafts
         self._drafts_by_object = {draft.desired.id: draft for draft in drafts}
-        self._drafts_by_operation = {draft.operation_id: draft for draft in drafts}
         self._renames = {draft.desired.id: draft for draft in drafts if self._is_rename(draft)}
-        self._operations = {draft.operation_id: draft.operation for draft in drafts}
-        self._edges: Graph = {draft.operation_id: self._build_edges(draft) for draft in drafts}
 
-    def order(self, recorded: Sequence[RecordedDelete], pruned: DeletePlan) -> Ordering:
-        """Add the deletes, and give every operation its tier. Call this only once."""
-        self._add_recorded_deletes(recorded)
-        positions = self._find_positions()
-        self._add_awaited_deletes(pruned)
-        result = self._assign_within_order(positions) if positions else assign_tiers(self._edges)
-        if result.deferred and not result.cycles:  # Some fields must be written later to break a cycle.
-            self._add_steps(result, pruned)
-            result = assign_tiers(self._copy_as_mandatory())  # Defer nothing more: a draft has at most one step.
-        if result.cycles:
-            return Ordering(cycles=[self._list_drafts(cycle) for cycle in result.cycles])
-
-        tiers = result.tiers
-        if positions:
-            tiers = follow_positions(self._edges, tiers, positions, len(self._context.mapping.order))
-        # The deletes that no write waits for go last, so that a run that stops has deleted as little as possible.
-        first_free_tier = max(tiers.values(), default=-1) + 1
-        for operation in pruned.operations:
-            tiers.setdefault(operation.operation_id, first_free_tier + operation.tier)
-        operations = [*self._operations.values(), *pruned.operations]
-        return Ordering([item.model_copy(update={"tier": tiers[item.operation_id]}) for item in operations])
-
-    def _list_drafts(self, cycle: Sequence[str]) -> list[Draft]:
-        return list(
-            dict.fromkeys(self._drafts_by_operation[vertex] for vertex in cycle if vertex in self._drafts_by_operation)
+    def build(self) -> _OperationGraph:
+        """Return the drafts with the edges between them."""
+        return _OperationGraph(
+            edges={draft.operation_id: self._build_edges(draft) for draft in self._drafts},
+            operations={draft.operation_id: draft.operation for draft in self._drafts},
+            drafts={draft.operation_id: draft for draft in self._drafts},
         )
-
-    # Writes
 
     def _is_rename(self, draft: Draft) -> bool:
         identifiers = self._context.mapping.kinds[draft.row.kind].identifiers
@@ -95,10 +155,13 @@ class OperationGraph:
                     edges.append(Edge(peer.operation_id, name, hard=False))
             if self._renames:
                 required += [Dependency(name, rename) for rename in self._iter_renames(draft.desired.peers[name])]
-        can_postpone = {name: self._can_postpone(draft, name) for name in {item.field for item in required}}
+        can_wait = {name: self._can_wait(draft, name) for name in {item.field for item in required}}
         for name, earlier in required:
-            edges.append(Edge(earlier.operation_id, name, optional=can_postpone[name]))
+            edges.append(Edge(earlier.operation_id, name, optional=can_wait[name]))
         return edges
+
+    def _can_wait(self, draft: Draft, name: str) -> bool:
+        return _find_interim_value(self._context, self._dependencies, draft, name) is not _NoValue.CANNOT_WAIT
 
     def _iter_renames(self, refs: Collection[ObjectRef]) -> Iterator[Draft]:
         """Yield the renames without which the writer would not find some peers: their own, and those of parents."""
@@ -109,137 +172,202 @@ class OperationGraph:
                 items = part if isinstance(part, list) else [part]
                 yield from self._iter_renames([ObjectRef.from_json(item) for item in items if is_reference(item)])
 
-    # Deletes
 
-    def _add_recorded_deletes(self, deletes: Sequence[RecordedDelete]) -> None:
-        """Place each recorded delete after the operations on objects that refer to it, as a person would delete."""
-        vertices = {node.id: operation.operation_id for node, operation in deletes}
-        for _, operation in deletes:
-            self._operations[operation.operation_id] = operation
-            self._edges[operation.operation_id] = []
-        updates = [(draft.node, draft.operation) for draft in self._drafts_by_object.values() if draft.node is not None]
-        for node, operation in [*updates, *deletes]:
-            for name, pointer in node.iter_links():
-                if pointer.id in vertices and pointer.id != node.id:
-                    self._edges[vertices[pointer.id]].append(Edge(operation.operation_id, name, hard=False))
-
-    def _add_awaited_deletes(self, pruned: DeletePlan) -> None:
-        """Add the executed deletes that writes wait for, and the deletes that those must follow."""
-        awaited: set[str] = set()
-        for draft in self._drafts_by_object.values():
-            for node, name in self._dependencies.awaited_deletes.get(draft, {}).items():
-                self._edges[draft.operation_id].append(Edge(pruned.removed[node.id], name))
-                awaited.add(pruned.removed[node.id])
-        # Prerequisites come earlier in the plan, so one pass backwards finds the indirect ones too.
-        for vertex, prerequisites in reversed(pruned.prerequisites.items()):
-            if vertex in awaited:
-                self._edges[vertex] = [Edge(target) for target in prerequisites]
-                awaited |= prerequisites
-
-    # An explicit ``order:`` of kinds
-
-    def _find_positions(self) -> dict[str, int]:
-        """Return the position of each operation's kind in ``order:``, or nothing if the configuration has none."""
-        order = self._context.mapping.order
-        return {vertex: order.index(operation.kind) for vertex, operation in self._operations.items()} if order else {}
-
-    def _assign_within_order(self, positions: dict[str, int]) -> Tiers:
-        """Assign tiers so that no create waits for the create of a kind that comes later in ``order:``.
-
-        A create's optional reference to a later kind is deferred. A mandatory one is left to fail when it is applied,
-        because the configuration has asked for exactly this order.
-        """
-        creates = {draft.operation_id for draft in self._drafts_by_object.values() if draft.node is None}
-        deferred: dict[str, set[str]] = {}
-        for vertex in creates:
-            edges = self._edges[vertex]
-            forward = {edge for edge in edges if edge.target in creates and positions[edge.target] > positions[vertex]}
-            self._edges[vertex] = [edge for edge in edges if edge.optional or edge not in forward]
-            if names := {edge.field for edge in forward if edge.optional}:
-                deferred[vertex] = names
-        # The edges of deferred fields stay in the graph, for their steps to take over, but must not affect the tiers.
-        remaining = dict(self._edges)
-        for vertex, names in deferred.items():
-            remaining[vertex] = [edge for edge in remaining[vertex] if edge.field not in names]
-        result = assign_tiers(remaining)
-        for vertex, names in deferred.items():
-            result.deferred.setdefault(vertex, set()).update(names)
-        return result
-
-    # Steps
-
-    def _can_postpone(self, draft: Draft, name: str) -> bool:
-        """Return whether a field can move to a step, because the schema allows the object's state until then."""
-        unique = self._dependencies.unique_values
-        if name in self._context.mapping.kinds[draft.row.kind].identifiers:
-            return False
-        if name in draft.desired.values:  # An attribute is null until the step.
-            return unique.can_clear(draft, name)
-        if unique.is_constrained(draft.row.kind, name):
-            return False
-        relationship = draft.desired.kind.relationships[name]
-        if draft.node is None:  # A new object has no peers until the step.
-            return relationship.optional
-        end = (draft.desired.id, name)
-        if end not in self._dependencies.awaited_ends:
-            return True  # It simply keeps its old peers for longer.
-        # Another write waits for an old peer, so the main operation must already drop those that leave.
-        minimum = max(relationship.min_count, 0 if relationship.optional else 1)
-        return len(_list_staying_peers(draft, name)) >= minimum and end not in self._dependencies.required_ends
-
-    def _add_steps(self, result: Tiers, pruned: DeletePlan) -> None:
-        """Move the deferred fields, with their edges, to steps."""
-
-        def get_sort_key(vertex: str) -> tuple[int, str]:
-            last_awaited_tier = max(result.tiers.get(edge.target, 0) for edge in self._edges[vertex])
-            return last_awaited_tier, vertex
-
-        releasing_steps: dict[UniqueValue, str] = {}  # For each value with a null in it, the last step that frees it.
-        for vertex in sorted(result.deferred, key=get_sort_key):
-            draft, names = self._drafts_by_operation[vertex], result.deferred[vertex]
-            step = self._split(draft, names)
-            # Null is itself a unique value, so swaps that pass through it take turns.
-            cleared = [name for name in names if name in draft.desired.values]
-            for value in self._dependencies.unique_values.list_cleared(draft, cleared):
-                if value in releasing_steps:
-                    self._edges[vertex].append(Edge(releasing_steps[value]))
-                releasing_steps[value] = step
-            # A delete that waits for this draft to unlink its object may now depend on the step.
-            for delete, prerequisites in pruned.prerequisites.items():
-                if delete in self._edges and vertex in prerequisites:
-                    self._edges[delete].append(Edge(step))
-
-    def _split(self, draft: Draft, names: Collection[str]) -> str:
-        """Replace a draft's operation with one that postpones some fields, and return the id of their step."""
-        interim: dict[str, Any] = {}  # The values by which the main operation releases what others are waiting for.
-        for name in names:
-            if name in draft.desired.values:
-                interim[name] = None
-            elif (draft.desired.id, name) in self._dependencies.awaited_ends:
-                interim[name] = _list_staying_peers(draft, name)
-        intermediate = draft.desired
-        for name, value in interim.items():
-            intermediate = intermediate.with_field(name, value)
-        first_fields = [name for name in draft.changed if name not in names or name in interim]
-        step = build_operation(draft.desired, names, self._context.schema, step=1)
-
-        vertex, edges = draft.operation_id, self._edges[draft.operation_id]
-        self._operations[vertex] = build_operation(intermediate, first_fields, self._context.schema)
-        self._edges[vertex] = [edge for edge in edges if edge.field not in names]
-        self._operations[step.operation_id] = step
-        self._edges[step.operation_id] = [Edge(vertex), *(edge for edge in edges if edge.field in names)]
-        self._drafts_by_operation[step.operation_id] = draft
-        return step.operation_id
-
-    def _copy_as_mandatory(self) -> Graph:
-        graph = {}
-        for vertex, edges in self._edges.items():
-            graph[vertex] = [replace(edge, optional=False) if edge.optional else edge for edge in edges]
-        return graph
+# Deletes
 
 
-def _list_staying_peers(draft: Draft, name: str) -> tuple[ObjectRef, ...]:
-    """Return the peers that a relationship has both before and after the plan."""
-    current = {pointer.id for pointer in draft.node.get_pointers(name)} if draft.node else set()
-    pairs = zip(draft.desired.peers[name], draft.links[name], strict=True)
-    return tuple(ref for ref, pointer in pairs if pointer.id in current)
+def _add_recorded_deletes(graph: _OperationGraph, deletes: Sequence[RecordedDelete]) -> _OperationGraph:
+    """Place each recorded delete after the operations on objects that refer to it, as a person would delete."""
+    vertices = {node.id: operation.operation_id for node, operation in deletes}
+    operations = {operation.operation_id: operation for _, operation in deletes}
+    added: Graph = {vertex: [] for vertex in operations}
+    updates = [(draft.node, draft.operation) for draft in graph.drafts.values() if draft.node is not None]
+    for node, operation in [*updates, *deletes]:
+        for name, pointer in node.iter_links():
+            if pointer.id in vertices and pointer.id != node.id:
+                added[vertices[pointer.id]].append(Edge(operation.operation_id, name, hard=False))
+    return replace(graph.with_edges(added), operations={**graph.operations, **operations})
+
+
+def _add_awaited_deletes(graph: _OperationGraph, dependencies: Dependencies, pruned: DeletePlan) -> _OperationGraph:
+    """Add the executed deletes that writes wait for, and the deletes that those must follow."""
+    added: Graph = defaultdict(list)
+    awaited: set[str] = set()
+    for vertex, draft in graph.drafts.items():
+        for node, name in dependencies.awaited_deletes.get(draft, {}).items():
+            delete = pruned.removed[node.id]
+            added[vertex].append(Edge(delete, name))
+            awaited.add(delete)
+    # Prerequisites come earlier in the plan, so one pass backwards finds the indirect ones too.
+    for delete, prerequisites in reversed(pruned.prerequisites.items()):
+        if delete in awaited:
+            added[delete] = [Edge(target) for target in prerequisites]
+            awaited |= prerequisites
+    return graph.with_edges(added)
+
+
+# An explicit ``order:`` of kinds
+
+
+def _find_positions(graph: _OperationGraph, order: Sequence[str]) -> dict[str, int]:
+    """Return the position of each operation's kind in ``order:``, or nothing if the configuration has none."""
+    if not order:
+        return {}
+    return {vertex: order.index(operation.kind) for vertex, operation in graph.operations.items()}
+
+
+def _apply_explicit_order(
+    graph: _OperationGraph, positions: Mapping[str, int]
+) -> tuple[_OperationGraph, dict[str, set[str]]]:
+    """Keep each create from waiting for the create of a later kind. Return the graph and the fields to defer.
+
+    An optional reference to a later kind is deferred, and keeps its edge for the step to take over. A mandatory one
+    loses its edge and is left to fail when it is applied, because the configuration has asked for exactly this order.
+    """
+    if not positions:
+        return graph, {}
+    creates = {vertex for vertex, draft in graph.drafts.items() if draft.node is None}
+    edges = dict(graph.edges)
+    deferred: dict[str, set[str]] = {}
+    for vertex in creates:
+        kept = []
+        for edge in graph.edges[vertex]:
+            is_forward = edge.target in creates and positions[edge.target] > positions[vertex]
+            if not is_forward:
+                kept.append(edge)
+            elif edge.optional:
+                kept.append(edge)
+                deferred.setdefault(vertex, set()).add(edge.field)
+        edges[vertex] = kept
+    return replace(graph, edges=edges), deferred
+
+
+# What a field holds until its step
+
+
+class _NoValue(Enum):
+    """The reasons why a main operation has no interim value to write."""
+
+    LEFT_OUT = auto()  # The field stays as it is until the step.
+    CANNOT_WAIT = auto()  # The schema allows no state in between, so the field cannot move to a step.
+
+
+def _find_interim_value(
+    context: Context, dependencies: Dependencies, draft: Draft, name: str
+) -> _NoValue | tuple[ObjectRef, ...] | None:
+    """Return what the main operation writes to a field that moves to a step: null, some peers, or nothing.
+
+    An interim value releases what another write is waiting for. This one function decides both whether a field may
+    be deferred and how its draft is split.
+    """
+    if name in context.mapping.kinds[draft.row.kind].identifiers:
+        return _NoValue.CANNOT_WAIT
+    if name in draft.desired.values:  # An attribute releases its unique value by becoming null.
+        return None if dependencies.unique_values.can_clear(draft, name) else _NoValue.CANNOT_WAIT
+    if dependencies.unique_values.is_constrained(draft.row.kind, name):
+        return _NoValue.CANNOT_WAIT
+
+    relationship = draft.desired.kind.relationships[name]
+    if draft.node is None:  # A new object has no peers until the step.
+        return _NoValue.LEFT_OUT if relationship.optional else _NoValue.CANNOT_WAIT
+    end = (draft.desired.id, name)
+    if end not in dependencies.awaited_ends:  # It simply keeps its old peers for longer.
+        return _NoValue.LEFT_OUT
+
+    # Another write waits for an old peer, so the main operation must already drop those that leave.
+    current = {pointer.id for pointer in draft.node.get_pointers(name)}
+    wanted = zip(draft.desired.peers[name], draft.links[name], strict=True)
+    staying = tuple(ref for ref, pointer in wanted if pointer.id in current)
+    minimum = max(relationship.min_count, 0 if relationship.optional else 1)
+    if len(staying) < minimum or end in dependencies.required_ends:
+        return _NoValue.CANNOT_WAIT
+    return staying
+
+
+# Steps
+
+
+@dataclass(frozen=True, slots=True)
+class _Split:
+    """A draft as two operations. ``main`` keeps the draft's id, and ``step`` writes the deferred ``fields``."""
+
+    draft: Draft
+    fields: Set[str]
+    main: PlannedOperation
+    step: PlannedOperation
+
+
+def _split_drafts(context: Context, dependencies: Dependencies, graph: _OperationGraph, result: Tiers) -> list[_Split]:
+    """Split each draft that has deferred fields. The split whose step can run first comes first."""
+
+    def get_sort_key(vertex: str) -> tuple[int, str]:
+        last_awaited_tier = max(result.tiers.get(edge.target, 0) for edge in graph.edges[vertex])
+        return last_awaited_tier, vertex
+
+    vertices = sorted(result.deferred, key=get_sort_key)
+    return [_split_draft(context, dependencies, graph.drafts[vertex], result.deferred[vertex]) for vertex in vertices]
+
+
+def _split_draft(context: Context, dependencies: Dependencies, draft: Draft, deferred: Set[str]) -> _Split:
+    interim = draft.desired
+    left_out = set()
+    for name in deferred:
+        value = _find_interim_value(context, dependencies, draft, name)
+        if isinstance(value, _NoValue):  # Never CANNOT_WAIT, because the edges of such a field are not optional.
+            left_out.add(name)
+        else:
+            interim = interim.with_field(name, value)
+    main_fields = [name for name in draft.changed if name not in left_out]
+    main = build_operation(interim, main_fields, context.schema)
+    step = build_operation(draft.desired, deferred, context.schema, step=1)
+    return _Split(draft, deferred, main, step)
+
+
+def _add_steps(graph: _OperationGraph, splits: Sequence[_Split]) -> _OperationGraph:
+    """Add each step after its main operation, and move the edges of the deferred fields to it."""
+    edges, operations, drafts = dict(graph.edges), dict(graph.operations), dict(graph.drafts)
+    for split in splits:
+        main, step = split.draft.operation_id, split.step.operation_id
+        moved = [edge for edge in graph.edges[main] if edge.field in split.fields]
+        edges[main] = [edge for edge in graph.edges[main] if edge.field not in split.fields]
+        edges[step] = [Edge(main), *moved]
+        operations[main] = split.main
+        operations[step] = split.step
+        drafts[step] = split.draft
+    return _OperationGraph(edges, operations, drafts)
+
+
+def _add_turns_through_null(graph: _OperationGraph, splits: Sequence[_Split], unique: UniqueValues) -> _OperationGraph:
+    """Let the swaps that pass through the same null take turns, because null is itself a unique value.
+
+    A main operation that takes a null waits for the step of the previous split that took it. These edges all point
+    backwards in ``splits``, so they form no cycle among themselves. They do close one with other edges if the earlier
+    step needs the later main operation. Sorting the splits by the last tier that they wait for makes that rare, and
+    the next ``assign_tiers`` reports it like any other cycle.
+    """
+    added: Graph = defaultdict(list)
+    releasing_steps: dict[UniqueValue, str] = {}  # For each value with a null in it, the last step that frees it.
+    for split in splits:
+        cleared = [name for name in split.fields if name in split.draft.desired.values]
+        for value in unique.list_cleared(split.draft, cleared):
+            if value in releasing_steps:
+                added[split.draft.operation_id].append(Edge(releasing_steps[value]))
+            releasing_steps[value] = split.step.operation_id
+    return graph.with_edges(added)
+
+
+def _make_deletes_follow_steps(graph: _OperationGraph, splits: Sequence[_Split], pruned: DeletePlan) -> _OperationGraph:
+    """Let a delete that waits for a draft to unlink its object wait for the step too, which may now do that."""
+    steps = {split.draft.operation_id: split.step.operation_id for split in splits}
+    added: Graph = {}
+    for delete, prerequisites in pruned.prerequisites.items():
+        if delete in graph.edges:  # The other deletes follow all writes anyway.
+            added[delete] = [Edge(steps[vertex]) for vertex in prerequisites if vertex in steps]
+    return graph.with_edges(added)
+
+
+def _make_edges_mandatory(graph: _OperationGraph) -> _OperationGraph:
+    mandatory = {}
+    for vertex, edges in graph.edges.items():
+        mandatory[vertex] = [replace(edge, optional=False) if edge.optional else edge for edge in edges]
+    return replace(graph, edges=mandatory)

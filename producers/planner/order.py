@@ -18,7 +18,7 @@ from producers.planner.deletes import DeletePlan
 from producers.planner.dependencies import Dependencies, find_dependencies
 from producers.planner.diff import Diff, RecordedDelete
 from producers.planner.extract.records import ObjectRef
-from producers.planner.graph import OperationGraph
+from producers.planner.graph import order_operations
 from producers.planner.match import find_skipped_nodes
 from producers.planner.model import Context, Draft, Matches, Row
 from producers.planner.problems import Problems
@@ -68,7 +68,7 @@ def order_changes(context: Context, diff: Diff, rejections: Rejections, problems
         drafts = [draft for draft in diff.drafts if not problems.is_skipped(draft.record)]
         if _skip_writes_after_blocked_deletes(drafts, dependencies, pruned, problems):
             continue
-        ordering = OperationGraph(context, diff.matches, drafts, dependencies).order(recorded, pruned)
+        ordering = order_operations(context, diff.matches, drafts, dependencies, recorded, pruned)
         if not ordering.cycles:
             break
         for cycle in ordering.cycles:

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Set
 from dataclasses import dataclass, replace
 from typing import Any
 
+from ledger.core.schema import Relationship
 from ledger.plan.describe import format_object, is_reference
 from ledger.plan.model import NODE_ID
 from ledger.plan.validation.keying import is_usable
@@ -175,7 +176,13 @@ class _FinalRefs:
 
 
 class _PeerLists:
-    """Completes lists of peers. A write replaces the whole list, so it must name every peer that is to stay."""
+    """Completes lists of peers. A write replaces the whole list, so it must name every peer that is to stay.
+
+    A peer that the row does not list stays for one of two reasons:
+
+    1. Another source claims the link, as when it gives a device another tag.
+    2. The row could not have listed it, because the mapping fills the field only with peers of other kinds.
+    """
 
     def __init__(self, context: Context, matches: Matches, resolver: ConflictResolver, problems: Problems) -> None:
         self._context = context
@@ -197,37 +204,48 @@ class _PeerLists:
         return item
 
     def _list_kept_peers(self, node: Node, name: str, listed: list[ObjectId]) -> list[Node]:
+        """Return the peers that belong in a list although the row has not ``listed`` them."""
         linked = {pointer.id for pointer in node.many[name] if pointer.id in self._nodes}
-        claimed = set(self._context.claims.get_other_peers(node.id, name))
+        listed_by_others = set(self._context.claims.get_other_peers(node.id, name))
         kept = []
-        for peer_id in sorted((linked | claimed).difference(listed)):
+        for peer_id in sorted((linked | listed_by_others).difference(listed)):
             peer = self._nodes[peer_id]
-            if self._is_kept(node, name, peer, is_linked=peer_id in linked, is_claimed=peer_id in claimed):
+            reverse = self._context.mapping.get_reverse(node.kind, name, peer.kind)
+            if self._belongs_elsewhere(node, peer, reverse, is_linked=peer_id in linked):
+                continue
+            is_claimed = peer_id in listed_by_others or self._is_claimed_on_peer(peer, reverse)
+            if is_claimed:
+                kept.append(peer)
+                continue
+            # Leaving out a peer that the row could have listed removes it. Any other link is up to the peer's row.
+            is_listable = peer.kind in self._context.mapping.kinds[node.kind].peer_kinds[name]
+            if not is_listable and not self._is_dropped_by_peer(node, peer, reverse):
                 kept.append(peer)
         return kept
 
-    def _is_kept(self, node: Node, name: str, peer: Node, *, is_linked: bool, is_claimed: bool) -> bool:
-        """Return whether a peer that the row does not list belongs in the list.
+    def _belongs_elsewhere(self, node: Node, peer: Node, reverse: Relationship | None, *, is_linked: bool) -> bool:
+        """Return whether a peer with room for only one link has left the node, or is leaving it in this plan.
 
-        The peer ``is_linked`` if the node has it now, and ``is_claimed`` if another source lists it.
+        Listing such a peer would pull it back, so it is never kept.
         """
-        reverse = self._context.mapping.get_reverse(node.kind, name, peer.kind)
-        if reverse is not None and reverse.cardinality == "one":
-            # Listing such a peer would pull it back from where it has gone, or is going.
-            if not is_linked or self._resolver.is_moved_away(node.id, (peer.id, reverse.name)):
-                return False
-            is_claimed = is_claimed or self._context.claims.is_held_by_others(peer.id, reverse.name)
-        if is_claimed:
-            return True
-        if peer.kind in self._context.mapping.kinds[node.kind].peer_kinds[name]:
-            return False  # The row could have listed it.
-        # The field cannot list peers of this kind. Only the peer's own row can speak against the link.
+        if reverse is None or reverse.cardinality != "one":
+            return False
+        return not is_linked or self._resolver.is_moved_away(node.id, (peer.id, reverse.name))
+
+    def _is_claimed_on_peer(self, peer: Node, reverse: Relationship | None) -> bool:
+        """Return whether another source claims the link on the peer's end, which it does if that has one peer."""
+        if reverse is None or reverse.cardinality != "one":
+            return False
+        return self._context.claims.is_held_by_others(peer.id, reverse.name)
+
+    def _is_dropped_by_peer(self, node: Node, peer: Node, reverse: Relationship | None) -> bool:
+        """Return whether the peer's own row sets its end of the link to null, or to peers other than the node."""
         row = self._matches.get_row(peer.id)
         if row is None or reverse is None or self._problems.is_skipped(row.record):
-            return True
+            return False
         if reverse.name in row.peers:
-            return node.id in self._matches.get_ids(row.peers[reverse.name])
-        return reverse.name not in row.record.null_references
+            return node.id not in self._matches.get_ids(row.peers[reverse.name])
+        return reverse.name in row.record.null_references
 
     def _name_peer(self, node: Node) -> ObjectRef:
         if node.ref is not None and self._has_stable_name(node):

@@ -46,15 +46,19 @@ class Tiers:
     cycles: list[tuple[str, ...]] = field(default_factory=list)
 
 
-def assign_tiers(edges: Mapping[str, Sequence[Edge]]) -> Tiers:
-    """Return a tier for every vertex.
+def assign_tiers(edges: Mapping[str, Sequence[Edge]], deferred: Mapping[str, Collection[str]] | None = None) -> Tiers:
+    """Return a tier for every vertex. ``deferred`` has the fields to defer even if they are in no cycle, by vertex.
 
     Edges to unknown vertices are ignored. The tiers of the vertices in a reported cycle are meaningless.
     """
     graph = {vertex: sorted(edge for edge in edges[vertex] if edge.target in edges) for vertex in sorted(edges)}
-    with suppress(CycleError):  # Most graphs have no cycle.
-        return Tiers(_compute_depths(graph))
     result = Tiers()
+    for vertex, names in (deferred or {}).items():
+        for name in names:
+            _defer(graph, vertex, name, result)
+    with suppress(CycleError):  # Most graphs have no cycle.
+        result.tiers = _compute_depths(graph)
+        return result
     components = _find_cyclic_components(graph, _list_targets(graph))
     while components:
         for component in components:
@@ -140,8 +144,12 @@ def _break_cycles(graph: Graph, component: frozenset[str], result: Tiers) -> Non
             result.cycles.append(tuple(cycle))
             graph[cycle[-1]] = [edge for edge in graph[cycle[-1]] if edge != closing_edge]
     for vertex, name in deferred:
-        result.deferred.setdefault(vertex, set()).add(name)
-        graph[vertex] = [edge for edge in graph[vertex] if edge.field != name]
+        _defer(graph, vertex, name, result)
+
+
+def _defer(graph: Graph, vertex: str, name: str, result: Tiers) -> None:
+    result.deferred.setdefault(vertex, set()).add(name)
+    graph[vertex] = [edge for edge in graph[vertex] if edge.field != name]
 
 
 def _find_optional_fields(graph: Graph, cycle: Sequence[str]) -> list[tuple[str, str]]:
