@@ -111,6 +111,12 @@ async def verify_exported(
         report = await verify_export(
             folder, checkpoints=trusted_checkpoints, keys=trusted_keys, progress=partial(show, "verifying")
         )
+    # Whoever passes a key relies on a signature. Deleting the checkpoint must not turn a forgery into a pass.
+    if keys and report.is_intact and report.signed_position is None:
+        raise NotFoundError(
+            f"The export in {folder} has no checkpoint to check with the key.",
+            next_action="pass a checkpoint with --checkpoint, or omit --key to check everything else",
+        )
     return Verification(f"the export in {folder}, apart from its Parquet tables", [report])
 
 

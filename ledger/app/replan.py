@@ -42,11 +42,16 @@ async def require_equivalent_plan(context: Context, run: str, target: Target = T
 
     Raises:
         PlanNotEquivalentError: The fresh plan would do something else. The error lists every difference.
-        UsageError: The plan's configuration or document is not known.
+        UsageError: The plan is a revert, or its configuration or document is not known.
         ApplyLedgerError: Planning failed.
     """
     run_dir = find_run_directory(context.settings.cache_dir, run)
     reviewed = load_plan_artifact(run_dir)
+    if reviewed.manifest.reverts is not None:
+        raise UsageError(
+            f"Run {run_dir.name} is a revert, which has no source to plan again.",
+            next_action="apply it without --replan",
+        )
     source = _resolve_source(context, run_dir, reviewed, target)
     # The baseline guards a plan that will be applied. Here, a drop in rows shows as a difference.
     state = replace(await read_ledger_state(context, source, PlanOptions()), baseline=None)

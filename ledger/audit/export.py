@@ -115,6 +115,8 @@ async def verify_export(
 
 
 def _make_empty_folder(folder: Path) -> None:
+    if folder.is_file():
+        raise ConflictError(f"{folder} is a file.", next_action="choose a new or empty folder")
     folder.mkdir(parents=True, exist_ok=True)
     if any(folder.iterdir()):
         raise ConflictError(f"The export folder {folder} is not empty.", next_action="choose another folder")

@@ -14,7 +14,7 @@ from ledger.app import audit
 from ledger.audit.keys import KeyFolder, PublicKey
 from ledger.audit.verify import VerifyReport
 from ledger.cli.invocation import call_app, get_settings
-from ledger.cli.options import BranchOption, OutputOption, UrlOption, allow_only
+from ledger.cli.options import MAX_LIMIT, BranchOption, OutputOption, UrlOption, allow_only
 from ledger.cli.output import OutputFormat, format_timestamp, print_line, print_next, print_warning, stderr, write_rows
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count
@@ -85,6 +85,7 @@ def _print_report(report: VerifyReport) -> None:
     print_line(f"  The head hash is {report.head_hash}.", "dim")
     if report.signed_position is None:
         print_line("  No checkpoint was checked, so a complete rewrite of the log would not be detected.", "yellow")
+        print_line("  Pass a checkpoint that you keep elsewhere with --checkpoint FILE.", "yellow")
     else:
         print_line(f"  A trusted checkpoint covers the log up to event {report.signed_position:,}.")
 
@@ -154,7 +155,7 @@ def list_checkpoints(
     context: typer.Context,
     url: UrlOption = None,
     branch: BranchOption = None,
-    limit: Annotated[int, typer.Option("--limit", min=1, help="Maximum number of checkpoints.")] = 20,
+    limit: Annotated[int, typer.Option("--limit", min=1, max=MAX_LIMIT, help="Maximum number of checkpoints.")] = 20,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """List published checkpoints, newest first."""

@@ -18,6 +18,9 @@ from ledger.app.destinations import Target
 from ledger.cli.output import OutputFormat, stderr
 from ledger.core.errors import UsageError
 
+MAX_LIMIT = 1_000_000_000
+"""The largest value of a ``--limit`` option, which must fit the database's integers."""
+
 T = TypeVar("T")
 
 

@@ -16,7 +16,7 @@ from ledger.audit.bounds import Bound, parse_bound
 from ledger.audit.lookup import parse_selector
 from ledger.audit.records import event_to_dict
 from ledger.cli.invocation import call_app
-from ledger.cli.options import BranchOption, OutputOption, UrlOption, allow_only, require_with
+from ledger.cli.options import MAX_LIMIT, BranchOption, OutputOption, UrlOption, allow_only, require_with
 from ledger.cli.output import (
     OutputFormat,
     format_timestamp,
@@ -66,7 +66,8 @@ DiffOption = Annotated[
     typer.Option("--diff", metavar="WHEN WHEN", help="Show the objects that changed in between."),
 ]
 LimitOption = Annotated[
-    int | None, typer.Option("--limit", min=1, help="Maximum number of records. A table shows 50 by default.")
+    int | None,
+    typer.Option("--limit", min=1, max=MAX_LIMIT, help="Maximum number of records. A table shows 50 by default."),
 ]
 
 

@@ -15,7 +15,7 @@ from ledger.app.lookup import get_replan_command
 from ledger.app.runs import get_run, list_runs
 from ledger.approvals import Approval
 from ledger.cli.invocation import call_app, get_settings
-from ledger.cli.options import OutputOption, RunArgument
+from ledger.cli.options import MAX_LIMIT, OutputOption, RunArgument
 from ledger.cli.output import (
     OutputFormat,
     get_stdout_console,
@@ -60,7 +60,7 @@ def register(app: typer.Typer) -> None:
 @runs.callback()
 def show_runs(
     context: typer.Context,
-    limit: Annotated[int, typer.Option("--limit", min=1, help="Maximum number of runs.")] = 20,
+    limit: Annotated[int, typer.Option("--limit", min=1, max=MAX_LIMIT, help="Maximum number of runs.")] = 20,
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """List runs, newest first."""

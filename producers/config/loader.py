@@ -155,7 +155,9 @@ def find_configuration(directory: Path, name: str) -> Path:
     paths = [path for path, document in _read_documents(directory) if document.get("name") == name]
     next_action = "pass the file with --config-file"
     if not paths:
-        raise UsageError(f"Found no configurations named {name!r} in {directory.absolute()}.", next_action=next_action)
+        raise UsageError(
+            f"No config.yml in or below {directory.absolute()} has the name {name!r}.", next_action=next_action
+        )
     if len(paths) > 1:
         listed = ", ".join(map(str, paths))
         raise UsageError(f"Found {len(paths)} configurations named {name!r}: {listed}.", next_action=next_action)

@@ -80,6 +80,9 @@ def test_auditor_verifies_a_checkpoint_and_an_export(cli: CommandLine) -> None:
     assert cli.run("export", "evidence", *branch).returncode == 0
     offline = {"APPLY_LEDGER_DATA_DIR": "nowhere", "APPLY_LEDGER_CHECKPOINT_KEYS": "nowhere"}
     passed = cli.run("verify", "--export", "evidence", "--key", key["key"], **offline)
+    (cli.folder / "evidence/checkpoint.json").rename(cli.folder / "removed.json")
+    assert "has no checkpoint" in cli.expect(1, "verify", "--export", "evidence", "--key", key["key"], **offline)
+    (cli.folder / "removed.json").rename(cli.folder / "evidence/checkpoint.json")
     assert (passed.returncode, "A trusted checkpoint covers" in passed.stdout) == (0, True)
 
     events = cli.folder / "evidence" / "events.ndjson"

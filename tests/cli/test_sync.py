@@ -110,6 +110,7 @@ def test_revert_needs_only_the_ledger_and_restores_the_baseline(cli: CommandLine
     (cli.folder / "config.yml").unlink()
 
     plan = cli.read(2, "revert", run["run"], "--detailed-exitcode")
+    assert "is a revert" in cli.expect(64, "apply", *reviewed(plan), "--replan")
     assert cli.read(0, "apply", *reviewed(plan))["applied"] == 3
 
     cli.source(*make_tags("a", "new"))
