@@ -156,7 +156,7 @@ def find_configuration(directory: Path, name: str) -> Path:
     next_action = "pass the file with --config-file"
     if not paths:
         raise UsageError(
-            f"No config.yml in or below {directory.absolute()} has the name {name!r}.", next_action=next_action
+            f"Found no sync named {name!r} in the config.yml files of {directory.absolute()}.", next_action=next_action
         )
     if len(paths) > 1:
         listed = ", ".join(map(str, paths))
