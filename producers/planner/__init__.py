@@ -35,6 +35,11 @@ skipped
     Left out of the plan. A skipped row changes nothing, but still shows that its object should exist.
 recorded delete, executed delete
     A mere note that a node has no row, and a delete that the writer sends.
+first deletes
+    The deletes of a document's ``destroy`` operations. They run before its writes, which are therefore planned against
+    a destination that already lacks those nodes.
+rejection
+    An approver's refusal of a change. Later plans leave that change out, with everything that needs it.
 cascade
     A node with everything that Infrahub deletes along with it, such as a device with its interfaces.
 """

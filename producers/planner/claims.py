@@ -91,13 +91,25 @@ class _ClaimBuilder:
         return node.kind if node else self._objects[object_id].row.kind
 
     def _decide_claim(self, object_id: ObjectId, previous: Claim | None) -> Claim | None:
-        """Return the claim on an object after the plan, or None if the source releases the object."""
+        """Return the claim on an object after the plan, or None if the source releases the object.
+
+        The first line that fits decides::
+
+            the object                  its identity, values and peer lists   its links
+            has no recorded claim       from its planned row, if any          planned
+            is untouched and had a row  as recorded                           carried over, then planned
+            any other                   from its planned row, if any          carried over, then planned
+
+        An object with neither a row nor a link is released.
+        """
         planned_links = self._links.get(object_id, {})
-        if previous is None or not self._untouched:  # There is nothing to carry over.
+        # A shortcut for the usual plan, in which no node at all is untouched, so no link can be carried over.
+        is_nothing_left_out = not self._untouched
+        if previous is None or is_nothing_left_out:
             return self._build_new_claim(object_id, planned_links)
         # Links are carried over one by one, because the row at either end may have set them.
         links = self._carry_over_links(object_id, previous) | planned_links
-        had_own_row = previous.identity is not None
+        had_own_row = previous.identity is not None  # Otherwise the claim has only links that its peers' rows set.
         if had_own_row and object_id in self._untouched:
             return previous.model_copy(update={"links": links})
         return self._build_new_claim(object_id, links)

@@ -66,6 +66,8 @@ class ConflictResolver:
 
         Suppose that device a's row has no primary address, but :meth:`resolve` left that null out, because another
         source holds the field. If device b's row wins the address, a must let go of it all the same.
+
+        Call :meth:`resolve` for every object first. It fills ``assigned_peers``, the only record of b's win.
         """
         node, row = item.node, item.row
         if node is None or not self.assigned_peers:
@@ -129,14 +131,21 @@ class ConflictResolver:
         return True, self._describe_link_conflicts(item, peer, conflicts)
 
     def _list_ownable_ends(self, kind: str, end: End, peer: ObjectRef) -> dict[End, ObjectId]:
-        """Return the ends of a link that another source could own or occupy, each with the id that it would get."""
+        """Return the ends of a link that another source could own or occupy, each with the id that it would get.
+
+        Another source can *own* an end only if it has a claim on that end's object. It can *occupy* the peer's end of
+        a one-to-one link without a claim on the peer, by pointing a third object at it.
+        """
         object_id, name = end
         peer_id = self._matches.get_id(peer)
         is_one = self._context.schema.kinds[kind].relationships[name].cardinality == "one"
+        could_own_this_end = is_one and object_id in self._claims.shared
+        could_own_peer_end = peer_id in self._claims.shared
+        could_occupy_peer_end = is_one  # The link is one-to-one if its reverse has cardinality one too.
         ends = {}
-        if is_one and object_id in self._claims.shared:
+        if could_own_this_end:
             ends[end] = peer_id
-        if is_one or peer_id in self._claims.shared:
+        if could_own_peer_end or could_occupy_peer_end:
             reverse = self._context.mapping.get_reverse(kind, name, peer.kind)
             if reverse is not None and reverse.cardinality == "one":
                 ends[peer_id, reverse.name] = object_id
@@ -178,17 +187,27 @@ class ConflictResolver:
 
     def _leave_out(self, item: DesiredObject, name: str) -> DesiredObject:
         """Return the object with a field as it is at the destination."""
-        identity = item.row.ref.identity
+        if item.node is None:
+            return self._leave_out_of_create(item, name)
+        if name in item.row.ref.identity:
+            return self._restore_identifier(item, name)
+        return item.without(name)
+
+    def _leave_out_of_create(self, item: DesiredObject, name: str) -> DesiredObject:
+        """Drop a relationship from a new object, or skip its row if it cannot be created without it."""
         # A new object can lose only a link, on the end of its peer.
-        if item.node is None and (name in identity or not item.kind.relationships[name].optional):
+        is_needed = name in item.row.ref.identity or not item.kind.relationships[name].optional
+        if is_needed:
             reason = f"it cannot be created without {name}, whose peer another source links elsewhere"
             self._problems.skip(item.record, reason)
             return item
-        if name not in identity:
-            return item.without(name)
+        return item.without(name)
+
+    def _restore_identifier(self, item: DesiredObject, name: str) -> DesiredObject:
+        """Give an identifier its value at the destination. It cannot be dropped: an operation carries its identity."""
         if self._problems.is_skipped(item.record):
             return item
-        # An operation must carry its identity, in which ``resolve_ownership`` has already put the current value.
+        current = item.row.ref.identity[name]  # ``resolve_ownership`` has already put the destination's value there.
         if name in item.values:
-            return item.with_field(name, identity[name])
-        return item.with_field(name, (ObjectRef.from_json(identity[name]),))
+            return item.with_field(name, current)
+        return item.with_field(name, (ObjectRef.from_json(current),))

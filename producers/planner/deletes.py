@@ -126,6 +126,7 @@ def _apply_drafts(graph: DeleteGraph, drafts: Iterable[Draft]) -> dict[str, set[
                 # If only the peer requires the link, the order is the opposite: the write waits for the delete.
                 if not is_required_by_peer(end, graph.schema.find_reverse(end, link.peer.kind)):
                     unlinking_writes[link.peer.id].add(draft.operation_id)
+            # A link that the plan writes to one of these objects can block its delete, like an existing link.
             for peer_id in graph.objects.keys() & peers:
                 graph.add_link(Link(holder, name, peers[peer_id]))
                 graph.labels.setdefault(holder.id, draft.row.peer_label)

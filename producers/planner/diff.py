@@ -73,7 +73,7 @@ def compute_diff(context: Context, resolution: Resolution, problems: Problems) -
     for item in objects.values():
         if item.node is not None:
             wanted, current = _encode_desired(item, matches), _encode_observed(item, item.node)
-            if wanted == current:  # Most objects are. Building models for them would take most of the planning time.
+            if wanted == current:  # The usual case. Building diffsync models for it would dominate the planning time.
                 unchanged.append(item)
             else:
                 desired[item.id], observed[item.id] = wanted, current

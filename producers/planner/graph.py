@@ -141,7 +141,7 @@ class _WriteGraphBuilder:
 
     def _build_edges(self, draft: Draft) -> list[Edge]:
         """Return an edge to each write that a draft must follow, and a soft edge to each that it had better follow."""
-        required = list(self._dependencies.releases.get(draft, ()))
+        prerequisites = list(self._dependencies.releases.get(draft, ()))
         edges = []
         for name, pointers in draft.links.items():
             for pointer in pointers:
@@ -149,14 +149,16 @@ class _WriteGraphBuilder:
                 if peer is None:
                     continue
                 if peer.node is None:
-                    required.append(Dependency(name, peer))
+                    prerequisites.append(Dependency(name, peer))
                 else:
                     # An existing peer can be linked at any time. Updating it first only makes the plan easier to read.
                     edges.append(Edge(peer.operation_id, name, hard=False))
             if self._renames:
-                required += [Dependency(name, rename) for rename in self._iter_renames(draft.desired.peers[name])]
-        can_wait = {name: self._can_wait(draft, name) for name in {item.field for item in required}}
-        for name, earlier in required:
+                renames = self._iter_renames(draft.desired.peers[name])
+                prerequisites += [Dependency(name, rename) for rename in renames]
+        # An edge is optional if its field can move to a step, which then waits in place of the main operation.
+        can_wait = {name: self._can_wait(draft, name) for name in {item.field for item in prerequisites}}
+        for name, earlier in prerequisites:
             edges.append(Edge(earlier.operation_id, name, optional=can_wait[name]))
         return edges
 
@@ -252,10 +254,17 @@ class _NoValue(Enum):
     CANNOT_WAIT = auto()  # The schema allows no state in between, so the field cannot move to a step.
 
 
+@dataclass(frozen=True, slots=True)
+class _InterimValue:
+    """What a main operation writes to a field: None to clear an attribute, or the peers that a relationship keeps."""
+
+    value: tuple[ObjectRef, ...] | None
+
+
 def _find_interim_value(
     context: Context, dependencies: Dependencies, draft: Draft, name: str
-) -> _NoValue | tuple[ObjectRef, ...] | None:
-    """Return what the main operation writes to a field that moves to a step: null, some peers, or nothing.
+) -> _InterimValue | _NoValue:
+    """Return what the main operation writes to a field that moves to a step, or why it writes nothing.
 
     An interim value releases what another write is waiting for. This one function decides both whether a field may
     be deferred and how its draft is split.
@@ -263,7 +272,7 @@ def _find_interim_value(
     if name in context.mapping.kinds[draft.row.kind].identifiers:
         return _NoValue.CANNOT_WAIT
     if name in draft.desired.values:  # An attribute releases its unique value by becoming null.
-        return None if dependencies.unique_values.can_clear(draft, name) else _NoValue.CANNOT_WAIT
+        return _InterimValue(None) if dependencies.unique_values.can_clear(draft, name) else _NoValue.CANNOT_WAIT
     if dependencies.unique_values.is_constrained(draft.row.kind, name):
         return _NoValue.CANNOT_WAIT
 
@@ -281,7 +290,7 @@ def _find_interim_value(
     minimum = max(relationship.min_count, 0 if relationship.optional else 1)
     if len(staying) < minimum or end in dependencies.required_ends:
         return _NoValue.CANNOT_WAIT
-    return staying
+    return _InterimValue(staying)
 
 
 # Steps
@@ -298,7 +307,12 @@ class _Split:
 
 
 def _split_drafts(context: Context, dependencies: Dependencies, graph: _OperationGraph, result: Tiers) -> list[_Split]:
-    """Split each draft that has deferred fields. The split whose step can run first comes first."""
+    """Split each draft that has deferred fields. The split whose step can run first comes first.
+
+    This is the order in which swaps take their turns through null. Suppose that a and b swap their serial numbers, as
+    do c and d, and that d also waits for b. The step of a waits for b (tier 1) and that of c for d (tier 2), so a
+    takes the null first. If c took it first, there would be a cycle: a -> c's step -> d -> b -> a.
+    """
 
     def get_sort_key(vertex: str) -> tuple[int, str]:
         last_awaited_tier = max(result.tiers.get(edge.target, 0) for edge in graph.edges[vertex])
@@ -312,11 +326,11 @@ def _split_draft(context: Context, dependencies: Dependencies, draft: Draft, def
     interim = draft.desired
     left_out = set()
     for name in deferred:
-        value = _find_interim_value(context, dependencies, draft, name)
-        if isinstance(value, _NoValue):  # Never CANNOT_WAIT, because the edges of such a field are not optional.
+        found = _find_interim_value(context, dependencies, draft, name)
+        if isinstance(found, _NoValue):  # Never CANNOT_WAIT, because the edges of such a field are not optional.
             left_out.add(name)
         else:
-            interim = interim.with_field(name, value)
+            interim = interim.with_field(name, found.value)
     main_fields = [name for name in draft.changed if name not in left_out]
     main = build_operation(interim, main_fields, context.schema)
     step = build_operation(draft.desired, deferred, context.schema, step=1)

@@ -174,6 +174,7 @@ class _Matcher:
             node = self._matches.get_node(row)
             if node is None or node.ref == row.ref or problems.is_skipped(row.record):
                 continue
+            # A child's name changes with its parent's, but its identifiers still find it, as they compare peers by id.
             if node not in self._find_by_identifiers(row):
                 renamed[row] = node
         takers = self._find_key_takers({row.kind for row in renamed})

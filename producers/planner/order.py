@@ -62,6 +62,25 @@ def order_changes(context: Context, diff: Diff, rejections: Rejections, problems
     rejections.record_deletes(wanted_deletes.operations)
     rejections.skip_rejected_writes(context, diff.drafts, problems)
 
+    changes = _order_until_stable(context, diff, pruner, dependencies, recorded, rejections, problems)
+
+    untouched = find_skipped_nodes(context, diff.matches, problems)
+    if rejections.matched:  # The source keeps its claims on what it may not delete, so that it can ask again.
+        untouched |= rejections.undeleted
+        untouched |= wanted_deletes.removed.keys() - changes.pruned.removed.keys()
+    return _leave_untouched(changes, untouched)
+
+
+def _order_until_stable(
+    context: Context,
+    diff: Diff,
+    pruner: Pruner,
+    dependencies: Dependencies,
+    recorded: Sequence[RecordedDelete],
+    rejections: Rejections,
+    problems: Problems,
+) -> OrderedChanges:
+    """Skip rows until the remaining changes have an order, and return those. The caller adds ``untouched``."""
     while True:
         _skip_dependants(diff.matches, dependencies, problems)
         pruned = pruner.plan(rejections)  # A row that is skipped no longer moves or unlinks anything.
@@ -70,21 +89,19 @@ def order_changes(context: Context, diff: Diff, rejections: Rejections, problems
             continue
         ordering = order_operations(context, diff.matches, drafts, dependencies, recorded, pruned)
         if not ordering.cycles:
-            break
+            return OrderedChanges(ordering.operations, drafts, recorded, pruned, untouched=frozenset())
         for cycle in ordering.cycles:
             _report_cycle(cycle, dependencies, problems)
 
-    untouched = find_skipped_nodes(context, diff.matches, problems)
-    if rejections.matched:  # The source keeps its claims on what it may not delete, so that it can ask again.
-        untouched |= rejections.undeleted
-        untouched |= wanted_deletes.removed.keys() - pruned.removed.keys()
+
+def _leave_untouched(changes: OrderedChanges, untouched: Set[str]) -> OrderedChanges:
+    """Return the changes with their untouched nodes, and without the recorded deletes of those nodes."""
     # A node that a skipped row may describe is not missing from the source, so its delete is not even recorded.
-    withdrawn = {delete.operation.operation_id for delete in recorded if delete.node.id in untouched}
-    return OrderedChanges(
-        operations=[operation for operation in ordering.operations if operation.operation_id not in withdrawn],
-        drafts=drafts,
-        recorded=[delete for delete in recorded if delete.node.id not in untouched],
-        pruned=pruned,
+    withdrawn = {delete.operation.operation_id for delete in changes.recorded if delete.node.id in untouched}
+    return replace(
+        changes,
+        operations=[operation for operation in changes.operations if operation.operation_id not in withdrawn],
+        recorded=[delete for delete in changes.recorded if delete.node.id not in untouched],
         untouched=untouched,
     )
 
@@ -95,6 +112,8 @@ def _find_dependencies(
     removed = set(deletes.removed)
     # A document's first deletes are not in the destination. Put back those that a rejection has stopped, and treat
     # them as wanted deletes. A write that needs one then waits for it, and is skipped because it never comes.
+    # For example, a document destroys device a and gives its unique serial number to device b. If the destroy is
+    # rejected, a keeps the number, so the write to b must be skipped.
     if undeleted := rejections.list_undeleted_first():
         context = replace(context, destination=context.destination.including(undeleted))
         removed.update(node.id for node in undeleted)
