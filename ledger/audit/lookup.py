@@ -12,8 +12,9 @@ from typing import Any
 
 from ledger.core.errors import NotFoundError, UsageError
 from ledger.core.text import with_close_match
-from ledger.plan.canonical import object_key
+from ledger.plan.canonical import canonical_identity, object_key
 from ledger.plan.describe import escape_name, format_name, format_object, is_reference
+from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.store.history import NameMatch, Node
 from ledger.store.ledger import Ledger
 
@@ -87,7 +88,7 @@ def select_identity(kind: str | None, identity: Any) -> Selector:
     """Return the selector for a decoded identity, or raise ``UsageError``. ``{"id": ...}`` gives a node id."""
     if not isinstance(identity, Mapping) or not identity:
         raise _build_usage_error("The identity is not a JSON object with at least one field.")
-    object_key(kind or "", identity)  # This refuses the values that no plan can contain.
+    _require_storable(identity)
     if list(identity) == ["id"]:
         return Selector(kind, name=str(identity["id"]))
     return Selector(kind, identity=identity)
@@ -101,7 +102,16 @@ def _parse_pairs(pairs: Sequence[str]) -> dict[str, Any]:
             raise _build_usage_error(f"'{escape_name(pair)}' is not a new FIELD=VALUE pair.")
         value = _parse_json(text)
         identity[path] = value if is_reference(value) else text
+    _require_storable(identity)
     return identity
+
+
+def _require_storable(identity: Identity) -> None:
+    """Refuse the values that no plan can contain. Call it after decoding, because a JSON escape can hide one."""
+    try:
+        canonical_identity(identity, kind="")
+    except UnserializablePayloadValueError:
+        raise _build_usage_error("The identity has an invalid character or value.") from None
 
 
 def _parse_json(text: str) -> Any:
@@ -156,9 +166,12 @@ async def find_nodes(ledger: Ledger, binding_ids: Sequence[int], selector: Selec
         NotFoundError: No object matches. The message suggests a similar kind or name.
     """
     kind, name, identity = selector.kind, selector.name, selector.identity
-    matches = await _match_id(ledger, binding_ids, kind, name) if name else []
-    if not matches and identity:
-        matches = await _match_identity(ledger, binding_ids, kind, identity)
+    id_matches = await _match_id(ledger, binding_ids, kind, name) if name else []
+    if id_matches:
+        # A node can have a different name on each branch, but its id is never ambiguous.
+        return [match.node for match in _keep_first_per_node(id_matches)]
+
+    matches = await _match_identity(ledger, binding_ids, kind, identity) if identity else []
     if not matches and name:
         matches = await _match_name(ledger, binding_ids, kind, name)
     if not matches and identity:
@@ -167,14 +180,21 @@ async def find_nodes(ledger: Ledger, binding_ids: Sequence[int], selector: Selec
         raise await _explain_miss(ledger, binding_ids, selector)
 
     nodes = [match.node for match in _keep_first_per_node(matches)]
+    if not _share_one_name(matches):
+        raise AmbiguousNameError(str(selector), nodes)
+    return nodes
+
+
+def _share_one_name(matches: Sequence[NameMatch]) -> bool:
+    """Return whether there is a name with which every object has matched.
+
+    One object can match with several of its names, so several names alone are no ambiguity.
+    """
     holders: dict[bytes, set[tuple[int, str]]] = defaultdict(set)
     for match in matches:
         holders[object_key(match.node.kind, match.identity)].add((match.node.binding_id, match.node.key))
-    # One object can match with several of its names, so several names alone are no ambiguity.
-    share_one_name = any(len(group) == len(nodes) for group in holders.values())
-    if not share_one_name:
-        raise AmbiguousNameError(str(selector), nodes)
-    return nodes
+    node_count = len(_keep_first_per_node(matches))
+    return any(len(group) == node_count for group in holders.values())
 
 
 async def require_known_kind(ledger: Ledger, binding_ids: Sequence[int], kind: str | None) -> None:
@@ -190,12 +210,13 @@ async def require_known_kind(ledger: Ledger, binding_ids: Sequence[int], kind: s
 
 
 async def _match_id(ledger: Ledger, binding_ids: Sequence[int] | None, kind: str | None, key: str) -> list[NameMatch]:
+    if _UNSTORABLE.search(key):
+        return []
     nodes = await ledger.list_nodes(binding_ids, {key, key.lower()})
     if not nodes and _OBJECT_KEY.fullmatch(key):
         return await ledger.match_names(binding_ids, kind, key=bytes.fromhex(key), limit=_MAX_NAMES)
     nodes = [node for node in nodes if kind in (None, node.kind)]
-    # A node can have a different name on each branch, but its id is never ambiguous.
-    return [NameMatch(node=node, name=node.name, identity=nodes[0].identity) for node in nodes]
+    return [NameMatch(node=node, name=node.name, identity=node.identity) for node in nodes]
 
 
 async def _match_name(ledger: Ledger, binding_ids: Sequence[int], kind: str | None, name: str) -> list[NameMatch]:
@@ -226,7 +247,9 @@ async def _match_through_renamed_peer(
 ) -> list[NameMatch]:
     """Return the names that match if one peer is given another of its names.
 
-    This finds a child that no plan has mentioned since its parent was renamed.
+    This finds a child that no plan has mentioned since its parent was renamed. For example, rack ``r1`` was written
+    at site ``lab``, which is now called ``attic``. The ledger still has the rack as ``lab / r1``, so
+    ``name=r1 site=attic`` misses. ``lab`` is an alias of ``attic``, and ``name=r1 site=lab`` matches.
     """
     paths = dict(_flatten(identity))
     matches = []
@@ -234,6 +257,7 @@ async def _match_through_renamed_peer(
         peer_field = path.partition(".")[0]
         for alias in await _list_aliases(ledger, binding_ids, value):
             for match in await _match_identity(ledger, binding_ids, kind, paths | {path: alias}):
+                # An attribute that merely equals the name of a renamed object did not change with it.
                 if is_reference(match.identity.get(peer_field)):
                     matches.append(match)
     return matches

@@ -71,6 +71,10 @@ def is_unset(node: ObservedObject, name: str) -> bool:
 class NodeLookup:
     """Reads nodes by id or by key. It caches peers, so use a new one for each point in time.
 
+    A key can contain a peer, which has a key of its own, so a search is recursive: ``find`` calls ``_search``, which
+    calls ``resolve`` for the peers in the keys, which calls ``find`` for those whose ids are not known. To find an
+    interface by device and name, it first finds the device. Each round removes one level of nesting from the keys.
+
     Args:
         reader: The destination. Its errors propagate.
         schema: The destination's schema.
@@ -147,44 +151,24 @@ class NodeLookup:
             self._peer_ids[text] = ids[0] if len(ids) == 1 else None
 
     def get_peer_ids(self, value: Any) -> set[str | None]:
-        """Return the node ids in a resolved value. None stands for peers that are missing or ambiguous."""
+        """Return the node ids in a relationship value. None stands for peers that are missing or ambiguous.
+
+        Pass the value to :meth:`resolve` first. Otherwise, every peer that is given by its identity looks missing.
+        """
         return {
             peer.get("destination_id") or self._peer_ids.get(canonical_json_text(peer)) for peer in list_peers(value)
         }
 
     def matches(self, node: ObservedObject, name: str, value: Any) -> bool:
-        """Return whether a field has a resolved value, in normal form. A default or profile value satisfies None."""
+        """Return whether a field has a value, in normal form. A default or profile value satisfies None.
+
+        Pass the value of a relationship to :meth:`resolve` first. Otherwise, equal peers can look different.
+        """
         if value is None and is_unset(node, name):
             return True
         return self._encode_current(node, name) == self._encode(self._schema.kinds[node.kind], name, value)
 
-    async def describe(self, fields: Sequence[tuple[ObservedObject, str]], depth: int = _MAX_NAME_DEPTH) -> list[Any]:
-        """Return the current value of each ``(node, field)`` for display, with peers named by their keys.
-
-        A key can contain further peers. Below ``depth`` levels, they are named by their ids.
-        """
-        peers: set[PeerPointer] = set()
-        for node, name in fields:
-            if name not in node.attributes:
-                peers.update(get_pointers(node, name))
-        identities = await self.identify(peers, depth) if peers and depth else {}
-        return [_describe_field(node, name, identities) for node, name in fields]
-
-    async def identify(self, peers: Collection[PeerPointer], depth: int = _MAX_NAME_DEPTH) -> dict[str, dict[str, Any]]:
-        """Return the key of each node that has one, by node id."""
-        key_fields = {kind: self._list_key_fields(kind) for kind in {peer.kind for peer in peers}}
-        nodes = await self.read((peer.kind, peer.id, key_fields[peer.kind]) for peer in peers if key_fields[peer.kind])
-        fields = [(node, name) for node in nodes.values() for name in (*node.attributes, *node.one)]
-        values = await self.describe(fields, depth - 1)
-        identities: dict[str, dict[str, Any]] = defaultdict(dict)
-        for (node, name), value in zip(fields, values, strict=True):
-            identities[node.id][name] = value
-        return identities
-
-    def _list_key_fields(self, name: str) -> list[str]:
-        kind = self._schema.node(name)
-        keys = get_candidate_keys(kind) if kind else ()
-        return [path.field for path in keys[0]] if keys else []
+    # Searching and comparing
 
     async def _search(self, kind: Kind, keys: Sequence[Mapping[str, Any]]) -> list[list[str]]:
         """Return the ids for each of some keys that have the same fields.
@@ -268,6 +252,39 @@ class NodeLookup:
             many=tuple(link.name for link in links if link.cardinality == "many"),
             origins=tuple(field for field in attributes if kind.attributes[field].optional),
         )
+
+    # Display
+    #
+    # ``describe`` and ``identify`` go the other way, from node ids to keys, and need no ``resolve``. They call each
+    # other, because a key can contain a peer, until ``depth`` reaches 0.
+
+    async def describe(self, fields: Sequence[tuple[ObservedObject, str]], depth: int = _MAX_NAME_DEPTH) -> list[Any]:
+        """Return the current value of each ``(node, field)`` for display, with peers named by their keys.
+
+        A key can contain further peers. Below ``depth`` levels, they are named by their ids.
+        """
+        peers: set[PeerPointer] = set()
+        for node, name in fields:
+            if name not in node.attributes:
+                peers.update(get_pointers(node, name))
+        identities = await self.identify(peers, depth) if peers and depth else {}
+        return [_describe_field(node, name, identities) for node, name in fields]
+
+    async def identify(self, peers: Collection[PeerPointer], depth: int = _MAX_NAME_DEPTH) -> dict[str, dict[str, Any]]:
+        """Return the key of each node that has one, by node id."""
+        key_fields = {kind: self._list_key_fields(kind) for kind in {peer.kind for peer in peers}}
+        nodes = await self.read((peer.kind, peer.id, key_fields[peer.kind]) for peer in peers if key_fields[peer.kind])
+        fields = [(node, name) for node in nodes.values() for name in (*node.attributes, *node.one)]
+        values = await self.describe(fields, depth - 1)
+        identities: dict[str, dict[str, Any]] = defaultdict(dict)
+        for (node, name), value in zip(fields, values, strict=True):
+            identities[node.id][name] = value
+        return identities
+
+    def _list_key_fields(self, name: str) -> list[str]:
+        kind = self._schema.node(name)
+        keys = get_candidate_keys(kind) if kind else ()
+        return [path.field for path in keys[0]] if keys else []
 
 
 def _describe_field(node: ObservedObject, name: str, identities: Mapping[str, Mapping[str, Any]]) -> Any:

@@ -143,8 +143,8 @@ class _RunEnd:
             if change.restore is not None:
                 owned.restore(source, change.restore, is_new=node_id in self._run.created)
         for node_id, name in names.items():
-            if batch.index.find(name) != node_id:
-                batch.index.add_name(node_id, name, self._position)
+            if batch.index.find_last_holder(name) != node_id:
+                batch.index.add_lookup_name(node_id, name, self._position)
 
     async def _fold_unclaimed_writes(self, written: Collection[str]) -> None:
         """Settle the creator and the name of the nodes that were written without a change to their claim."""
@@ -197,7 +197,7 @@ def _build_implicit_claim(operation: PlannedOperation, index: NodeIndex) -> Clai
     links, peers = {}, {}
     peer_names = list_peer_names(operation)
     for reference in operation.relationships or ():
-        found = {index.find(name) for name in peer_names[reference.field]}
+        found = {index.find_last_holder(name) for name in peer_names[reference.field]}
         node_ids = sorted(node_id for node_id in found if node_id)
         if node_ids and reference.cardinality == "one":
             links[reference.field] = node_ids[0]
@@ -271,7 +271,7 @@ class _Batch:
                 continue
             name = Name.build(owned.kind, identities[-1])
             if not self.index.has_name(node_id, name):
-                self.index.set_name(node_id, name, self._position)
+                self.index.set_display_name(node_id, name, self._position)
 
     def _build_row(self, node_id: str, owned: ObjectOwnership) -> _Row:
         claims = {source: claim.model_dump(exclude_defaults=True) for source, claim in owned.claims.items()}

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -28,7 +28,19 @@ _NULL = "null"
 
 
 class FieldWrite(NamedTuple):
-    """A row of the table. ``old`` and ``new`` are JSON text."""
+    """A row of the table: one write to one field of a node.
+
+    Attributes:
+        position: The position of the outcome's event in the ledger.
+        action: The operation's action, or ``unlink`` if a delete removed a peer from this relationship.
+        old: The value before the write, as JSON text. ``"null"`` means that the field was empty, and None that its
+            value is not known.
+        new: The value that was written, as JSON text. A delete writes ``"null"``.
+        peer_ids: The node id of each peer in ``new``, in the same order, with None for a peer whose id the ledger does
+            not know. It is None instead of a list for an attribute, and for every field of a deleted object.
+        confirmed: Whether the destination confirmed the write. If not, it may or may not have happened.
+        repeats: How many runs of the source in a row, including this one, have had to write this value.
+    """
 
     binding_id: int
     node_id: str
@@ -90,7 +102,16 @@ class _Result:
     def peer_names(self) -> dict[str, list[Name]]:
         return list_peer_names(self.operation)
 
-    def build_row(self, node_id: str, field: str, *, old: str | None, new: str) -> FieldWrite:
+    def build_row(
+        self,
+        node_id: str,
+        field: str,
+        *,
+        old: str | None,
+        new: str,
+        peer_ids: list[str | None] | None = None,
+        repeats: int = 1,
+    ) -> FieldWrite:
         return FieldWrite(
             binding_id=self.binding_id,
             node_id=node_id,
@@ -102,9 +123,9 @@ class _Result:
             action=self.operation.action,
             old=old,
             new=new,
-            peer_ids=None,
+            peer_ids=peer_ids,
             confirmed=self.applied is not None,
-            repeats=1,
+            repeats=repeats,
         )
 
 
@@ -193,8 +214,8 @@ async def _load_last_writes(
 ) -> dict[tuple[str, str], FieldWrite]:
     node_ids, fields = [], []
     for result in results:
-        # Not ``find_current``: a node that has another name now may get this one back earlier in the batch.
-        node_id = result.node_id or index.find(result.name)
+        # A node that has another name now may get this one back earlier in the batch, so former names count.
+        node_id = result.node_id or index.find_last_holder(result.name)
         if node_id is not None and node_id in index:
             for field in result.operation.field_values:
                 node_ids.append(node_id)
@@ -230,7 +251,7 @@ class _RowBuilder:
         rows = []
         for result in results:
             # A create is an upsert, so an unconfirmed one may have written to the node that has its name.
-            node_id = result.node_id or self.index.find_current(result.name)
+            node_id = result.node_id or self.index.find_current_holder(result.name)
             if node_id is None:
                 continue
             if result.may_have_written:
@@ -241,11 +262,11 @@ class _RowBuilder:
     def _record_node(self, result: _Result, node_id: str) -> None:
         is_new, position = node_id not in self.index, result.event.position
         if result.applied:
-            self.index.set_name(node_id, result.name, position)
+            self.index.set_display_name(node_id, result.name, position)
             if is_new and result.operation.action == "create":
                 self.index.mark_created(node_id, position)
         elif is_new:
-            self.index.add_name(node_id, result.name, position)
+            self.index.add_lookup_name(node_id, result.name, position)
 
     def _build_writes(self, result: _Result, node_id: str) -> list[FieldWrite]:
         observed = observed_values(result.coverage)
@@ -254,29 +275,36 @@ class _RowBuilder:
             last = self.last_writes.get((node_id, field))
             if self._only_names_object(result, field, observed) or _is_unsent_null(result, field, last):
                 continue
-            new = canonical_json_text(value)
-            old = _find_old_value(result, field, new, observed, last)
-            row = result.build_row(node_id, field, old=old, new=new)
-            if field in result.peer_names:
-                row = row._replace(peer_ids=[self.index.find(peer) for peer in result.peer_names[field]])
-            if row.confirmed:
-                if last is not None and field in observed:
-                    row = row._replace(repeats=self._count_repeats(row, last))
-                self.last_writes[node_id, field] = row
+            row = self._build_write(result, node_id, field, value, observed, last)
             rows.append(row)
+            if row.confirmed:
+                self.last_writes[node_id, field] = row
         return rows
+
+    def _build_write(
+        self, result: _Result, node_id: str, field: str, value: Any, observed: dict[str, Any], last: FieldWrite | None
+    ) -> FieldWrite:
+        new = canonical_json_text(value)
+        old = _find_old_value(result, field, new, observed, last)
+        peer_ids = None
+        if field in result.peer_names:
+            peer_ids = [self.index.find_last_holder(peer) for peer in result.peer_names[field]]
+        repeats = 1
+        if result.applied is not None and last is not None and field in observed:
+            repeats = self._count_repeats(result, new, last)
+        return result.build_row(node_id, field, old=old, new=new, peer_ids=peer_ids, repeats=repeats)
 
     def _only_names_object(self, result: _Result, field: str, observed: Collection[str]) -> bool:
         """Return whether a field is an unchanged part of the identity, which a partial update does not send."""
         is_partial = self.has_partial_updates and result.operation.action == "update"
         return is_partial and field in result.operation.identity and field not in observed
 
-    def _count_repeats(self, row: FieldWrite, last: FieldWrite) -> int:
+    def _count_repeats(self, result: _Result, new: str, last: FieldWrite) -> int:
         """Return how many runs in a row have had to write this value. A high count means that it does not last."""
-        is_consecutive = last.source == row.source and last.position >= self.previous_run_start
-        if not is_consecutive or not _is_same_json(last.new, row.new):
+        is_consecutive = last.source == result.source and last.position >= self.previous_run_start
+        if not is_consecutive or not _is_same_json(last.new, new):
             return 1
-        return last.repeats if last.run_id == row.run_id else last.repeats + 1
+        return last.repeats if last.run_id == str(result.event.run_id) else last.repeats + 1
 
 
 def _find_old_value(
@@ -338,31 +366,41 @@ async def _delete_unsent_nulls(tx: Transaction, results: Iterable[_Result]) -> N
 async def _fold_delete(tx: Transaction, result: _Result) -> None:
     """Record an executed delete for each object of its cascade, and for the objects that linked to them."""
     cascade = {item.id: item for item in result.operation.cascade or ()}
-    position = result.event.position
+    await _record_removed_nodes(tx, result, cascade)
+    if not result.may_have_written:
+        return
+    rows = await _build_removals(tx, result, cascade)
+    if result.applied:
+        rows += await _build_unlinks(tx, result, cascade)
+    await tx.insert("field_write", rows)
 
+
+async def _record_removed_nodes(tx: Transaction, result: _Result, cascade: Mapping[str, RemovedObject]) -> None:
+    position = result.event.position
     index = await NodeIndex.load(tx, cascade)
     for item in cascade.values():
         # A cascade names an object by its id if it has no key. That should not become a name of a known node.
         is_keyless = get_node_id(item.identity) is not None
         if item.id not in index or not is_keyless:
-            index.add_name(item.id, Name.build(item.kind, item.identity), position)
+            index.add_lookup_name(item.id, Name.build(item.kind, item.identity), position)
         if result.applied:
             index.mark_deleted(item.id, position)
     await index.save()
-    if not result.may_have_written:
-        return
 
+
+async def _build_removals(tx: Transaction, result: _Result, cascade: Mapping[str, RemovedObject]) -> list[FieldWrite]:
     last_writes: dict[str, list[FieldWrite]] = {node_id: [] for node_id in cascade}
     for row in await tx.session.fetch_all("fold_read_fields", tx.binding_id, list(cascade)):
         last_writes[row["node_id"]].append(FieldWrite(*row))
     rows = []
     for item in cascade.values():
         rows += _build_removal(result, item, last_writes[item.id])
-    if result.applied:
-        for row in await tx.session.fetch_all("fold_read_links", tx.binding_id, list(cascade)):
-            if row["node_id"] not in cascade:
-                rows.append(_build_unlink(result, FieldWrite(*row), cascade))
-    await tx.insert("field_write", rows)
+    return rows
+
+
+async def _build_unlinks(tx: Transaction, result: _Result, removed: Collection[str]) -> list[FieldWrite]:
+    links = await tx.session.fetch_all("fold_read_links", tx.binding_id, list(removed))
+    return [_build_unlink(result, FieldWrite(*link), removed) for link in links if link["node_id"] not in removed]
 
 
 def _build_removal(result: _Result, item: RemovedObject, last_writes: Iterable[FieldWrite]) -> list[FieldWrite]:

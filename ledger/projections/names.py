@@ -91,11 +91,11 @@ class NodeIndex:
     def __contains__(self, node_id: str) -> bool:
         return node_id in self._nodes
 
-    def find(self, name: Name) -> str | None:
+    def find_last_holder(self, name: Name) -> str | None:
         """Return the existing node that last had a name, even if it has been renamed since."""
         return self._holders.get(name.key) or get_node_id(name.identity)
 
-    def find_current(self, name: Name) -> str | None:
+    def find_current_holder(self, name: Name) -> str | None:
         """Return the node that still has a name. A name with other fields, as another source uses, is no rename."""
         node_id = self._holders.get(name.key)
         if node_id is None:
@@ -104,7 +104,7 @@ class NodeIndex:
         is_renamed = node.object_key != name.key and json.loads(node.identity).keys() == name.identity.keys()
         return None if is_renamed else node_id
 
-    def add_name(self, node_id: str, name: Name, position: int) -> None:
+    def add_lookup_name(self, node_id: str, name: Name, position: int) -> None:
         """Let a name lead to a node. A node that is not known yet is added under that name."""
         text, identity = format_name(name.identity), canonical_json_text(name.identity)
         if node_id not in self._nodes:
@@ -114,13 +114,13 @@ class NodeIndex:
         if self._nodes[node_id].deleted_position is None:
             self._holders[name.key] = node_id
 
-    def set_name(self, node_id: str, name: Name, position: int) -> None:
+    def set_display_name(self, node_id: str, name: Name, position: int) -> None:
         """Make a name the one under which a node is shown."""
         if is_placeholder(name.identity):
             # The rest of the plan refers to the new object by its placeholder, and later plans by its id.
-            self.add_name(node_id, name, position)
+            self.add_lookup_name(node_id, name, position)
             name = Name.build(name.kind, {NODE_ID: node_id})
-        self.add_name(node_id, name, position)
+        self.add_lookup_name(node_id, name, position)
         node, row = self._nodes[node_id], self._changed_names[node_id, name.key]
         if node.object_key != name.key:
             self._put(node._replace(name=row.name, identity=row.identity, object_key=name.key))

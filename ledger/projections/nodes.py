@@ -65,7 +65,7 @@ async def _name_existing_nodes(tx: Transaction, checksum: str, position: int) ->
 async def _add_names(tx: Transaction, names: Mapping[str, Name], position: int) -> None:
     def add_names(index: NodeIndex) -> None:
         for node_id, name in names.items():
-            index.add_name(node_id, name, position)
+            index.add_lookup_name(node_id, name, position)
 
     if names:
         index = await NodeIndex.load(tx, names)

@@ -167,3 +167,16 @@ async def test_miss_suggests_a_near_kind_or_name(ledger: Ledger) -> None:
 def test_invalid_terms_are_a_usage_error(terms: list[str]) -> None:
     with pytest.raises(UsageError):
         parse_selector(terms)
+
+
+@pytest.mark.parametrize(
+    "term", [r'{"id":"\u0000"}', r'{"name":"\ud800"}', r'site={"identity":{"name":"\u0000"},"peer_kind":"Site"}']
+)
+def test_invalid_character_in_a_json_escape_is_a_usage_error(term: str) -> None:
+    with pytest.raises(UsageError):
+        parse_selector([term])
+
+
+async def test_key_with_an_invalid_character_is_not_found(ledger: Ledger) -> None:
+    with pytest.raises(NotFoundError):
+        await get_node(ledger, 1, "a\x00")
