@@ -58,8 +58,8 @@ class PlanEffects:
         self._observed = artifact.read_observed()
         self._schema = schema
         self._history = history
-        self._nodes_by_key: dict[bytes, str] = {}
-        self._new_nodes: set[str] = set()
+        self._nodes_by_key: dict[bytes, str] = {}  # The nodes that earlier operations write, by object key.
+        self._new_nodes: set[str] = set()  # The operation ids of the creates whose object does not exist.
 
     def get_node(self, target: str) -> str:
         """Return the node id for the id of a create whose node exists. Any other id is returned unchanged."""

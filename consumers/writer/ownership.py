@@ -104,12 +104,14 @@ class _Rules:
         self._names: Mapping[str, NodeKey] = {}
         self._written: dict[NodeField, Any] = {}
         self._forced: set[NodeField] = set()
+        # The key is (node, field) for a claim or write, (node, field, peer) for an unlink, and (node,) for an object.
         self._errors: dict[tuple[str, ...], OwnershipConflictError] = {}
 
     def check(self, history: RunHistory, names: Mapping[str, NodeKey]) -> OwnershipResult:
         """Apply the rules. ``names`` are for the messages, and cover nodes that neither plan nor claims name."""
         self._names = names
         self._written = self._effects.values | dict(self._iter_written_links())
+        # Claims come first, because they decide which of the writes are forced.
         for change in self._artifact.claims or ():
             self._check_claim(change, is_resumed=history.started)
         for written, value in self._written.items():
