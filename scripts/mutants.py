@@ -6,6 +6,7 @@ Run ``make mutants``, or ``python -m scripts.mutants G2`` for the mutants whose 
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -591,7 +592,7 @@ def _run_mutant(copy: Path, mutant: Mutant) -> str:
     if result.returncode == 0:
         return "SURVIVED"
     # A NameError means that the replacement is outdated, not that the test detected it.
-    if "\nFAILED " in result.stdout and "NameError" not in result.stdout:
+    if "\nFAILED " in result.stdout and not re.search(r"\bNameError\b", result.stdout):
         return "killed"
     sys.stderr.write(result.stdout + result.stderr)
     return "ERROR"

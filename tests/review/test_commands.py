@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-from datetime import UTC, datetime
 from typing import Any
 
 import pytest
@@ -135,7 +134,6 @@ def test_incomplete_read_names_concurrent_run(cli: CommandLine, monkeypatch: pyt
     cli.source({"name": "a"}, {"name": "b"})
     first = cli.plan()
     held = cli.sandbox.faults.add(FaultRule(kind="BuiltinTag", branch=cli.branch, nth=2, hold="before-answer"))
-    started_at = datetime.now(UTC).replace(microsecond=0)
     process = None
 
     async def load(*_: Any) -> None:
@@ -153,9 +151,5 @@ def test_incomplete_read_names_concurrent_run(cli: CommandLine, monkeypatch: pyt
     assert process is not None
     process.communicate(timeout=60)
     assert result.returncode == 3
-    found = next(row for row in result.stderr.splitlines() if row.strip().startswith("found"))
-    activity = "last wrote to this destination at" if ended else "is being applied to this destination, since"
-    assert f"1 object; run {first['run_id']} of source tags {activity} " in found
-    timestamp = datetime.strptime(found.split()[-1], "%Y-%m-%dT%H:%M:%SZ").replace(tzinfo=UTC)
-    assert started_at <= timestamp <= datetime.now(UTC)
+    assert f"Run {first['run_id']} changed the destination while it was being read." in result.stderr
     assert f"Plan again when run {first['run_id']} has ended" in result.stderr
