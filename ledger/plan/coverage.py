@@ -20,6 +20,7 @@ from ledger.plan.canonical import Identity, canonical_identity, canonical_json_b
 from ledger.plan.describe import SecretFields, escape_name, format_object, format_values
 from ledger.plan.errors import build_finding
 from ledger.plan.files import COVERAGE_FILE
+from ledger.plan.holds import HoldCause
 from ledger.plan.manifest import CoverageRecord
 from ledger.plan.model import (
     DECODED,
@@ -126,6 +127,7 @@ class CoverageLine(StrictModel):
         client_id: The object's name in that document.
         filters: The filters of the mapping entry.
         reason: Why the resource was skipped, or a note for the reviewer.
+        hold: The rule or guard that holds this change. None in a held plan means that it needs another held change.
     """
 
     kind: str
@@ -147,6 +149,7 @@ class CoverageLine(StrictModel):
     filters: list[dict[str, Any]] = Field(default_factory=list)
     providers: Providers
     reason: str | None = None
+    hold: HoldCause | None = None
 
     @model_validator(mode="before")
     @classmethod

@@ -16,6 +16,7 @@ from ledger.plan.canonical import canonical_json_bytes, parse_json
 from ledger.plan.describe import short_repr
 from ledger.plan.errors import InvalidPlanError, PlanArtifactError
 from ledger.plan.files import MANIFEST_FILE
+from ledger.plan.holds import Hold
 from ledger.plan.model import NonEmptyText, Sha256Hex, StrictModel, format_validation_error
 
 FORMAT_VERSION = 3
@@ -136,6 +137,9 @@ class PlanHeader(StrictModel):
         prune: The objects that the plan was allowed to prune.
         source_fingerprints: The fingerprints of the settings that decide which rows the source returns.
         reverts: The id of the run that the plan undoes.
+        holds: Why the whole plan must wait for a person's decision. The writer enforces this.
+        withdraws: The changes of waiting or rejected runs that this plan's pass has replaced, or that the source no
+            longer asks for. Each is a ``PlannedOperation.target``, by run id.
     """
 
     config_version: ConfigVersion
@@ -150,6 +154,8 @@ class PlanHeader(StrictModel):
     prune: PruneMode | None = None
     source_fingerprints: dict[str, str] | None = None
     reverts: NonEmptyText | None = None
+    holds: list[Hold] | None = None
+    withdraws: dict[str, list[str]] | None = None
 
 
 class PlanManifest(PlanHeader):

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ledger.core.errors import ApplyLedgerError, Finding
+from ledger.plan.holds import Hold
 from producers.planner.extract.records import SourceRecord
 
 
@@ -17,10 +18,14 @@ class Problems:
 
     A row is skipped either for an *error*, which somebody must correct in that row, or for a *reason* that lies
     elsewhere, such as a peer that is skipped. Only errors refuse a plan.
+
+    Attributes:
+        holds: Why the write of a row must wait for a person. The row is planned as usual, and set aside at the end.
     """
 
     def __init__(self) -> None:
         self.warnings: list[str] = []
+        self.holds: dict[SourceRecord, Hold] = {}
         self._errors: dict[SourceRecord, list[Finding]] = {}
         self._reasons: dict[SourceRecord, str] = {}
 
@@ -32,6 +37,10 @@ class Problems:
     def skip(self, record: SourceRecord, reason: str) -> None:
         """Skip a row that need not be corrected itself. The first reason is kept, as it often causes the others."""
         self._reasons.setdefault(record, reason)
+
+    def hold(self, record: SourceRecord, hold: Hold) -> None:
+        """Make the write of a row wait for a person's decision. The first hold is kept."""
+        self.holds.setdefault(record, hold)
 
     def is_skipped(self, record: SourceRecord) -> bool:
         """Return whether a row is left out of the plan."""
