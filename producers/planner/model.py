@@ -32,7 +32,7 @@ from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.records import Node, ObjectRef, SourceRecord
 from producers.planner.problems import Problems
-from producers.planner.request import PlanOptions
+from producers.planner.request import LedgerState, PlanOptions
 
 ObjectId = str
 """A node id or, for an object that the plan creates, its kind and identity. Unlike a ref, it survives a rename."""
@@ -48,6 +48,7 @@ class Context:
     Attributes:
         source: The name under which the ledger knows the source.
         claims: What all sources have claimed so far.
+        ledger: What else the ledger knows about the source.
         providers: The names of both adapters, for the coverage report.
         progress: Called with a phase, the number done and the total. It raises an error if planning was cancelled.
         flags: The sync's ``diffsync_flags``.
@@ -61,6 +62,7 @@ class Context:
     destination: DestinationSide
     claims: ClaimIndex
     options: PlanOptions
+    ledger: LedgerState = field(default_factory=LedgerState)
     providers: Providers
     progress: Callable[[str, int, int], None]
     flags: DiffSyncFlags = DiffSyncFlags.NONE

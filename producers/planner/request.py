@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
@@ -70,6 +70,7 @@ class LedgerState:
         ownership: The claims of all sources. None plans as if this were the only source, and claims nothing.
         history: The manifests of the source's started runs, newest first. Only pruning needs them.
         rejected: Who rejected each change that the plan must skip, and why, by fingerprint.
+        rebound_nodes: The nodes whose rename was rejected as a reassigned row id. Their row ids no longer count.
     """
 
     position: int | None = None
@@ -78,6 +79,7 @@ class LedgerState:
     ownership: Ownership | None = None
     history: Sequence[PlanManifest] = ()
     rejected: Mapping[str, str] = field(default_factory=dict)
+    rebound_nodes: Set[str] = frozenset()
 
 
 Explainer = Callable[[IncompleteExtractionError], Awaitable[IncompleteExtractionError]]

@@ -149,6 +149,7 @@ class Run:
             destination=destination,
             claims=ClaimIndex(self.name, self.request.ledger.ownership, mapping, destination),
             options=self.request.options,
+            ledger=self.request.ledger,
             providers=providers,
             progress=self.reporter.report,
         )

@@ -44,6 +44,7 @@ class SourceSide:
         rows: Row counts by endpoint.
         seen_fields: The ``(entry index, field)`` pairs that at least one selected row has.
         seen_filter_paths: The ``(endpoint, path)`` pairs of filters that at least one row has.
+        incomplete_read: Why rows may be missing although the read succeeded, as a clause. Deletes are then held.
     """
 
     records: list[SourceRecord] = field(default_factory=list)
@@ -51,6 +52,7 @@ class SourceSide:
     rows: dict[str, EndpointRows] = field(default_factory=dict)
     seen_fields: set[tuple[int, str]] = field(default_factory=set)
     seen_filter_paths: set[tuple[str, tuple[str, ...]]] = field(default_factory=set)
+    incomplete_read: str | None = None
 
     def collect_warnings(self, mapping: CompiledMapping) -> list[str]:
         """Return warnings about columns that no row has and may be misspelt, and about values that block a merge."""
