@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 from functools import reduce
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
@@ -20,10 +20,10 @@ from ledger.events.catalog import ApprovalRequested, PlanDecided, PlanSuperseded
 from ledger.events.commit import Policy
 from ledger.events.policy import ApprovalPolicy, ApprovalRules
 from ledger.plan.canonical import canonical_json_bytes
-from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import read_observed_values
-from ledger.plan.model import PlannedOperation, collect_removed, group_steps, merge_steps
+from ledger.plan.model import PlannedOperation, collect_removed, group_steps, list_deletes, merge_steps
 from ledger.plan.read import PlanArtifact
+from ledger.plan.split import PlanContent
 
 APPROVAL_KINDS = frozenset({"approval.requested", "plan.approved", "plan.rejected", "plan.reopened", "plan.superseded"})
 REJECTED_BY = "rejected by "
@@ -36,13 +36,6 @@ _TOKEN_SUFFIX = re.compile(r"( \(token [0-9a-f]{16}\))+$")
 # Which plans need an approval. A plan is judged by its operations and claims, never by its summary.
 
 
-class PlanContent(NamedTuple):
-    """The parts of a plan that the rules read, for callers without its files."""
-
-    operations: Sequence[PlannedOperation] = ()
-    claims: Sequence[ClaimChange] = ()
-
-
 def list_approval_reasons(
     plan: PlanArtifact | PlanContent,
     schema: DestinationSchema | None,
@@ -51,6 +44,19 @@ def list_approval_reasons(
 ) -> list[str]:
     """Return why a verified plan needs an approval, as clauses such as "it deletes 2 objects". Empty if it needs none.
 
+    The arguments are those of :func:`match_approval_rules`.
+    """
+    return list(match_approval_rules(plan, schema, required, policy))
+
+
+def match_approval_rules(
+    plan: PlanArtifact | PlanContent,
+    schema: DestinationSchema | None,
+    required: ApprovalPolicy,
+    policy: Policy | None = None,
+) -> dict[str, set[str]]:
+    """Return each reason why a verified plan needs an approval, with the targets of the changes that it covers.
+
     Args:
         plan: The plan.
         schema: The destination's schema. Without it, ``kinds`` matches neither generics nor the far ends of links.
@@ -58,50 +64,60 @@ def list_approval_reasons(
         policy: The commit's policy, which can only add reasons.
     """
     requested = None if policy is None else policy.require_approval
-    reasons = []
+    matches = {}
     if required == "always" and has_changes(plan):
-        reasons.append("the destination requires it for every change")
+        matches["the destination requires it for every change"] = _collect_targets(plan)
     elif requested == "always" and has_changes(plan):
-        reasons.append("its commit asks for it")
+        matches["its commit asks for it"] = _collect_targets(plan)
 
     removed = collect_removed(plan.operations)
     deletes_need_approval = requested == "deletes" or (isinstance(required, ApprovalRules) and required.deletes)
     if removed and deletes_need_approval:
-        reasons.append(f"it deletes {format_count(len(removed), 'object')}")
+        deletes = {operation.target for operation in list_deletes(plan.operations)}
+        matches[f"it deletes {format_count(len(removed), 'object')}"] = deletes
     if isinstance(required, ApprovalRules):
-        reasons += _match_rules(plan, schema, required)
-    return reasons
+        matches.update(_match_rules(plan, schema, required))
+    return matches
+
+
+def _collect_targets(plan: PlanArtifact | PlanContent) -> set[str]:
+    return PlanContent(plan.operations, claims=plan.claims).targets
 
 
 def _match_rules(
     plan: PlanArtifact | PlanContent, schema: DestinationSchema | None, rules: ApprovalRules
-) -> Iterator[str]:
+) -> Iterator[tuple[str, set[str]]]:
     forced = list_forced_fields(plan)
     if rules.forced_conflicts and forced:
-        yield f"it forces {format_count(len(forced), 'conflict')}"
+        forcing = {change.node for change in plan.claims or () if change.forced}
+        yield f"it forces {format_count(len(forced), 'conflict')}", forcing
 
     if rules.more_than is not None:
         written = {operation.target for operation in plan.operations if operation.action != "delete"}
         total = len(written.union(collect_removed(plan.operations)))
         if total > rules.more_than:
-            yield f"it changes {format_count(total, 'object')}, more than {rules.more_than:,}"
+            yield f"it changes {format_count(total, 'object')}, more than {rules.more_than:,}", _collect_targets(plan)
 
     if rules.kinds:
         guarded: set[str] = set()
         for name in rules.kinds:
             guarded.update(schema.concrete_kinds(name) if schema else [name])
-        changed = guarded & _collect_changed_kinds(plan.operations, schema)
+        changed, targets = set(), set()
+        for operation in plan.operations:
+            kinds = guarded & _collect_changed_kinds(operation, schema)
+            if kinds:
+                changed.update(kinds)
+                targets.add(operation.target)
         if changed:
-            yield f"it changes {', '.join(sorted(changed))}"
+            yield f"it changes {', '.join(sorted(changed))}", targets
 
 
-def _collect_changed_kinds(operations: Sequence[PlannedOperation], schema: DestinationSchema | None) -> set[str]:
-    kinds: set[str] = set()
-    for operation in operations:
-        if not operation.is_recorded_delete:
-            kinds.update(operation.affected_kinds)
-            if schema is not None:
-                kinds.update(_iter_relinked_kinds(operation, schema))
+def _collect_changed_kinds(operation: PlannedOperation, schema: DestinationSchema | None) -> set[str]:
+    if operation.is_recorded_delete:
+        return set()
+    kinds = set(operation.affected_kinds)
+    if schema is not None:
+        kinds.update(_iter_relinked_kinds(operation, schema))
     return kinds
 
 

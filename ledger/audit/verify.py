@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from pydantic import BaseModel, Field, ValidationError, computed_field
 
-from ledger.approvals import APPROVAL_KINDS, PlanContent, fold_approval, is_same_person, list_approval_reasons
+from ledger.approvals import APPROVAL_KINDS, fold_approval, is_same_person, list_approval_reasons
 from ledger.audit import Progress
 from ledger.audit.checkpoint import find_signers
 from ledger.audit.keys import PublicKey
@@ -41,6 +41,7 @@ from ledger.plan.claims import ClaimChange
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.manifest import artifact_digest
 from ledger.plan.model import PlannedOperation
+from ledger.plan.split import PlanContent
 from ledger.plan.verify import check_stored_plan
 from ledger.store.errors import UnreadableValueError
 from ledger.store.ledger import Ledger
@@ -391,7 +392,7 @@ def _check_plan(run: _Run, commit: PlanCommit, files: PlanFiles | None, report: 
     except (ValidationError, UnserializablePayloadValueError):
         report.add_problem(Check.PLANS, position, f"The plan of run {run.id} has a line that no writer would accept.")
         return None
-    return PlanContent(operations, claims)
+    return PlanContent(operations, claims=claims)
 
 
 def _check_outcomes(run: _Run, operations: Sequence[PlannedOperation], report: VerifyReport) -> None:

@@ -82,6 +82,7 @@ class ClaimChange(StrictModel):
         forced: The fields that are taken from their owners with ``--force-conflicts``.
         contested: The claimed fields that another source owned with a different value when the plan was made. The
             writer refuses the plan if it finds other conflicts than these. Every forced field is among them.
+        needs: As in the coverage line of an operation, for an object that has none.
     """
 
     kind: str
@@ -90,6 +91,7 @@ class ClaimChange(StrictModel):
     forced: list[str] = Field(default_factory=list)
     contested: dict[str, OwnedValue] = Field(default_factory=dict)
     restore: Restoration | None = None
+    needs: list[KeyText] = Field(default_factory=list)
 
     def line(self) -> bytes:
         """Return the canonical line with its newline."""

@@ -127,6 +127,7 @@ class CoverageLine(StrictModel):
         client_id: The object's name in that document.
         filters: The filters of the mapping entry.
         reason: Why the resource was skipped, or a note for the reviewer.
+        needs: The targets of the changes without which this one cannot be applied. See ``split``.
         hold: The rule or guard that holds this change. None in a held plan means that it needs another held change.
     """
 
@@ -149,6 +150,7 @@ class CoverageLine(StrictModel):
     filters: list[dict[str, Any]] = Field(default_factory=list)
     providers: Providers
     reason: str | None = None
+    needs: list[KeyText] = Field(default_factory=list)
     hold: HoldCause | None = None
 
     @model_validator(mode="before")
@@ -184,12 +186,19 @@ class CoverageLine(StrictModel):
             yield "action update requires at least one difference"
         if self.action == "none" and self.differences:
             yield "action none must not have differences"
-        if self.entry is None and self.action != "remove" and not (self.reason or "").startswith(DELETE_BLOCKED):
+        if self.entry is None and self.action not in ("remove", "skip"):
             yield "the mapping entry is missing"
 
     def _derive_id(self) -> str | None:
         action = _OPERATION_ACTION.get(self.action)
         return None if action is None else canonical_operation_id(action, self.kind, self.identity)
+
+    @property
+    def target(self) -> str | None:
+        """The target of the line's change, as in ``PlannedOperation``, or None if it has no operation."""
+        if self.operation_id is None:
+            return None
+        return self.destination_id or self.operation_id
 
     @property
     def order(self) -> tuple[int, str, int]:

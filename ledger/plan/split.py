@@ -1,0 +1,118 @@
+"""Dividing a plan between its changes.
+
+A *change* is everything that a plan does to one object: its operations, its coverage line and its claim. It is named by
+its *target*, which is the node id or, for a new object, the id of the create. The planner records which other changes
+each one needs, so a plan can be divided later without its source or its destination.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from dataclasses import dataclass, replace
+from typing import TypeVar
+
+from ledger.plan.claims import ClaimChange
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.model import PlannedOperation
+
+_Item = TypeVar("_Item")
+
+
+@dataclass(frozen=True, slots=True)
+class PlanContent:
+    """The changes of a plan. ``claims`` is None if it was made without knowledge of ownership."""
+
+    operations: Sequence[PlannedOperation] = ()
+    coverage: Sequence[CoverageLine] = ()
+    claims: Sequence[ClaimChange] | None = None
+
+    @property
+    def targets(self) -> set[str]:
+        """The targets of all changes. A delete that is only recorded is not a change."""
+        written = {operation.target for operation in self.operations if not operation.is_recorded_delete}
+        return written.union(claim.node for claim in self.claims or ())
+
+
+def find_dependants(content: PlanContent, targets: Iterable[str]) -> dict[str, str]:
+    """Return the other changes that need any of ``targets``, directly or not, each with the target that it needs."""
+    needed_by: dict[str, list[str]] = defaultdict(list)
+    for line in content.coverage:
+        for needed in line.needs:
+            needed_by[needed].append(line.target or "")
+    for claim in content.claims or ():
+        for needed in claim.needs:
+            needed_by[needed].append(claim.node)
+
+    origins = {target: target for target in sorted(targets)}
+    pending = deque(origins)
+    while pending:
+        needed = pending.popleft()
+        for dependant in sorted(needed_by[needed]):
+            if dependant not in origins:
+                origins[dependant] = origins[needed]
+                pending.append(dependant)
+    return {dependant: origin for dependant, origin in origins.items() if dependant != origin}
+
+
+def split_plan(content: PlanContent, targets: Set[str]) -> tuple[PlanContent, PlanContent]:
+    """Return a plan without some changes, and those changes as a plan to apply afterwards.
+
+    ``targets`` must include their dependants. The lines of objects that do not change stay in the first plan.
+    """
+    kept_operations, moved_operations = _partition(content.operations, lambda item: item.target in targets)
+    kept_lines, moved_lines = _partition(content.coverage, lambda line: line.target in targets)
+    if content.claims is None:
+        return PlanContent(kept_operations, kept_lines), PlanContent(moved_operations, moved_lines)
+    kept_claims, moved_claims = _partition(content.claims, lambda claim: claim.node in targets)
+    kept = PlanContent(kept_operations, kept_lines, kept_claims)
+    moved = PlanContent(moved_operations, moved_lines, moved_claims)
+    created = {operation.operation_id for operation in kept_operations if operation.action == "create"}
+    return kept, _drop_links(moved, created)
+
+
+def skip_changes(content: PlanContent, reasons: Mapping[str, str]) -> PlanContent:
+    """Return a plan that lists some changes as skipped, each with its reason. They must include their dependants."""
+    kept, skipped = split_plan(content, reasons.keys())
+    lines = [_mark_skipped(line, reasons[line.target or ""]) for line in skipped.coverage]
+    return replace(kept, coverage=[*kept.coverage, *lines])
+
+
+def _partition(items: Iterable[_Item], is_moved: Callable[[_Item], bool]) -> tuple[list[_Item], list[_Item]]:
+    kept, moved = [], []
+    for item in items:
+        if is_moved(item):
+            moved.append(item)
+        else:
+            kept.append(item)
+    return kept, moved
+
+
+def _drop_links(content: PlanContent, created: Set[str]) -> PlanContent:
+    """Return a plan whose claims do not name the creates of another plan.
+
+    Only the run of that plan will know their node ids. The source's next pass claims these links again.
+    """
+    claims = []
+    for change in content.claims or ():
+        claim = change.claim
+        if claim is not None and not created.isdisjoint(claim.list_peers()):
+            links = {name: peer for name, peer in claim.links.items() if peer not in created}
+            peers = {name: sorted(set(ids) - created) for name, ids in claim.peers.items()}
+            claim = claim.model_copy(update={"links": links, "peers": peers})
+        claims.append(change.model_copy(update={"claim": claim}))
+    return replace(content, claims=claims)
+
+
+def _mark_skipped(line: CoverageLine, reason: str) -> CoverageLine:
+    values: dict[str, object] = {
+        "action": "skip",
+        "reason": reason,
+        "operation_id": None,
+        "needs": [],
+        "differences": {},
+        "peer_ids": {},
+        "inherited": [],
+        "conflicts": [conflict for conflict in line.conflicts if conflict.is_lost],  # A skipped change wins nothing.
+    }
+    return line.model_copy(update=values)
