@@ -195,11 +195,11 @@ MUTANTS = (
         "tests/plans/test_verify.py::test_file_edited_by_hand_is_refused",
     ),
     Mutant(
-        "A derived value is cleared with its input",
-        "producers/config/transforms.py",
-        " or self.field not in row:",
-        ":",
-        "tests/mapping/test_transforms.py::test_none_makes_a_new_column_null_and_keeps_an_existing_one",
+        "A derived object does not follow the id of a row",
+        "producers/planner/merge.py",
+        "    _drop_borrowed_row_ids(list(groups.values()))",
+        "    pass",
+        "tests/mapping/test_derived_objects.py::test_derived_object_does_not_follow_the_id_of_a_row",
     ),
     Mutant(
         "G1 artifact digest is compared",

@@ -7,6 +7,7 @@ contains`` both fail on an empty field, and ``regex`` is anchored only at the st
 
 from __future__ import annotations
 
+import ipaddress
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -124,7 +125,15 @@ def _is_network(value: Any) -> bool:
 
 
 def _is_within(field: Any, value: Any) -> bool:
-    return any(is_ip_within(field, network) for network in (value if isinstance(value, list) else [value]))
+    if not isinstance(field, str):
+        raise TypeError(field)
+    if "/" in field:
+        interface = ipaddress.ip_interface(field)
+        if interface.ip != interface.network.network_address:  # An address with its mask, as NetBox writes it.
+            field = str(interface.ip)
+    is_ip_within(field, field)  # Raises for text that is no address, even if no network is of its family.
+    networks = value if isinstance(value, list) else [value]
+    return any(is_ip_within(field, network) for network in networks if (":" in network) == (":" in field))
 
 
 _PREDICATES: dict[str, _Predicate] = {

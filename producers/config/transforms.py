@@ -1,18 +1,19 @@
 """Transforms of a mapping entry: Jinja2 expressions that return Python values.
 
-Expressions run in Jinja's immutable sandbox. A missing column is an error, and a result of None leaves an existing
-column unchanged. Plug-ins add filters through the entry-point group ``apply_ledger.jinja_filters``.
+Expressions run in Jinja's immutable sandbox. A missing column is an error. A result keeps its type, so the text
+``"17.10"`` stays text, and None clears the column (ADR 0040). Plug-ins add filters through the entry-point group
+``apply_ledger.jinja_filters``.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache
 from importlib.metadata import entry_points
 from typing import Any
 
-from jinja2 import StrictUndefined, Template, TemplateError, Undefined, nodes
+from jinja2 import StrictUndefined, Template, TemplateError, Undefined, nodes, pass_context
 from jinja2.filters import FILTERS
 from jinja2.nativetypes import NativeEnvironment
 from jinja2.sandbox import ImmutableSandboxedEnvironment
@@ -24,14 +25,34 @@ from producers.errors import InvalidRowError
 FILTER_ENTRY_POINT_GROUP = "apply_ledger.jinja_filters"
 
 
+def _join_output(values: Iterable[Any]) -> Any:
+    """Return the only value that a template has put out, or else the text of all. Jinja's own would parse that text."""
+    parts = list(values)
+    if not parts:
+        return None
+    content = [part for part in parts if not isinstance(part, str) or part.strip()]
+    if len(content) == 1 and not isinstance(content[0], str):  # The blanks around it are only layout.
+        return content[0]
+    return "".join(map(str, parts))
+
+
+@pass_context  # This keeps Jinja from compiling a constant, such as ``{{ 5 }}``, to text.
+def _finalize(_context: object, value: Any) -> Any:
+    return list(value) if isinstance(value, Iterator) else value  # Filters such as ``map`` are lazy.
+
+
 class _SandboxedNativeEnvironment(ImmutableSandboxedEnvironment, NativeEnvironment):
     """A sandboxed environment that returns Python values instead of strings."""
+
+    concat = staticmethod(_join_output)  # For macros and blocks.
 
 
 @cache
 def _load_environment() -> _SandboxedNativeEnvironment:
     """Return the Jinja environment with the filters of all plug-ins."""
-    environment = _SandboxedNativeEnvironment(undefined=StrictUndefined)
+    environment = _SandboxedNativeEnvironment(
+        undefined=StrictUndefined, finalize=_finalize, trim_blocks=True, lstrip_blocks=True
+    )
     for point in entry_points(group=FILTER_ENTRY_POINT_GROUP):
         try:
             function = point.load()
@@ -55,15 +76,11 @@ class CompiledTransform:
     def apply(self, row: dict[str, Any]) -> None:
         """Assign the expression's result to its field of ``row``.
 
-        None keeps an existing column, as in infrahub-sync. A new column becomes null, so that a derived value is
-        cleared when its input goes away.
-
         Raises:
             InvalidRowError: The expression failed for this row.
         """
         try:
-            # A native environment returns any object, although render() is declared to return text.
-            result: Any = self._template.render(row)
+            result = _join_output(self._template.generate(row))
             if isinstance(result, Undefined):
                 result._fail_with_undefined_error()
         except Exception as exc:  # A user's expression can raise anything.
@@ -71,8 +88,7 @@ class CompiledTransform:
                 f"The transform of {self.field!r} failed: {exc}.",
                 next_action="correct the expression, or filter out the rows that it cannot handle",
             ) from exc
-        if result is not None or self.field not in row:
-            row[self.field] = result
+        row[self.field] = result
 
 
 def compile_transform(transform: TransformTable) -> CompiledTransform:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from producers.planner.checks import check_drafts, check_rows, warn_about_untracked_renames, warn_about_unwritable
 from producers.planner.claims import build_claim_changes
@@ -11,6 +12,7 @@ from producers.planner.declared import Declaration, match_declared_objects
 from producers.planner.diff import compute_diff
 from producers.planner.extract.records import SourceRecord
 from producers.planner.match import match_rows
+from producers.planner.merge import merge_identical_rows
 from producers.planner.model import ComputedPlan, Context, Matches
 from producers.planner.order import order_changes
 from producers.planner.ownership import resolve_ownership
@@ -60,5 +62,6 @@ def _match(context: Context, extracted: Sequence[SourceRecord] | Declaration, pr
     if isinstance(extracted, Declaration):
         return match_declared_objects(context, extracted)
     source = resolve_references(context, extracted, problems)
+    source = replace(source, rows=merge_identical_rows(source.rows, problems))
     check_rows(context, source.rows, problems)
     return match_rows(context, source, problems)

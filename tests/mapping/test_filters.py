@@ -55,6 +55,10 @@ def _matches(operation: str, field: Any, value: Any = None) -> bool:
         ("is_ip_within", "11.1.2.3", ["10.0.0.0/8", "11.0.0.0/8"], True),
         ("is_ip_within", "12.1.2.3", ["10.0.0.0/8", "11.0.0.0/8"], False),
         ("is_ip_within", "10.0.0.0/24", "10.0.0.0/8", True),
+        ("is_ip_within", "10.0.0.0/8", "10.0.0.0/24", False),
+        ("is_ip_within", "10.0.0.1/24", "10.0.0.0/25", True),
+        ("is_ip_within", "2001:db8::1/64", "10.0.0.0/8", False),
+        ("is_ip_within", "10.0.0.1", ["2001:db8::/32", "10.0.0.1-10.0.0.9"], True),
     ],
 )
 def test_filter_operation_result(operation: str, field: Any, value: Any, expected: bool) -> None:

@@ -169,7 +169,7 @@ async def test_row_errors_are_reported_together(tmp_path: Path) -> None:
             {"id": 4, "name": None, "rank": 1, "divisor": 1},
             {"id": 5, "name": " ", "rank": 1, "divisor": 1},
             {"id": 6, "name": "twice", "rank": 1, "divisor": 1},
-            {"id": 7, "name": "twice", "rank": 1, "divisor": 1},
+            {"id": 7, "name": "twice", "rank": 1, "divisor": 2},
             {"id": 8, "name": "good", "rank": 1, "divisor": 1},
         ]
     }

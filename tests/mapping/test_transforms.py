@@ -18,18 +18,27 @@ def _transform(row: dict[str, Any], *pairs: tuple[str, str]) -> dict[str, Any]:
     return apply_transforms(tuple(compile_transform(TransformTable(field=f, expression=e)) for f, e in pairs), row)
 
 
-def test_results_keep_their_native_type() -> None:
-    row = {"u_height": 0.5, "weight": 1.2}
-    changed = _transform(
-        row, ("float", "{{ u_height | round(0, 'ceil') }}"), ("whole", "{{ u_height | round(0, 'ceil') | int }}")
-    )
-    assert (changed["float"], type(changed["float"])) == (1.0, float)
-    assert (changed["whole"], type(changed["whole"])) == (1, int)
-
-
-def test_none_makes_a_new_column_null_and_keeps_an_existing_one() -> None:
-    assert _transform({"a": ""}, ("b", "{{ a or none }}")) == {"a": "", "b": None}
-    assert _transform({"a": "", "b": 5}, ("b", "{{ a or none }}")) == {"a": "", "b": 5}
+@pytest.mark.parametrize(
+    ("expression", "value", "result"),
+    [
+        ("{{ a | round(0, 'ceil') }}", 0.5, 1.0),
+        ("{{ a | int }}", "7", 7),
+        ("{{ a | trim }}", "17.10", "17.10"),
+        ("{{ a }}", "None", "None"),
+        ("{{ a | string }}", 5, "5"),
+        ("{{ a }}E{{ a }}", 12, "12E12"),
+        ("{{ a or none }}", "", None),
+        ("{{ none }}", "x", None),
+        ("{{ 5 }}", "x", 5),
+        ("{% if a %}{{ true }}{% endif %}", "x", True),
+        ("{% if a %}yes{% endif %}", "", None),
+        ("{% set b = a + 1 %} {{ b }}\n\n", 1, 2),
+        ("{% if a %}\n  {% set b = a %}\n{{ b }}{% endif %}\n", "x", "x"),
+        ("{{ a | map('upper') }}", ["x"], ["X"]),
+    ],
+)
+def test_result_keeps_its_type(expression: str, value: Any, result: Any) -> None:
+    assert repr(_transform({"a": value}, ("a", expression))) == repr({"a": result})
 
 
 def test_transforms_chain_without_mutating_row() -> None:

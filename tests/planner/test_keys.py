@@ -173,7 +173,9 @@ async def test_constraint_of_a_generic_spans_its_kinds(
 async def test_rows_with_one_identity_are_all_left_out(
     pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch, first: Any, second: Any, spelling: str
 ) -> None:
-    MemorySource(parts((first, "k"), (second, "k"), ("other", "k"))).install(monkeypatch)
+    rows = parts((first, "k"), (second, "k"), ("other", "k"))
+    rows["parts"][0]["notes"] = "differs"
+    MemorySource(rows).install(monkeypatch)
     run = await pipeline.plan({}, [PARTS], continue_on_error=True)
     assert [operation.identity["first"] for operation in operations(run)] == ["other"]
     assert [finding.code for finding in run.findings] == ["DestinationIdentityCollisionError"] * 2
@@ -181,18 +183,18 @@ async def test_rows_with_one_identity_are_all_left_out(
 
 
 @pytest.mark.rules("P61", "P70")
-async def test_two_notations_of_one_address_collide(pipeline: Pipeline) -> None:
+async def test_two_notations_of_one_address_are_one_object(pipeline: Pipeline) -> None:
     rows: Rows = {"hosts": [{"address": "2001:DB8::1"}, {"address": "2001:db8:0::1/128"}]}
-    error = await refuse(pipeline, rows, entry("LabHost", "hosts", ["address"], mapped("address")))
-    assert has_finding_with(error, 'given as str "2001:DB8::1"', 'given as str "2001:db8:0::1/128"')
+    run = await pipeline.plan(rows, [entry("LabHost", "hosts", ["address"], mapped("address"))])
+    assert [operation.identity for operation in operations(run)] == [{"address": "2001:db8::1/128"}]
 
 
 async def test_children_of_duplicates_are_counted_but_not_reported(pipeline: Pipeline) -> None:
-    sites = [{"id": number, "name": "dc1"} for number in (1, 2)]
+    sites = [{"id": number, "name": "dc1", "asset": f"a{number}"} for number in (1, 2)]
     rooms = [{"name": "r", "site": {"id": number}} for number in (1, 2)]
     error = await refuse(pipeline, {"sites": sites, "rooms": rooms}, SITES, ROOMS)
     assert [finding.message.split()[0] for finding in error.findings] == ["LabSite", "LabSite"]
-    assert "2 rows that depend on them" in error.message
+    assert "1 rows that depend on them" in error.message
 
 
 @pytest.mark.rules("P22", "P50", "P61", "P63", "P65", "G5", "G11")

@@ -36,7 +36,7 @@ from tests.support.plans.planning import entry, mapped, operations, plan
     ],
 )
 def test_cell_takes_the_type_of_its_attribute(kind: str, cell: str, value: Any) -> None:
-    field = FieldMapping("x", ("x",), None, False, None, Attribute("x", kind), None)
+    field = FieldMapping("x", ("x",), attribute=Attribute("x", kind))
     assert repr(convert_for_field(cell, field)) == repr(value)
 
 

@@ -1,21 +1,69 @@
-"""Conversion of text cells, as in CSV files, to the types that fields and filters need.
+"""Conversion of a row's values, above all the text cells of CSV files, to the types that fields and filters need.
 
-A cell that cannot be converted stays text, so that validation reports it with its row.
+A value that cannot be converted stays as it is, so that validation reports it with its row.
 """
 
 from __future__ import annotations
 
+import ast
 import json
 import re
 from typing import Any
 
 from ledger.core.schema import BOOLEAN_KINDS, NUMBER_KINDS, Attribute
+from ledger.plan.validation.attribute_values import check_value
 from producers.config.filters import CompiledFilter
 from producers.planner.extract.mapping import FieldMapping
 
 _BOOLEANS = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
 _WHOLE_NUMBER = re.compile(r"([+-]?[0-9]{1,20})(?:\.0{1,2})?")
 """Three decimal places do not match, because ``1.000`` is a thousand in many locales."""
+
+
+def convert_value(value: Any, field: FieldMapping, *, is_cell: bool) -> Any:
+    """Return a row's value as a value of the field. ``is_cell`` says that the source has no other type than text."""
+    if not isinstance(value, str):
+        is_json = field.attribute is not None and field.attribute.kind == "JSON"
+        return value if is_json or not isinstance(value, dict | list) else _unwrap_choices(value)
+    if field.is_transformed:
+        value = _parse_rendered_text(value, field)
+        if not isinstance(value, str):
+            return value
+    if is_cell:
+        return convert_for_field(value, field)
+    if not value.strip() and not _can_be_blank(field, value):
+        return None
+    return value if field.attribute is None else coerce_value(field.attribute, value)
+
+
+def _unwrap_choices(value: Any) -> Any:
+    """Return the value of a choice, which NetBox and Nautobot send as ``{value, label}``, or of each in a list."""
+    if isinstance(value, list):
+        return [_unwrap_choices(item) for item in value]
+    is_choice = isinstance(value, dict) and value.keys() == {"value", "label"}
+    return value["value"] if is_choice else value
+
+
+def _parse_rendered_text(text: str, field: FieldMapping) -> Any:
+    """Return the value that a template spells out, such as ``True`` or ``['a', 'b']``, if the field is not for text."""
+    kind = None if field.attribute is None else field.attribute.kind
+    stripped = text.strip()
+    if kind in BOOLEAN_KINDS and stripped.lower() in _BOOLEANS:
+        return _BOOLEANS[stripped.lower()]
+    is_collection = kind in ("List", "JSON", None) and stripped.startswith(("[", "{"))
+    is_null = stripped == "None" and (kind in NUMBER_KINDS or kind in BOOLEAN_KINDS)
+    if not is_collection and not is_null:
+        return text
+    try:
+        return ast.literal_eval(stripped)
+    except (ValueError, TypeError, SyntaxError, MemoryError, RecursionError):
+        return _parse_json(text)
+
+
+def _can_be_blank(field: FieldMapping, blank: str) -> bool:
+    """Return False for a dropdown, a pattern, a number, a peer and the like, for which blank text means no value."""
+    attribute = field.attribute
+    return attribute is not None and not attribute.regex and not check_value(attribute, blank)
 
 
 def convert_for_field(cell: str, field: FieldMapping) -> Any:

@@ -41,6 +41,7 @@ class FieldMapping:
     Attributes:
         path: The keys that lead to the value in a row, such as ``("site", "name")``.
         static: The value for all rows, if ``is_static``. It can be None.
+        is_transformed: Whether the path starts at a column that a transform sets.
         reference: The kind or generic that the configuration gives for the peers of a relationship.
         attribute, relationship: The field in the schema. Exactly one of them is set.
     """
@@ -49,6 +50,7 @@ class FieldMapping:
     path: tuple[str, ...] = ()
     static: Any = None
     is_static: bool = False
+    is_transformed: bool = False
     reference: str | None = None
     attribute: Attribute | None = None
     relationship: Relationship | None = None
@@ -331,7 +333,8 @@ class _Compiler:
         return self._schema.concrete_kinds(reference) or (reference,)
 
     def _compile_entry(self, index: int, table: EntryTable, kind: Kind) -> EntryMapping:
-        fields = (self._compile_field(index, item, kind) for item in _collect_fields(table, kind).values())
+        transformed = {transform.field for transform in table.transforms}
+        fields = (self._compile_field(index, item, kind, transformed) for item in _collect_fields(table, kind).values())
         return EntryMapping(
             index=index,
             kind=kind.kind,
@@ -341,7 +344,7 @@ class _Compiler:
             fields=tuple(field for field in fields if field is not None),
         )
 
-    def _compile_field(self, index: int, table: FieldTable, kind: Kind) -> FieldMapping | None:
+    def _compile_field(self, index: int, table: FieldTable, kind: Kind, transformed: set[str]) -> FieldMapping | None:
         attribute, relationship = kind.attributes.get(table.name), kind.relationships.get(table.name)
         location = f"schema_mapping.{index} ({kind.kind}).{table.name}"
         if attribute is None and relationship is None:
@@ -364,9 +367,11 @@ class _Compiler:
             )
         if relationship is not None and not self._check_reference(location, table, relationship):
             return None
+        path = tuple(table.mapping.split(".")) if table.mapping is not None else ()
         return FieldMapping(
             name=table.name,
-            path=tuple(table.mapping.split(".")) if table.mapping is not None else (),
+            path=path,
+            is_transformed=bool(path) and path[0] in transformed,
             static=table.static,
             is_static=table.has_static,
             reference=table.reference,

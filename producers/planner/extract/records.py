@@ -1,6 +1,6 @@
 """What extraction gives to the planner: a record for each source row, and a node for each destination object.
 
-Extraction fills them in. The planner only reads them.
+Extraction fills them in. The planner only reads them, except that ``merge`` takes the row id from a derived object.
 """
 
 from __future__ import annotations

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from ledger.core.text import escape_text
 from producers.errors import InvalidRowError
 from producers.planner.extract.object_types import is_same_type, parse_type_name, parse_url_type
 
@@ -57,6 +58,8 @@ Reference = RowId | UniqueId
 def parse_references(value: Any, *, many: bool, field: str) -> tuple[Reference, ...] | None:
     """Return the distinct references in a row's value, or None if the value is null.
 
+    One peer stands for a list of one, and the reverse.
+
     Args:
         value: The value in the row.
         many: Whether the relationship has cardinality many.
@@ -67,19 +70,22 @@ def parse_references(value: Any, *, many: bool, field: str) -> tuple[Reference, 
     """
     if value is None:
         return None
-    if many != isinstance(value, list):
-        raise _build_shape_error(field, "a list of references" if many else "one reference", value)
-    items = value if many else [value]
-    return tuple(dict.fromkeys(_parse_reference(item, field) for item in items))
+    items = value if isinstance(value, list) else [value]
+    references = tuple(dict.fromkeys(_parse_reference(item, field) for item in items))
+    if many:
+        return references
+    if len(references) > 1:
+        raise InvalidRowError(
+            f"The relationship {field!r} takes one peer, but the row has {len(references)}.",
+            next_action="choose one with a transform, such as {{ peers | first }}",
+        )
+    return references or None
 
 
 def parse_static_references(value: Any, *, many: bool, field: str) -> tuple[Reference, ...] | None:
-    """Return the references in a ``static`` value, where a number names a peer and one peer stands for a list."""
-    if isinstance(value, list):
-        return parse_references([_stringify_number(item) for item in value], many=many, field=field)
-    if many and value is not None:
-        return parse_references([_stringify_number(value)], many=True, field=field)
-    return parse_references(_stringify_number(value), many=many, field=field)
+    """Return the references in a ``static`` value, where a number names a peer."""
+    names = [_stringify_number(item) for item in value] if isinstance(value, list) else _stringify_number(value)
+    return parse_references(names, many=many, field=field)
 
 
 def format_row_id(value: Any) -> str | None:
@@ -99,16 +105,21 @@ def _stringify_number(value: Any) -> Any:
 def _parse_reference(item: Any, field: str) -> Reference:
     if isinstance(item, str):
         return UniqueId(item)
-    row_id = format_row_id(item.get("id")) if isinstance(item, Mapping) else None
+    if not isinstance(item, Mapping):
+        raise _build_shape_error(field, f"a value of type {type(item).__name__}")
+    peer = item
+    if "id" not in item and "object_id" in item:  # A cable's termination wraps its peer.
+        peer = item["object"] if isinstance(item.get("object"), Mapping) else {}
+    row_id = format_row_id(item.get("id", item.get("object_id")))
     if row_id is None:
-        expected = """{"id": ...} with the id of the peer's row, or the peer's identity with its parts joined by __"""
-        raise _build_shape_error(field, expected, item)
-    return RowId(row_id, parse_url_type(item), parse_type_name(item.get("object_type")))
+        keys = escape_text(", ".join(map(str, item))) or "none"
+        raise _build_shape_error(field, f"an object without a usable id (its keys: {keys})")
+    return RowId(row_id, parse_url_type(peer), parse_type_name(item.get("object_type")))
 
 
-def _build_shape_error(field: str, expected: str, value: Any) -> InvalidRowError:
-    found = "an object without a usable id" if isinstance(value, Mapping) else f"a value of type {type(value).__name__}"
+def _build_shape_error(field: str, found: str) -> InvalidRowError:
     return InvalidRowError(
-        f"The reference {field!r} cannot be read from {found}. It must be {expected}.",
+        f"The reference {field!r} cannot be read from {found}. It must be "
+        """{"id": ...} with the id of the peer's row, or the peer's identity as text, with its parts joined by __.""",
         next_action="correct the mapping of this field",
     )

@@ -10,7 +10,7 @@ from typing import Any
 
 from ledger.core.errors import ApplyLedgerError, RefusalError
 from ledger.core.schema import Attribute
-from ledger.core.text import escape_text
+from ledger.core.text import escape_text, format_count
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.plan.canonical import canonical_value, same_bytes
 from ledger.plan.errors import UnserializablePayloadValueError
@@ -18,7 +18,7 @@ from ledger.plan.validation.attribute_values import matches_only_at_start
 from ledger.plan.validation.normal_form import normal_form
 from producers.config.transforms import apply_transforms
 from producers.errors import InvalidRowError
-from producers.planner.extract.cells import coerce_value, convert_for_field, convert_for_filter
+from producers.planner.extract.cells import convert_for_filter, convert_value
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping, FieldMapping
 from producers.planner.extract.object_types import parse_type_name, parse_url_type
 from producers.planner.extract.records import SourceRecord, describe_typed_value
@@ -45,6 +45,7 @@ class SourceSide:
         seen_fields: The ``(entry index, field)`` pairs that at least one selected row has.
         seen_filter_paths: The ``(endpoint, path)`` pairs of filters that at least one row has.
         incomplete_read: Why rows may be missing although the read succeeded, as a clause. Deletes are then held.
+        cleared: The number of values that transforms replaced with null, by entry index and column.
     """
 
     records: list[SourceRecord] = field(default_factory=list)
@@ -53,14 +54,20 @@ class SourceSide:
     seen_fields: set[tuple[int, str]] = field(default_factory=set)
     seen_filter_paths: set[tuple[str, tuple[str, ...]]] = field(default_factory=set)
     incomplete_read: str | None = None
+    cleared: Counter[tuple[int, str]] = field(default_factory=Counter)
 
     def collect_warnings(self, mapping: CompiledMapping) -> list[str]:
-        """Return warnings about columns that no row has and may be misspelt, and about values that block a merge."""
+        """Return warnings about columns that may be misspelt, cleared columns, and values that block a merge."""
         filter_warnings = [
             f"schema_mapping.{entry.index} ({entry.kind}).filters: no row of {entry.endpoint} has {path}"
             for entry, path in self.list_missing_filter_paths(mapping)
         ]
-        return [*self._warn_about_fields(mapping), *filter_warnings, *self._warn_about_patterns()]
+        return [
+            *self._warn_about_fields(mapping),
+            *filter_warnings,
+            *self._warn_about_cleared(mapping),
+            *self._warn_about_patterns(),
+        ]
 
     def list_missing_filter_paths(self, mapping: CompiledMapping) -> list[tuple[EntryMapping, str]]:
         """Return the dotted paths that an entry filters on and that no row of its endpoint has."""
@@ -78,13 +85,21 @@ class SourceSide:
         for entry in mapping.entries:
             if entry.index not in entries_with_rows:
                 continue
-            transformed = {transform.field for transform in entry.transforms}
             for mapped in entry.fields:
-                if mapped.path and mapped.path[0] in transformed:  # A transform may validly return nothing.
+                if mapped.is_transformed:  # A transform may validly return nothing.
                     continue
                 if (entry.index, mapped.name) not in self.seen_fields:
                     location = f"schema_mapping.{entry.index} ({entry.kind}).{mapped.name}"
                     yield f"{location}: no row of {entry.endpoint} has {mapped.dotted_path}"
+
+    def _warn_about_cleared(self, mapping: CompiledMapping) -> Iterator[str]:
+        for (index, column), count in sorted(self.cleared.items()):
+            entry = next(entry for entry in mapping.entries if entry.index == index)
+            yield (
+                f"schema_mapping.{index} ({entry.kind}).transforms: the result none clears {column} in "
+                f"{format_count(count, 'row')}, where infrahub-sync would keep the value. If that is intended, give "
+                "the result a new column name"
+            )
 
     def _warn_about_patterns(self) -> Iterator[str]:
         counts: Counter[str] = Counter()
@@ -125,7 +140,6 @@ def load_source(
         entries_by_endpoint.setdefault(entry.endpoint, []).append(entry)
     total = _count_rows(source, entries_by_endpoint)
     is_text = getattr(source, "YIELDS_TEXT", False)  # Every value is a string, as in a CSV file.
-    constants = _ConstantEntries(mapping)
     done = 0
     for endpoint, entries in entries_by_endpoint.items():
         read = left_out = 0
@@ -133,9 +147,8 @@ def load_source(
             candidates = [_build_record(entry, number, row, side, is_text=is_text) for entry in entries]
             records = [record for record in candidates if record is not None]
             for record in records:
-                if constants.admit(record):
-                    side.records.append(record)
-                    snapshots.add_source_record(record)
+                side.records.append(record)
+                snapshots.add_source_record(record)
             if not records:
                 left_out += 1
             read += 1
@@ -143,23 +156,6 @@ def load_source(
             progress(done, max(total, done) if total else total)  # The source may have grown since it was counted.
         side.rows[endpoint] = EndpointRows(read=read, left_out=left_out)
     return side
-
-
-class _ConstantEntries:
-    """The entries whose fields are all static. Their rows describe one object, so the first stands for all."""
-
-    def __init__(self, mapping: CompiledMapping) -> None:
-        self._indexes = {entry.index for entry in mapping.entries if all(item.is_static for item in entry.fields)}
-        self._seen: set[int] = set()
-
-    def admit(self, record: SourceRecord) -> bool:
-        """Return False if a record only repeats the object of a constant entry."""
-        index = record.entry.index
-        if index not in self._indexes or record.errors:
-            return True
-        is_first = index not in self._seen
-        self._seen.add(index)
-        return is_first
 
 
 def _count_rows(source: Source, endpoints: Iterable[str]) -> int | None:
@@ -213,6 +209,9 @@ def _build_record(
         record.errors.append(_add_row_context(exc, record))
         record.invalid_fields |= {mapped.name for mapped in entry.fields}
         return record
+    for column in {transform.field for transform in entry.transforms}:
+        if transformed[column] is None and row.get(column) is not None:
+            side.cleared[entry.index, column] += 1
     for mapped in entry.fields:
         try:
             if _extract_field(mapped, transformed, record, is_text=is_text):
@@ -239,11 +238,7 @@ def _extract_field(mapped: FieldMapping, row: Mapping[str, Any], record: SourceR
     value = mapped.static if mapped.is_static else get_path_value(row, mapped.path)
     if value is ABSENT:
         return False
-    if is_text and isinstance(value, str) and not mapped.is_static:
-        value = convert_for_field(value, mapped)
-    elif mapped.attribute is not None:
-        value = coerce_value(mapped.attribute, value)
-
+    value = convert_value(value, mapped, is_cell=is_text and not mapped.is_static)
     if mapped.attribute is not None:
         _set_attribute(record, mapped.attribute, value)
     elif mapped.relationship is not None:
