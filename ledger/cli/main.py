@@ -79,7 +79,7 @@ SECTIONS = {
         ("down", "service", "Stop the embedded database."),
     ),
     "Set up and maintain": (
-        ("init", "sync", "Write a starting configuration for a sync."),
+        ("init", "init", "Write the configuration of a sync from its source and Infrahub."),
         ("doctor", "doctor", "Check the destinations, the ledger and Kafka."),
         ("migrate", "service", "Update the database schema."),
         ("rebuild", "audit", "Rebuild the projections from the event log."),

@@ -1,12 +1,10 @@
-"""The ``sync`` and ``init`` commands."""
+"""The ``sync`` command."""
 
 from __future__ import annotations
 
 import asyncio
-import shlex
 import signal
-from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import TYPE_CHECKING
 
 import typer
 
@@ -31,7 +29,6 @@ from ledger.cli.plan import DetailOption, PlanningOptions, SourceOptions, print_
 from ledger.cli.runs import show_result
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from producers.config.starter import write_starter
 
 if TYPE_CHECKING:
     from ledger.app.sync import SyncResult
@@ -41,9 +38,8 @@ MAX_LISTED = 50
 
 
 def register(app: typer.Typer) -> None:
-    """Add the commands of this module."""
+    """Add the command of this module."""
     app.command("sync")(sync)
-    app.command("init")(init)
 
 
 @with_option_groups
@@ -90,18 +86,6 @@ def sync(
         return _print_result(app, result, output)
 
     return call_app(context, run, actor=actor, traced=True)
-
-
-def init(
-    config_file: Annotated[Path, typer.Option("--config-file", help="The file to create.")] = Path("config.yml"),
-    source: Annotated[
-        Literal["netbox", "nautobot"], typer.Option("--source", help="The system to read from.")
-    ] = "netbox",
-) -> None:
-    """Write a commented starting configuration for a sync. An existing file is never overwritten."""
-    write_starter(config_file, source)
-    print_line(f"Created {config_file}. Edit its URLs, and set {source.upper()}_TOKEN and INFRAHUB_API_TOKEN.")
-    print_next(f"apply-ledger sync --config-file {shlex.quote(str(config_file))}")
 
 
 def _print_plan(review: Review, output: OutputFormat, *, detail: bool) -> None:
