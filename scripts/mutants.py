@@ -50,7 +50,7 @@ MUTANTS = (
     Mutant(
         "a delete is never planned from cached values",
         "producers/planner/run.py",
-        'if deletes_count and self.cache.mode == "incremental":',
+        'if collect_removed(computed.operations) and self.cache.mode == "incremental":',
         "if False:",
         "tests/incremental/test_cache.py::test_document_never_deletes_by_a_cached_value",
     ),
@@ -399,9 +399,9 @@ MUTANTS = (
     ),
     Mutant(
         "a rejected write is skipped",
-        "producers/planner/rejections.py",
-        "self._record(draft.operation, observed)",
-        "self._record(draft.operation)",
+        "producers/planner/decisions.py",
+        "fingerprint_parts(change, observed)",
+        "fingerprint_parts(change)",
         "tests/planner/test_rejections.py::test_only_the_rejected_change_of_an_object_is_skipped",
     ),
     Mutant(

@@ -105,8 +105,10 @@ async def read_ledger_state(
         revision = await ledger.get_source_revision(row.id, source.name) if row else SourceRevision()
         ownership = await read_ownership(context, binding, apply_here=apply_here)
         warn_about_misspelt_source(context, source.name, ownership)
+        policy = await predict_policy(context, binding)
+        approval = policy.get_approval_policy(source.name)
         if row is None:
-            return LedgerState(position=0, revision=revision, ownership=ownership)
+            return LedgerState(position=0, revision=revision, ownership=ownership, approval=approval)
         baseline = None
         if stored := await ledger.get_baseline_manifest(row.id, source.name):
             baseline = count_snapshot_rows(parse_manifest(decode_manifest(stored)).source_snapshot)
@@ -116,6 +118,7 @@ async def read_ledger_state(
             revision=revision,
             baseline=baseline,
             ownership=ownership,
+            approval=approval,
             history=await ledger.list_manifests(row.id, source.name) if options.prune_mode else (),
             rejected={fingerprint: approval.describe_rejection() for fingerprint, approval in rejections.items()},
         )
@@ -139,6 +142,8 @@ async def run_planner(context: Context, source: ResolvedSource, request: PlanReq
         document, request, name=source.name, tenant_relationship=source.destination.tenant_relationship
     )
     _record_document(planned.run_dir, source.content, files[0].content)
+    if planned.held is not None:
+        _record_document(planned.held.run_dir, source.content, files[0].content)
     return planned
 
 
@@ -161,6 +166,8 @@ async def describe_plan(context: Context, planned: PlannedRun, reader: InfrahubR
         findings=planned.findings,
         warnings=tuple(planned.warnings),
         skipped_count=planned.skipped_count,
+        holds=tuple(manifest.holds or ()),
+        held=None if planned.held is None else await describe_plan(context, planned.held, reader),
     )
     if not plan.needs_apply:
         return plan
@@ -175,7 +182,7 @@ async def describe_plan(context: Context, planned: PlannedRun, reader: InfrahubR
         return plan
     artifact = await asyncio.to_thread(load_plan_artifact, plan.run_dir)
     reasons = list_approval_reasons(artifact, await reader.schema(), required)
-    if reasons:
+    if reasons and not plan.holds:  # The review of a held plan gives the reasons.
         context.reporter.info(f"This plan will wait for approval, because {' and '.join(reasons)}.")
     return plan.model_copy(update={"approval_reasons": tuple(reasons)})
 

@@ -24,6 +24,7 @@ from ledger.core.errors import ApplyLedgerError, Finding, NotFoundError, SafeTex
 from ledger.core.text import format_count
 from ledger.events.commit import Policy
 from ledger.plan import SavedPlan, read_saved_plan
+from ledger.plan.holds import Hold
 from ledger.plan.manifest import APPLICABLE_FORMATS, PlanManifest
 from ledger.review.context import PlanOrigin, ReviewContext
 from ledger.store.errors import LedgerUnavailableError
@@ -49,6 +50,9 @@ class Plan(BaseModel):
         approval_reasons: Why the destination's ``require_approval`` will make the plan wait, if it will.
         skipped_count: The number of objects that are left out for another reason than a conflict.
         warnings: Problems that did not prevent the plan, such as a column that no row has.
+        holds: Why this plan will wait for a person's decision. Empty for a safe plan.
+        held: A second plan with the changes that wait, to be committed after this one. If no change is safe, there
+            is no second plan, and this one has the ``holds``.
     """
 
     model_config = ConfigDict(frozen=True)
@@ -69,6 +73,13 @@ class Plan(BaseModel):
     approval_reasons: tuple[str, ...] = ()
     skipped_count: int = 0
     warnings: tuple[SafeText, ...] = ()
+    holds: tuple[Hold, ...] = ()
+    held: Plan | None = None
+
+    @property
+    def parts(self) -> list[Plan]:
+        """This plan and the held one, in the order in which to commit them."""
+        return [self] if self.held is None else [self, self.held]
 
     @property
     def has_changes(self) -> bool:
@@ -82,7 +93,7 @@ class Plan(BaseModel):
 
     def needs_approval(self, policy: Policy = Policy()) -> bool:
         """Return whether the plan will wait for approval if it is committed with ``policy``."""
-        if self.approval_reasons:
+        if self.approval_reasons or self.holds:
             return True
         if policy.require_approval == "always":
             return self.has_changes

@@ -206,7 +206,8 @@ def plan(
 
     source = selection.to_source()
     saved = _save_plan(context, lambda app: create_plan(app, source, flags.to_options()), output, detail=detail)
-    return ExitCode.CHANGES_PRESENT if detailed_exitcode and saved.has_changes else ExitCode.DONE
+    has_changes = any(part.has_changes for part in saved.parts)
+    return ExitCode.CHANGES_PRESENT if detailed_exitcode and has_changes else ExitCode.DONE
 
 
 @with_option_groups
@@ -232,15 +233,17 @@ def _save_plan(
     async def make_and_print(app: Context) -> Plan:
         saved = await make(app)
         if output is OutputFormat.TABLE:
-            print_summary(await review_plan(app, saved.run), get_stdout_console(), detail=detail)
+            for part in saved.parts:
+                print_summary(await review_plan(app, part.run), get_stdout_console(), detail=detail)
         return saved
 
     saved = call_app(context, make_and_print)
     write_result(saved.model_dump(mode="json"), output, stream="planned-run")
-    if not detail:
-        print_next(f"apply-ledger show {saved.run} --detail")
-    if saved.needs_apply:
-        print_next(format_apply_command(saved.run, saved.plan_checksum, deletes=saved.deletes_count > 0))
+    for part in saved.parts:
+        if not detail:
+            print_next(f"apply-ledger show {part.run} --detail")
+        if part.needs_apply:
+            print_next(format_apply_command(part.run, part.plan_checksum, deletes=part.deletes_count > 0))
     return saved
 
 

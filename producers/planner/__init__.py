@@ -1,8 +1,8 @@
 """The planner compares what a source wants with what the destination has, and saves the difference as a plan.
 
 It never writes to the destination. Start with ``pipeline``, which calls the stages in order, and ``model``, which has
-the types that they pass on. ``sync`` and ``document`` are the entry points, and ``extract`` reads both sides
-for them.
+the types that they pass on. ``triage`` then sets aside what must wait. ``sync`` and ``document`` are the entry
+points, and ``extract`` reads both sides for them.
 
 These terms recur in every module:
 
@@ -38,8 +38,10 @@ recorded delete, executed delete
 first deletes
     The deletes of a document's ``destroy`` operations. They run before its writes, which are therefore planned against
     a destination that already lacks those nodes.
-rejection
-    An approver's refusal of a change. Later plans leave that change out, with everything that needs it.
+change, target
+    Everything that a plan does to one object, and the node id or the id of the create by which it is named.
+hold, guard
+    The reason why a change waits for a person, and a check that doubts changes which are valid but look accidental.
 cascade
     A node with everything that Infrahub deletes along with it, such as a device with its interfaces.
 """

@@ -23,7 +23,7 @@ from producers.planner.extract.mapping import (
     KindMapping,
     has_namespace,
 )
-from producers.planner.extract.records import ObjectRef, SourceRecord
+from producers.planner.extract.records import Node, ObjectRef, SourceRecord
 from producers.planner.model import Context, Matches, Row
 
 _MAX_KEY_DEPTH = 16
@@ -53,9 +53,13 @@ class DeclaredObject:
 
 @dataclass(frozen=True, slots=True)
 class Declaration:
-    """The objects of a document or a revert. Unlike a sync, it says nothing about the objects that it lacks."""
+    """The objects of a document or a revert. Unlike a sync, it says nothing about the objects that it lacks.
+
+    ``deleted_first`` are the nodes that it deletes before its writes. The pipeline's destination lacks them.
+    """
 
     objects: Sequence[DeclaredObject]
+    deleted_first: Sequence[Node] = ()
 
 
 # The mapping

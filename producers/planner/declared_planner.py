@@ -10,14 +10,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
 from typing import Any, Self
 
 from ledger.core.errors import Finding
 from ledger.infrahub.cascades import DeleteGraph, read_graph_for_review
 from ledger.infrahub.objects import PeerPointer
 from ledger.plan.coverage import Providers
-from ledger.plan.model import PlannedOperation, RemovedObject, collect_removed
+from ledger.plan.model import PlannedOperation, RemovedObject
 from producers.errors import PlanningError, PlanRefusedError
 from producers.planner.coverage import cover_blocked_deletes, cover_delete
 from producers.planner.declared import Declaration, DeclaredObject, build_mapping
@@ -26,8 +25,8 @@ from producers.planner.extract.loading import observe
 from producers.planner.extract.records import Node
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.model import ComputedPlan, Context, End
+from producers.planner.needs import list_referrer_needs
 from producers.planner.pipeline import compute_plan
-from producers.planner.rejections import Rejections
 from producers.planner.run import PlannedRun, Run
 
 ExplainKeptMember = Callable[[str, RemovedObject], str | None]
@@ -93,7 +92,7 @@ class DeclaredPlanner:
         if destination.default_namespace is not None:  # It stays, so that its delete is found to be blocked.
             self._gone.discard(destination.default_namespace.id)
         if self.context.options.continue_on_error:  # Blocked deletes will be skipped, so their nodes are not gone.
-            self._gone = set(self._plan_first(replaced, deleted_last=(), rejections=Rejections()).removed)
+            self._gone = set(self._plan_first(replaced, deleted_last=()).removed)
         self._gone_nodes = [destination.nodes[node_id] for node_id in self._gone & destination.nodes.keys()]
         remaining = destination.without(self._gone)
         self.context = await self._run.reporter.run_in_thread(
@@ -112,7 +111,7 @@ class DeclaredPlanner:
             PlanRefusedError: With ``continue_on_error``, a first delete is blocked although the writes rely on it.
         """
         last = await self._read_deletion(origins, explain_kept)
-        return await self._run.reporter.run_in_thread(self._compute, Declaration(list(objects)), last)
+        return await self._run.reporter.run_in_thread(self._compute, Declaration(list(objects), self._gone_nodes), last)
 
     async def save(self, computed: ComputedPlan, **header: Any) -> PlannedRun:
         """Write the plan, as :meth:`Run.save` does."""
@@ -131,18 +130,7 @@ class DeclaredPlanner:
         return _Deletion(graph, origins, kept_reasons)
 
     def _compute(self, declaration: Declaration, last: _Deletion) -> ComputedPlan:
-        """Plan without the rejections first, so that they cause no errors. Then leave out what was rejected."""
-        computed = self._compute_once(declaration, last, Rejections())
-        rejections = self._run.rejections
-        will_be_refused = computed.findings and not self.context.options.continue_on_error
-        if will_be_refused or not rejections.notes:
-            return computed
-        plan_again = partial(self._compute_once, declaration, last)
-        return _leave_out_rejected(computed, plan_again, rejections, deleted_first=self._gone_nodes)
-
-    def _compute_once(self, declaration: Declaration, last: _Deletion, rejections: Rejections) -> ComputedPlan:
-        """Plan all three parts. Each rejection that they meet is added to ``rejections.matched``."""
-        writes = compute_plan(self.context, declaration, rejections)
+        writes = compute_plan(self.context, declaration)
         if not self._first.origins and not last.origins:
             return writes
         # Messages about blocked deletes name a declared object with its place in the document.
@@ -151,18 +139,16 @@ class DeclaredPlanner:
         last.graph.labels.update(labels)
 
         # The last deletes are planned before the first ones, because the references that they remove block nothing.
-        last_plan = self._plan_last(last, writes, declared=labels.keys(), rejections=rejections)
+        last_plan = self._plan_last(last, writes, declared=labels.keys())
         replaced = {(draft.desired.id, name) for draft in writes.drafts for name in draft.changed}
-        first_plan = self._plan_first(replaced, last_plan.removed, rejections)
+        first_plan = self._plan_first(replaced, last_plan.removed)
 
         # In the plan, the three parts follow each other in separate tiers.
         computed = _shift_tiers(writes, _count_tiers(first_plan.operations))
         computed = self._add_deletes(computed, self._first, first_plan, first_tier=0)
         computed = self._add_deletes(computed, last, last_plan, first_tier=_count_tiers(computed.operations))
-        # A blocked delete is an error, unless a rejection is the cause. ``_compute`` has tried without them before.
-        if not rejections.matched:
-            blocked = [*_report_blocked(self._first, first_plan), *_report_blocked(last, last_plan)]
-            computed = replace(computed, findings=[*computed.findings, *blocked])
+        blocked = [*_report_blocked(self._first, first_plan), *_report_blocked(last, last_plan)]
+        computed = replace(computed, findings=[*computed.findings, *blocked])
         # The writes were planned as if these nodes were gone, so their deletes cannot simply be skipped.
         undeleted = self._gone & first_plan.blocked.keys()
         if undeleted and computed.findings and self.context.options.continue_on_error:
@@ -170,27 +156,22 @@ class DeclaredPlanner:
             raise PlanRefusedError(message, findings=computed.findings, next_action="correct them and plan again")
         return computed
 
-    def _plan_first(
-        self, replaced: Collection[End], deleted_last: Collection[str], rejections: Rejections
-    ) -> DeletePlan:
+    def _plan_first(self, replaced: Collection[End], deleted_last: Collection[str]) -> DeletePlan:
         """Plan the first deletes. They may drop optional references that the plan replaces or deletes afterwards."""
         graph = self._first.graph.copy()
         for link in graph.find_references(self._gone):
             is_dropped_anyway = (link.holder.id, link.field) in replaced or link.holder.id in deleted_last
             if is_dropped_anyway and graph.get_relationship(link).optional:
                 graph.remove_links([link])
-        return plan_deletes(self.context, graph, self._first.origins, self._first.kept_reasons.get, (), rejections)
+        return plan_deletes(self.context, graph, self._first.origins, self._first.kept_reasons.get, ())
 
-    def _plan_last(
-        self, last: _Deletion, writes: ComputedPlan, declared: Collection[str], rejections: Rejections
-    ) -> DeletePlan:
+    def _plan_last(self, last: _Deletion, writes: ComputedPlan, declared: Collection[str]) -> DeletePlan:
         """Plan the last deletes on what the first deletes and the writes leave. A declared object always stays."""
-        gone = self._gone - rejections.undeleted
         graph = last.graph.copy()
-        graph.remove_links(link for node_id in gone for link in graph.links[node_id])
+        graph.remove_links(link for node_id in self._gone for link in graph.links[node_id])
         kept_reasons = {**last.kept_reasons, **dict.fromkeys(declared, "is matched by this plan")}
-        roots = last.origins.keys() - gone
-        return plan_deletes(self.context, graph, roots, kept_reasons.get, writes.drafts, rejections)
+        roots = last.origins.keys() - self._gone
+        return plan_deletes(self.context, graph, roots, kept_reasons.get, writes.drafts)
 
     def _add_deletes(
         self, computed: ComputedPlan, deletion: _Deletion, plan: DeletePlan, first_tier: int
@@ -199,39 +180,12 @@ class DeclaredPlanner:
         operations = [item.model_copy(update={"tier": first_tier + item.tier}) for item in plan.operations]
         lines = [cover_delete(item, providers, origin=deletion.origins.get(item.target)) for item in operations]
         lines += cover_blocked_deletes(plan, providers)
-        return replace(computed, operations=[*computed.operations, *operations], coverage=[*computed.coverage, *lines])
-
-
-def _leave_out_rejected(
-    wanted: ComputedPlan,
-    plan_again: Callable[[Rejections], ComputedPlan],
-    rejections: Rejections,
-    deleted_first: Sequence[Node],
-) -> ComputedPlan:
-    """Return the ``wanted`` plan without the rejected changes, and without those that need them.
-
-    Writes and deletes are planned separately, but depend on each other. Suppose that a document deletes device a,
-    creates device b with a's name, and moves a cable from device c to b so that c can be deleted. If the delete of a
-    was rejected, the first round finds that a stays. The second skips the writes that need its name, so c stays too.
-    The third finds nothing new.
-
-    The rounds pass on what they learn through two fields of ``rejections``:
-
-    - ``matched`` grows inside a round, whenever ``plan_deletes`` or ``order_changes`` meets a rejected change. Each of
-      those repeats its own work until it is stable, but sees only its own part of the plan.
-    - ``undeleted`` grows only here, between rounds. It tells the writes which nodes are not gone after all. Every
-      round but the last adds a node that ``wanted`` deletes, so the loop ends.
-    """
-    rejections.deleted_first = deleted_first
-    # Recognize the rejected deletes now. Leaving out other changes can alter their cascades, and so their fingerprints.
-    rejections.record_deletes(wanted.operations)
-    to_delete = set(collect_removed(wanted.operations))
-    while True:
-        computed = plan_again(rejections)
-        undeleted = to_delete.difference(collect_removed(computed.operations))
-        if undeleted <= rejections.undeleted:
-            return computed
-        rejections.undeleted |= undeleted
+        return replace(
+            computed,
+            operations=[*computed.operations, *operations],
+            coverage=[*computed.coverage, *lines],
+            needs=[*computed.needs, *plan.list_needs(), *list_referrer_needs(deletion.graph, operations)],
+        )
 
 
 def _count_tiers(operations: Sequence[PlannedOperation]) -> int:

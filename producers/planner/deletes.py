@@ -17,8 +17,7 @@ from ledger.plan.canonical import canonical_operation_id, identity_bytes
 from ledger.plan.model import NODE_ID, PlannedOperation, RemovedObject
 from producers.planner.dependencies import is_required_by_peer
 from producers.planner.extract.destination import DestinationSide
-from producers.planner.model import Context, Draft
-from producers.planner.rejections import Rejections
+from producers.planner.model import Context, Draft, Need
 
 Cascade = list[str]
 """The node ids that one delete removes, starting with its own object."""
@@ -47,6 +46,13 @@ class DeletePlan:
     removed: dict[str, str] = field(default_factory=dict)
     prerequisites: dict[str, set[str]] = field(default_factory=dict)
 
+    def list_needs(self) -> list[Need]:
+        """Return that each delete needs its prerequisites."""
+        needs = []
+        for delete, prerequisites in self.prerequisites.items():
+            needs += [Need(delete, prerequisite) for prerequisite in prerequisites]
+        return needs
+
 
 def plan_deletes(
     context: Context,
@@ -54,7 +60,6 @@ def plan_deletes(
     roots: Iterable[str],
     explain_kept: ExplainKept,
     drafts: Sequence[Draft],
-    rejections: Rejections,
 ) -> DeletePlan:
     """Plan the deletes of some nodes. Besides the caller, other sources and the plan's own writes can block them.
 
@@ -64,7 +69,6 @@ def plan_deletes(
         roots: The node ids to delete. Those that no longer exist are ignored.
         explain_kept: The caller's reasons why a root or a member of a cascade must stay.
         drafts: The writes that come before the deletes.
-        rejections: A rejected delete is blocked, and blocks those that depend on it.
     """
     graph = graph.copy()
     unlinking_writes = _apply_drafts(graph, drafts)
@@ -73,21 +77,10 @@ def plan_deletes(
     written = {draft.desired.id for draft in drafts}
 
     def explain_any_kept(node_id: str) -> str | None:
-        if node_id in rejections.matched:
-            return f"was {rejections.matched[node_id]}"
         reason = _explain_protected(context, graph, node_id) or explain_kept(node_id)
         return reason or ("is updated by this plan" if node_id in written else None)
 
-    def record_rejected(cascades: Iterable[Cascade]) -> bool:
-        return rejections.record_deletes(_build_delete(cascade, objects, tier=0) for cascade in cascades)
-
-    # Look for rejections among the roots first, so that a rejected delete does not return inside a larger cascade.
-    record_rejected(map(graph.get_cascade, roots))
     tiers, blocked = schedule_deletes(graph, roots, explain_any_kept)
-    # Scheduling can split cascades. If a resulting delete was rejected, its object must stay, so schedule again.
-    while record_rejected(cascade for tier in tiers for cascade in tier):
-        tiers, blocked = schedule_deletes(graph, roots, explain_any_kept)
-
     plan = DeletePlan(objects, blocked)
     for tier, cascades in enumerate(tiers):
         for cascade in cascades:

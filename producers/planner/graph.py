@@ -33,16 +33,17 @@ from producers.planner.deletes import DeletePlan
 from producers.planner.dependencies import Dependencies, Dependency
 from producers.planner.diff import RecordedDelete, build_operation
 from producers.planner.extract.records import ObjectRef
-from producers.planner.model import Context, Draft, Matches
+from producers.planner.model import Context, Draft, Matches, Need
 from producers.planner.tiers import Edge, Graph, Tiers, assign_tiers, follow_positions
 from producers.planner.unique_values import UniqueValue, UniqueValues
 
 
 @dataclass(frozen=True, slots=True)
 class Ordering:
-    """Either all operations with their tiers, or the drafts of each cycle that no step can break."""
+    """Either all operations with their tiers and needs, or the drafts of each cycle that no step can break."""
 
     operations: Sequence[PlannedOperation] = ()
+    needs: Sequence[Need] = ()
     cycles: Sequence[Sequence[Draft]] = ()
 
 
@@ -100,7 +101,14 @@ def order_operations(
     tiers = result.tiers
     if positions:
         tiers = follow_positions(graph.edges, tiers, positions, len(context.mapping.order))
-    return Ordering(_list_operations(graph, tiers, pruned))
+    return Ordering(_list_operations(graph, tiers, pruned), _list_needs(graph, pruned))
+
+
+def _list_needs(graph: _OperationGraph, pruned: DeletePlan) -> list[Need]:
+    needs = pruned.list_needs()
+    for vertex, edges in graph.edges.items():
+        needs += [Need(vertex, edge.target) for edge in edges if edge.hard]
+    return needs
 
 
 def _list_operations(graph: _OperationGraph, tiers: Mapping[str, int], pruned: DeletePlan) -> list[PlannedOperation]:

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from diffsync.enum import DiffSyncFlags
 
@@ -269,6 +269,13 @@ class Draft:
         return [name for name in self.changed if name in self.links]
 
 
+class Need(NamedTuple):
+    """That one change cannot be applied without another. Each is named by a node id or by an operation id."""
+
+    dependant: str
+    needed: str
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ComputedPlan:
     """A plan before it is saved.
@@ -276,6 +283,7 @@ class ComputedPlan:
     Attributes:
         claims: The claims that change, or None if ownership is unknown.
         findings: The errors of the objects that are left out.
+        needs: Which operations cannot be applied without which others.
         matches, drafts, problems: How the plan came about, for callers that add to it or explain it.
     """
 
@@ -284,6 +292,7 @@ class ComputedPlan:
     claims: Sequence[ClaimChange] | None
     findings: Sequence[Finding]
     warnings: Sequence[str]
+    needs: Sequence[Need]
     matches: Matches
     drafts: Sequence[Draft]
     problems: Problems

@@ -20,10 +20,10 @@ from producers.planner.diff import Diff, RecordedDelete
 from producers.planner.extract.records import ObjectRef
 from producers.planner.graph import order_operations
 from producers.planner.match import find_skipped_nodes
-from producers.planner.model import Context, Draft, Matches, Row
+from producers.planner.model import Context, Draft, Matches, Need, Row
+from producers.planner.needs import list_referrer_needs
 from producers.planner.problems import Problems
 from producers.planner.prune import Pruner
-from producers.planner.rejections import Rejections
 
 _RowField = tuple[Row, str]
 """A row and the name of one of its fields."""
@@ -38,6 +38,7 @@ class OrderedChanges:
         drafts: The drafts that are not skipped.
         recorded: The deletes that are only recorded.
         pruned: The deletes that are executed or blocked.
+        needs: Which operations cannot be applied without which others.
         untouched: The nodes that stay as they are, claims included, because a change to them is left out.
     """
 
@@ -45,30 +46,23 @@ class OrderedChanges:
     drafts: Sequence[Draft]
     recorded: Sequence[RecordedDelete]
     pruned: DeletePlan
+    needs: Sequence[Need]
     untouched: Set[str]
 
 
-def order_changes(context: Context, diff: Diff, rejections: Rejections, problems: Problems) -> OrderedChanges:
+def order_changes(context: Context, diff: Diff, problems: Problems) -> OrderedChanges:
     """Return the operations in tiers, and skip the rows that no order of writes can serve."""
     context.progress("ordering operations", 0, len(diff.drafts))
     pruner = Pruner(context, diff, problems)
     # What the source may delete is executed or blocked. The other deletes are only recorded.
     recorded = [delete for delete in diff.deletes if delete.node.id not in pruner.candidates]
 
-    # Check the plan as if nothing were rejected. A write that needs a rejected delete is then skipped, not an error.
-    wanted_deletes = pruner.plan(Rejections())
-    check_collisions(context, diff.matches, diff.drafts, wanted_deletes.removed, problems)
-    dependencies = _find_dependencies(context, diff, wanted_deletes, rejections, problems)
-    rejections.record_deletes(wanted_deletes.operations)
-    rejections.skip_rejected_writes(context, diff.drafts, problems)
+    removed = pruner.plan().removed
+    check_collisions(context, diff.matches, diff.drafts, removed, problems)
+    dependencies = find_dependencies(context, diff, removed.keys(), problems)
 
-    changes = _order_until_stable(context, diff, pruner, dependencies, recorded, rejections, problems)
-
-    untouched = find_skipped_nodes(context, diff.matches, problems)
-    if rejections.matched:  # The source keeps its claims on what it may not delete, so that it can ask again.
-        untouched |= rejections.undeleted
-        untouched |= wanted_deletes.removed.keys() - changes.pruned.removed.keys()
-    return _leave_untouched(changes, untouched)
+    changes = _order_until_stable(context, diff, pruner, dependencies, recorded, problems)
+    return _leave_untouched(changes, find_skipped_nodes(context, diff.matches, problems))
 
 
 def _order_until_stable(
@@ -77,19 +71,20 @@ def _order_until_stable(
     pruner: Pruner,
     dependencies: Dependencies,
     recorded: Sequence[RecordedDelete],
-    rejections: Rejections,
     problems: Problems,
 ) -> OrderedChanges:
     """Skip rows until the remaining changes have an order, and return those. The caller adds ``untouched``."""
     while True:
         _skip_dependants(diff.matches, dependencies, problems)
-        pruned = pruner.plan(rejections)  # A row that is skipped no longer moves or unlinks anything.
+        pruned = pruner.plan()  # A row that is skipped no longer moves or unlinks anything.
         drafts = [draft for draft in diff.drafts if not problems.is_skipped(draft.record)]
         if _skip_writes_after_blocked_deletes(drafts, dependencies, pruned, problems):
             continue
         ordering = order_operations(context, diff.matches, drafts, dependencies, recorded, pruned)
         if not ordering.cycles:
-            return OrderedChanges(ordering.operations, drafts, recorded, pruned, untouched=frozenset())
+            referrer_needs = list_referrer_needs(pruner.graph, pruned.operations) if pruner.graph else []
+            needs = [*ordering.needs, *referrer_needs]
+            return OrderedChanges(ordering.operations, drafts, recorded, pruned, needs, untouched=frozenset())
         for cycle in ordering.cycles:
             _report_cycle(cycle, dependencies, problems)
 
@@ -104,20 +99,6 @@ def _leave_untouched(changes: OrderedChanges, untouched: Set[str]) -> OrderedCha
         recorded=[delete for delete in changes.recorded if delete.node.id not in untouched],
         untouched=untouched,
     )
-
-
-def _find_dependencies(
-    context: Context, diff: Diff, deletes: DeletePlan, rejections: Rejections, problems: Problems
-) -> Dependencies:
-    removed = set(deletes.removed)
-    # A document's first deletes are not in the destination. Put back those that a rejection has stopped, and treat
-    # them as wanted deletes. A write that needs one then waits for it, and is skipped because it never comes.
-    # For example, a document destroys device a and gives its unique serial number to device b. If the destroy is
-    # rejected, a keeps the number, so the write to b must be skipped.
-    if undeleted := rejections.list_undeleted_first():
-        context = replace(context, destination=context.destination.including(undeleted))
-        removed.update(node.id for node in undeleted)
-    return find_dependencies(context, diff, removed, problems)
 
 
 def _skip_dependants(matches: Matches, dependencies: Dependencies, problems: Problems) -> None:

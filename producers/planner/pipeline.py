@@ -14,16 +14,14 @@ from producers.planner.extract.records import SourceRecord
 from producers.planner.match import match_rows
 from producers.planner.merge import merge_identical_rows
 from producers.planner.model import ComputedPlan, Context, Matches
+from producers.planner.needs import list_first_delete_needs
 from producers.planner.order import order_changes
 from producers.planner.ownership import resolve_ownership
 from producers.planner.problems import Problems
 from producers.planner.references import resolve_references
-from producers.planner.rejections import Rejections
 
 
-def compute_plan(
-    context: Context, extracted: Sequence[SourceRecord] | Declaration, rejections: Rejections
-) -> ComputedPlan:
+def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declaration) -> ComputedPlan:
     """Return the plan that takes the destination to what a source wants. This blocks, so call it in a thread.
 
     Objects that cannot be planned are left out, with everything that needs them. Check the plan's ``findings``.
@@ -31,7 +29,6 @@ def compute_plan(
     Args:
         context: The destination, the mapping, the claims and the options.
         extracted: The records of a sync, or the objects of a document or a revert.
-        rejections: The changes that an approver has rejected, which are left out too.
 
     Raises:
         PlanRefusedError: The source seems to have given its row ids to other rows.
@@ -42,16 +39,18 @@ def compute_plan(
     resolution = resolve_ownership(context, matches, problems)  # Which of its values may this source write?
     diff = compute_diff(context, resolution, problems)  # Which of those differ from the destination?
     check_drafts(context, diff.drafts, problems)  # Does the schema accept them?
-    ordered = order_changes(context, diff, rejections, problems)  # In which order, and with which deletes?
+    ordered = order_changes(context, diff, problems)  # In which order, and with which deletes?
 
     problems.warnings += warn_about_unwritable(resolution.objects.values())
     problems.warnings += warn_about_untracked_renames(context, matches, ordered.drafts)
+    deleted_first = extracted.deleted_first if isinstance(extracted, Declaration) else ()
     return ComputedPlan(
         operations=ordered.operations,
         coverage=build_coverage(context, diff, ordered, problems),
         claims=build_claim_changes(context, resolution, ordered.untouched, problems),
         findings=problems.list_errors(),
         warnings=problems.warnings,
+        needs=[*ordered.needs, *list_first_delete_needs(context, diff, deleted_first)],
         matches=resolution.matches,
         drafts=ordered.drafts,
         problems=problems,

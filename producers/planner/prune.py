@@ -12,7 +12,6 @@ from producers.planner.diff import Diff, is_removable
 from producers.planner.match import find_skipped_nodes
 from producers.planner.model import Context
 from producers.planner.problems import Problems
-from producers.planner.rejections import Rejections
 
 
 class Pruner:
@@ -20,15 +19,16 @@ class Pruner:
 
     Attributes:
         candidates: The nodes that the source may delete, unless something blocks that.
+        graph: What deleting them affects, as it was observed.
     """
 
     def __init__(self, context: Context, diff: Diff, problems: Problems) -> None:
         self.candidates: Set[str] = set()
+        self.graph: DeleteGraph | None = None
         self._context = context
         self._diff = diff
         self._problems = problems
         self._dropped: Set[str] = set()  # The nodes that no row describes or refers to, whoever owns them.
-        self._graph: DeleteGraph | None = None
         if context.read_cascades is None:
             return
         self._dropped = {node.id for node in diff.matches.unmatched if is_removable(context, diff.matches, node)}
@@ -36,16 +36,16 @@ class Pruner:
         self.candidates = {node_id for node_id in self._dropped if self._explain_kept(skipped, node_id) is None}
         # The cascades are read once. Rows that are skipped later can only take candidates away.
         nodes = context.destination.nodes
-        self._graph = context.read_cascades([PeerPointer(nodes[node_id].kind, node_id) for node_id in self.candidates])
+        self.graph = context.read_cascades([PeerPointer(nodes[node_id].kind, node_id) for node_id in self.candidates])
 
-    def plan(self, rejections: Rejections) -> DeletePlan:
+    def plan(self) -> DeletePlan:
         """Return the deletes, given the rows that are skipped by now."""
-        if self._graph is None:
+        if self.graph is None:
             return DeletePlan()
         skipped = find_skipped_nodes(self._context, self._diff.matches, self._problems)
         drafts = [draft for draft in self._diff.drafts if not self._problems.is_skipped(draft.record)]
         explain_kept = partial(self._explain_kept, skipped)
-        return plan_deletes(self._context, self._graph, self.candidates - skipped, explain_kept, drafts, rejections)
+        return plan_deletes(self._context, self.graph, self.candidates - skipped, explain_kept, drafts)
 
     def _explain_kept(self, skipped: Set[str], node_id: str) -> str | None:
         """Return why the source may not delete a node, by itself or in a cascade, or None if it may."""

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 
+from ledger.events.policy import ApprovalPolicy
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership import Ownership
@@ -70,6 +71,7 @@ class LedgerState:
         ownership: The claims of all sources. None plans as if this were the only source, and claims nothing.
         history: The manifests of the source's started runs, newest first. Only pruning needs them.
         rejected: Who rejected each change that the plan must skip, and why, by fingerprint.
+        approval: The changes of this source for which the writer will require an approval.
         rebound_nodes: The nodes whose rename was rejected as a reassigned row id. Their row ids no longer count.
     """
 
@@ -79,6 +81,7 @@ class LedgerState:
     ownership: Ownership | None = None
     history: Sequence[PlanManifest] = ()
     rejected: Mapping[str, str] = field(default_factory=dict)
+    approval: ApprovalPolicy = "never"
     rebound_nodes: Set[str] = frozenset()
 
 

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
-from datetime import UTC
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Literal
 
@@ -31,9 +31,10 @@ from producers.planner.extract.mapping import CompiledMapping, compute_schema_ha
 from producers.planner.guards import require_no_conflicts
 from producers.planner.lineage import mark_protected
 from producers.planner.model import ComputedPlan, Context
+from producers.planner.needs import record_needs
 from producers.planner.progress import ProgressReporter
-from producers.planner.rejections import Rejections
 from producers.planner.request import PlanRequest
+from producers.planner.triage import PlanPart, triage_changes
 from producers.run_directory import (
     EndpointRows,
     RunRecord,
@@ -78,6 +79,8 @@ class PlannedRun:
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.
         destination_read: Whether the destination was read in full.
+        held: The second plan of the pass, with the changes that wait for a person. If no change is safe, there is no
+            second plan, and the manifest of this one has the holds.
     """
 
     run_dir: Path
@@ -92,6 +95,7 @@ class PlannedRun:
     filtered_rows: Mapping[str, int]
     source_rows: Mapping[str, EndpointRows]
     destination_read: Literal["full", "incremental"]
+    held: PlannedRun | None = None
 
 
 class Run:
@@ -101,7 +105,6 @@ class Run:
         directory: The run's directory. Its name is the run id.
         cache: Reads the destination, incrementally if it can.
         reporter: Runs blocking work in a thread, and forwards its progress.
-        rejections: The changes that an approver has rejected, and which of them planning has met.
         warnings: What the user should know about the plan.
         details: Further fields of ``run.json``.
     """
@@ -112,7 +115,6 @@ class Run:
         self.directory = directory
         self.cache = CachingReader(request.reader)
         self.reporter = ProgressReporter(request.progress)
-        self.rejections = Rejections(request.ledger.rejected)
         self.warnings: list[str] = []
         self.details: dict[str, Any] = {}
 
@@ -136,7 +138,6 @@ class Run:
             self.cache = CachingReader(reader, replace(policy, full_reason=exc.reason))
         # Forget the first attempt.
         self.warnings = earlier_warnings
-        self.rejections = Rejections(self.rejections.notes)
         for side in (SOURCE_SIDE, DESTINATION_SIDE):
             shutil.rmtree(self.directory / side, ignore_errors=True)
         return await plan()
@@ -157,23 +158,18 @@ class Run:
     async def save(
         self, context: Context, computed: ComputedPlan, *, lineage: Lineage | None = None, **header: Any
     ) -> PlannedRun:
-        """Write a plan, and ``run.json`` last. ``header`` has the fields of ``PlanHeader`` that only the caller knows.
+        """Triage a plan, and write its parts. ``header`` has the fields of ``PlanHeader`` that only the caller knows.
 
         Raises:
             PlanRefusedError: The plan has open conflicts, and the options do not allow any.
             FullReadRequiredError: The plan executes deletes, but the destination was read incrementally.
         """
-        deletes_count = len(collect_removed(computed.operations))
         # The cache can miss a change. The next full read repairs a wrong update, but not a wrong delete.
-        if deletes_count and self.cache.mode == "incremental":
+        if collect_removed(computed.operations) and self.cache.mode == "incremental":
             raise FullReadRequiredError("the plan deletes objects")
         if self.request.options.on_conflict == "fail":
             require_no_conflicts(self.name, computed.coverage)
         coverage = await mark_protected(computed.coverage, self.request.reader, context.destination, lineage)
-
-        total = len(computed.operations)
-        self.reporter.report("saving the plan", 0, total)
-        self._write_sidecars(context.mapping)
         plan_header = PlanHeader(
             source=self.name,
             source_revision=self.request.ledger.revision,
@@ -184,32 +180,18 @@ class Run:
             lineage=lineage,
             **header,
         )
-        manifest = await self.reporter.run_in_thread(
-            self._write_plan, plan_header, replace(computed, coverage=coverage)
-        )
-        self.warnings += [*computed.warnings, *self.rejections.list_warnings()]
-        counts = count_by_action(coverage)
-        record = self.finish("planned", counts, computed.findings)
-        _log_skips(coverage)
+        total = len(computed.operations)
+        self.reporter.report("saving the plan", 0, total)
+        computed = replace(computed, coverage=coverage)
+        planned = await self.reporter.run_in_thread(self._write_plans, context, computed, plan_header)
         self.reporter.report("saving the plan", total, total)
-        return PlannedRun(
-            run_dir=self.directory,
-            run_id=self.directory.name,
-            manifest=manifest,
-            counts=counts,
-            deletes_count=deletes_count,
-            skipped_count=sum(line.action == "skip" and not line.conflicts for line in coverage),
-            conflicts=Counter(conflict.status for line in coverage for conflict in line.conflicts),
-            findings=tuple(computed.findings),
-            warnings=tuple(self.warnings),
-            filtered_rows=record.filtered_rows,
-            source_rows=record.source_rows,
-            destination_read=self.cache.mode,
-        )
+        return planned
 
-    def finish(self, status: str, summary: Mapping[str, int], findings: Sequence[Finding]) -> RunRecord:
-        """Write the findings and ``run.json``."""
-        write_error_table(self.directory, findings)
+    def finish(
+        self, directory: Path, status: str, summary: Mapping[str, int], findings: Sequence[Finding]
+    ) -> RunRecord:
+        """Write the findings and ``run.json`` of one of the run's directories."""
+        write_error_table(directory, findings)
         record = RunRecord(
             status=status,
             mode=self.cache.mode,
@@ -221,20 +203,55 @@ class Run:
             prune=self.request.options.prune_mode,
             **self.details,
         )
-        write_run_record(self.directory, record)
+        write_run_record(directory, record)
         return record
 
-    def _write_plan(self, header: PlanHeader, computed: ComputedPlan) -> PlanManifest:
+    def _write_plans(self, context: Context, computed: ComputedPlan, header: PlanHeader) -> PlannedRun:
+        wanted = record_needs(context, computed)
+        parts = [PlanPart(wanted)]
+        if not header.reverts:  # Half a revert is of no use, so it waits as a whole if a rule applies.
+            parts = triage_changes(context, computed, wanted, self.request.ledger)
+        self.warnings += computed.warnings
+        self._write_sidecars(context.mapping)
+        created_at = self.request.clock()  # The same for both plans, so that neither makes the other stale.
+        first = self._write_plan(self.directory, header, parts[0], created_at, computed.findings)
+        if len(parts) == 1:
+            return first
+        held_directory = create_run_directory(self.directory.parent, created_at)
+        held_header = header.model_copy(update={"source_snapshot": []})  # The snapshots stay with the first plan.
+        return replace(first, held=self._write_plan(held_directory, held_header, parts[1], created_at, findings=()))
+
+    def _write_plan(
+        self, directory: Path, header: PlanHeader, part: PlanPart, created_at: datetime, findings: Sequence[Finding]
+    ) -> PlannedRun:
+        """Write one plan, and its ``run.json`` last."""
+        operations, coverage = part.content.operations, part.content.coverage
         manifest = write_plan_artifact(
-            self.directory,
-            header,
-            computed.operations,
-            created_at=self.request.clock(),
-            coverage=computed.coverage,
-            claims=computed.claims,
+            directory,
+            header.model_copy(update={"holds": list(part.holds) or None}),
+            operations,
+            created_at=created_at,
+            coverage=coverage,
+            claims=part.content.claims,
         )
-        write_plan_table(self.directory)
-        return manifest
+        write_plan_table(directory)
+        counts = count_by_action(coverage)
+        record = self.finish(directory, "planned", counts, findings)
+        _log_skips(coverage)
+        return PlannedRun(
+            run_dir=directory,
+            run_id=directory.name,
+            manifest=manifest,
+            counts=counts,
+            deletes_count=len(collect_removed(operations)),
+            skipped_count=sum(line.action == "skip" and not line.conflicts for line in coverage),
+            conflicts=Counter(conflict.status for line in coverage for conflict in line.conflicts),
+            findings=tuple(findings),
+            warnings=tuple(self.warnings),
+            filtered_rows=record.filtered_rows,
+            source_rows=record.source_rows,
+            destination_read=self.cache.mode,
+        )
 
     def _write_sidecars(self, mapping: CompiledMapping) -> None:
         """Write the cursors and the schema hash. A source is always read in full, so its cursors are null."""
@@ -258,7 +275,7 @@ def open_run(name: str, request: PlanRequest) -> Iterator[Run]:
             yield run
         except ApplyLedgerError as exc:
             try:
-                run.finish("failed", {"errors": len(exc.findings)}, exc.findings)
+                run.finish(run.directory, "failed", {"errors": len(exc.findings)}, exc.findings)
             except ApplyLedgerError as write_error:  # For example a full disk. The original error matters more.
                 _log.warning("the failure of a plan could not be written beside it", error=str(write_error))
             raise

@@ -107,7 +107,7 @@ async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: 
         require_complete_source(request, run.directory.parent, extracted, mapping)
 
         context = await _build_context(run, config, mapping, destination)
-        computed = await run.reporter.run_in_thread(compute_plan, context, extracted.records, run.rejections)
+        computed = await run.reporter.run_in_thread(compute_plan, context, extracted.records)
         if computed.findings and not options.continue_on_error:
             raise _build_refusal(config.name, computed)
         if options.prune_mode:

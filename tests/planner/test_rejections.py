@@ -62,9 +62,7 @@ async def test_only_the_rejected_change_of_an_object_is_skipped(lab: DocumentLab
     hosts = {"a": {"note": "2"}, "b": {"note": "2"}}
     first = await lab.plan("git", {"Host": hosts})
     run = await lab.sync("git", {"Host": hosts | {"b": {"note": "3"}}}, rejected=await reject(lab, first))
-    (warning,) = run.warnings
-    assert warning.startswith("Skipping 1 change rejected by grace")
-    assert f"apply-ledger reopen {first.run_id}" in warning
+    assert run.counts["skip"] == 1
     assert [lab.find(name).values["note"] for name in "ab"] == ["1", "3"]
     assert [(await lab.get_state(name)).claims["git"].values["note"] for name in "ab"] == ["1", "3"]
 
@@ -90,7 +88,7 @@ async def test_rejected_prune_keeps_claims_and_blocks_larger_deletes(lab: Docume
     rejected = await reject(lab, await lab.plan("git", extend(**{kind: HOST[kind] for kind in kept}), **PRUNE))
     skips = get_skips(await lab.plan("git", EMPTY, rejected=rejected, **PRUNE))
     assert skips.keys() == {"s", "h", "p"}
-    assert "was rejected by grace" in skips["h"]
+    assert "rejected by grace" in skips["h"]
 
 
 async def test_rejected_move_blocks_the_prune_of_the_old_peer(lab: DocumentLab) -> None:

@@ -1,0 +1,147 @@
+"""What each change needs: the other changes without which it would fail, or do something that nobody asked for.
+
+The plan records this, so that it can be divided later (``ledger.plan.split``). Most needs are the edges by which the
+operations were ordered. This module adds those that have no order, and those of claims.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from ledger.infrahub.cascades import DeleteGraph
+from ledger.plan.canonical import identity_bytes
+from ledger.plan.claims import Claim, ClaimChange
+from ledger.plan.describe import is_reference
+from ledger.plan.model import PlannedOperation, collect_removed
+from ledger.plan.split import PlanContent
+from producers.planner.dependencies import find_dependencies
+from producers.planner.diff import Diff
+from producers.planner.extract.records import Node
+from producers.planner.model import ComputedPlan, Context, Draft, Need
+from producers.planner.problems import Problems
+
+
+def list_referrer_needs(graph: DeleteGraph, deletes: Iterable[PlannedOperation]) -> list[Need]:
+    """Return that each delete needs the changes to the objects that refer to it. ``graph`` is the observed one."""
+    needs = []
+    for delete in deletes:
+        members = [item.id for item in delete.cascade or ()]
+        needs += [Need(delete.target, link.holder.id) for link in graph.find_references(members)]
+    return needs
+
+
+def list_first_delete_needs(context: Context, diff: Diff, deleted: Sequence[Node]) -> list[Need]:
+    """Return the writes that take a key, a unique value or a peer from a node that a document deletes first.
+
+    The writes were planned against a destination that lacks these nodes, so this puts them back to find out.
+    """
+    if not deleted:
+        return []
+    context = replace(context, destination=context.destination.including(deleted))
+    dependencies = find_dependencies(context, diff, {node.id for node in deleted}, Problems())
+    deleted_by_ref = {node.ref: node for node in deleted}
+    needs = []
+    for draft in diff.drafts:
+        needs += [Need(draft.operation_id, node.id) for node in dependencies.awaited_deletes.get(draft, ())]
+        if draft.row.ref in deleted_by_ref:
+            needs.append(Need(draft.operation_id, deleted_by_ref[draft.row.ref].id))
+    return needs
+
+
+def record_needs(context: Context, computed: ComputedPlan) -> PlanContent:
+    """Return the content of a plan, with the needs of each change on its coverage line or else on its claim."""
+    content = PlanContent(computed.operations, computed.coverage, computed.claims)
+    relinked = _find_relinked_pairs(computed.drafts)
+    # If both ends write one link, either write alone would make the other's change too.
+    both_ends = [Need(target, peer) for target, peer in relinked if (peer, target) in relinked]
+    claim_needs = [*_iter_link_needs(context, content, relinked), *_iter_rename_needs(content)]
+    needs = _group_by_target(content, [*computed.needs, *both_ends, *claim_needs])
+
+    coverage = []
+    for line in content.coverage:
+        line_needs = needs.pop(line.target, None) if line.target else None
+        coverage.append(line.model_copy(update={"needs": line_needs}) if line_needs else line)
+    if content.claims is None:
+        return replace(content, coverage=coverage)
+    claims = []
+    for claim in content.claims:
+        claims.append(claim.model_copy(update={"needs": needs[claim.node]}) if claim.node in needs else claim)
+    return replace(content, coverage=coverage, claims=claims)
+
+
+def _group_by_target(content: PlanContent, needs: Iterable[Need]) -> dict[str, list[str]]:
+    """Return the sorted needs of each change. Needs of objects that the plan does not change are dropped."""
+    targets = content.targets
+    aliases = {operation.operation_id: operation.target for operation in content.operations}
+    grouped: dict[str, set[str]] = defaultdict(set)
+    for operation in content.operations:
+        for member in (operation.cascade or ())[1:]:
+            aliases[member.id] = operation.target
+            grouped[member.id].add(operation.target)  # The member's claim is released when its root is deleted.
+    for need in needs:
+        dependant = aliases.get(need.dependant, need.dependant)
+        needed = aliases.get(need.needed, need.needed)
+        if needed in targets and needed != dependant:
+            grouped[dependant].add(needed)
+    return {target: sorted(needed) for target, needed in grouped.items()}
+
+
+def _find_relinked_pairs(drafts: Sequence[Draft]) -> set[tuple[str, str]]:
+    """Return the target of each write with each peer that it gains or loses."""
+    targets = {draft.desired.id: draft.operation.target for draft in drafts}
+    pairs = set()
+    for draft in drafts:
+        for name in draft.list_changed_links():
+            before = {pointer.id for pointer in draft.node.get_pointers(name)} if draft.node else set()
+            after = {pointer.id for pointer in draft.links[name]}
+            for peer_id in before ^ after:
+                pairs.add((draft.operation.target, targets.get(peer_id, peer_id)))
+    return pairs
+
+
+def _iter_link_needs(context: Context, content: PlanContent, relinked: set[tuple[str, str]]) -> Iterator[Need]:
+    """Yield that a claim on a link needs the change which makes or removes that link."""
+    created = {operation.target for operation in content.operations if operation.action == "create"}
+    removed = collect_removed(content.operations)
+    for change in content.claims or ():
+        claimed_peers = change.claim.list_peers() if change.claim else []
+        yield from (Need(change.node, peer) for peer in claimed_peers if peer in created)
+        for peer in _list_changed_peers(change, context.claims.get_own_claim(change.node)):
+            is_written_by_peer = (peer, change.node) in relinked
+            is_lost_with_peer = peer in removed and (change.node, peer) not in relinked
+            if is_written_by_peer or is_lost_with_peer:
+                yield Need(change.node, peer)
+            if is_written_by_peer and change.contested:  # The peer may write the link only once it is taken over.
+                yield Need(peer, change.node)
+
+
+def _list_changed_peers(change: ClaimChange, previous: Claim | None) -> set[str]:
+    before = previous.links if previous else {}
+    after = change.claim.links if change.claim else {}
+    return {peer for _, peer in before.items() ^ after.items()}
+
+
+def _iter_rename_needs(content: PlanContent) -> Iterator[Need]:
+    """Yield that the claim on a child needs the rename of its parent, whose new name is part of its identity."""
+    renames = {}
+    for line in content.coverage:
+        if line.action == "update" and line.target and line.differences.keys() & line.identity.keys():
+            renames[identity_bytes(line.kind, line.identity)] = line.target
+    if not renames:
+        return
+    for change in content.claims or ():
+        identity = change.claim.identity if change.claim else None
+        for name in _iter_ancestors(identity or {}):
+            if name in renames:
+                yield Need(change.node, renames[name])
+
+
+def _iter_ancestors(identity: Mapping[str, Any]) -> Iterator[bytes]:
+    for part in identity.values():
+        for item in part if isinstance(part, list) else [part]:
+            if is_reference(item):
+                yield identity_bytes(item["peer_kind"], item["identity"])
+                yield from _iter_ancestors(item["identity"])
