@@ -20,6 +20,8 @@ SECRET_KINDS = frozenset({"Password", "HashedPassword"})
 
 TEMPLATE_FIELD = "object_template"
 PROFILES_FIELD = "profiles"
+POOL_SUFFIX = "_from_resource_pool"
+"""Follows a field's name in the relationship by which a template takes that field's value from a pool."""
 
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 """A GraphQL name. Kinds and fields are interpolated into queries, so no other name is safe."""
@@ -142,6 +144,16 @@ class Kind:
         """
         is_found = self.human_friendly_id and self.key_is_matched and not self.has_generated_key
         return not is_found and bool(self.uniqueness_constraints)
+
+    def derive_values(self, values: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the writable attributes that Infrahub fills in from an object's other values, if a create lacks them.
+
+        It does so for the ``label`` of any kind that also has a ``name``, and then treats it as an ordinary value.
+        """
+        name = values.get("name")
+        if "label" not in self.attributes or not isinstance(name, str):
+            return {}
+        return {"label": " ".join(word.title() for word in name.split("_"))}
 
 
 @dataclass(frozen=True, slots=True)

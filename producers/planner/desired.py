@@ -21,6 +21,7 @@ def build_desired_objects(context: Context, matches: Matches) -> dict[ObjectId, 
         if row.has_valid_identity:
             item = _build_object(context, matches, row)
             item = _drop_supplied_nulls(item, context.schema)
+            item = _drop_derived_nulls(item)
             item = _drop_self_references(item)
             item = _drop_type_changes(item)
             objects.setdefault(item.id, item)
@@ -60,6 +61,16 @@ def _drop_supplied_nulls(item: DesiredObject, schema: DestinationSchema) -> Desi
     for name in nulls:
         field = item.kind.attributes.get(name) or item.kind.relationships[name]
         if name in inherited or (name in suppliable and not field.optional):
+            item = item.without(name)
+    return item
+
+
+def _drop_derived_nulls(item: DesiredObject) -> DesiredObject:
+    """Drop the nulls of attributes that still have the value which Infrahub filled in when it created the object."""
+    if item.node is None:
+        return item
+    for name, derived in item.kind.derive_values(item.node.values).items():
+        if name in item.values and item.values[name] is None and item.node.values.get(name) == derived:
             item = item.without(name)
     return item
 

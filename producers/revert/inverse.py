@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema
+from ledger.core.schema import POOL_SUFFIX, PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema
 from ledger.infrahub.cascades import Link, iter_links
 from ledger.infrahub.nodes import is_readable
 from ledger.infrahub.objects import PeerPointer
@@ -92,15 +92,18 @@ class Inverse:
         return [template for template in self.templates if template.kind == f"Template{kind}"]
 
     def _list_added_values(self, item: RemovedObject) -> list[str]:
-        """Return the attributes of a new object that have neither been written by the run nor come from a template."""
-        attributes = self._schema.kinds[item.kind].attributes
+        """Return the attributes of a new object that neither the run wrote nor Infrahub filled in."""
+        kind = self._schema.kinds[item.kind]
         unwritten = item.values.keys() - self.changes.written[PeerPointer(item.kind, item.id)].keys()
         # Infrahub copies the defaults of a template as if they were values.
-        added = [name for name in unwritten if item.values[name] != attributes[name].default]
+        defaults = {name: attribute.default for name, attribute in kind.attributes.items()}
+        filled = defaults | kind.derive_values(item.values)
+        added = [name for name in unwritten if item.values[name] != filled[name]]
         # A component does not record its template, so take the one that explains most.
         candidates = [added]
         for template in self._list_templates(item.kind):
-            candidates.append([name for name in added if item.values[name] != template.values.get(name)])
+            differing = [name for name in added if item.values[name] != template.values.get(name)]
+            candidates.append([name for name in differing if name + POOL_SUFFIX not in template.links])
         return min(candidates, key=len)
 
     def _list_gained_links(self, node: PeerPointer, current: set[Link]) -> list[Link]:

@@ -34,16 +34,20 @@ FAN = kind("Fan", [attribute("name")], [relationship("host", "LabHost", "fans"),
 TEMPLATES = [
     kind(name, [attribute("name"), attribute("note")], links) | {"kind": f"Template{name}", "namespace": "Template"}
     for name, links in {
-        "LabHost": [relationship("fans", "TemplateLabFan", "template_fans", on_delete="cascade", **MANY)],
+        "LabHost": [
+            relationship("fans", "TemplateLabFan", "template_fans", on_delete="cascade", **MANY),
+            relationship("mtu_from_resource_pool", "LabTag", "template_pool"),
+        ],
         "LabFan": [relationship("host", "TemplateLabHost", "template_fans")],
     }.items()
 ]
+GROUP = kind("Group", [NAME, attribute("label")], hfid=BY_NAME)
 CABLE = kind("Cable", [attribute("name")], [relationship("ends", "LabPort", "ends", **MANY)])
 
 
 @pytest.fixture(scope="package")
 def lab_sandbox() -> Iterator[RunningSandbox]:
-    nodes = [HOST, TAG, FAN, CABLE, *TEMPLATES, *(node for node in NODES if node["name"] not in ("Host", "Tag"))]
+    nodes = [HOST, TAG, FAN, GROUP, CABLE, *TEMPLATES, *(node for node in NODES if node["name"] not in ("Host", "Tag"))]
     with RunningSandbox({"main": "revert", "nodes": nodes, "generics": [LABEL]}, token="revert-token") as running:
         yield running
 

@@ -230,3 +230,21 @@ async def test_component_of_a_template_stays_if_it_was_linked_by_hand(lab: Rever
     add("LabFan", name="fan", host=lab.find("b").id, tag=add("LabTag", name="t"))
     await lab.revert(run)
     assert lab.list_names("Host") == ["b"]
+
+
+async def test_label_that_infrahub_derived_is_not_an_edit(lab: RevertLab) -> None:
+    groups = upsert("Group", "edited", edge_routers={"label": None})
+    run = await lab.run(groups)
+    lab.edit("edge_routers", label="Edge Routers")  # As Infrahub does during the create.
+    lab.edit("edited", label="By hand")
+    assert (await lab.compile(groups)).counts["update"] == 0
+    await lab.revert(run)
+    assert lab.list_names("Group") == ["edited"]
+
+
+async def test_number_from_the_pool_of_a_template_is_not_an_edit(lab: RevertLab) -> None:
+    template = lab.pipeline.add("TemplateLabHost", mtu_from_resource_pool=lab.pipeline.add("LabTag", name="pool"))
+    run = await lab.run(upsert("Host", h={"object_template": {"id": template}}))
+    lab.edit("h", mtu=9001)  # As Infrahub does during the create.
+    await lab.revert(run)
+    assert lab.list_names("Host") == []
