@@ -69,6 +69,8 @@ class Compiler:
         self._deletes: dict[str, tuple[Operation, Fields]] = {}
         self._findings = findings
         self._object_ids: dict[str, str] = {}  # By client id.
+        self._creators: dict[str, tuple[Operation, Entry]] = {}  # By the id of each new object.
+        self._matched_by_value: set[str | None] = set()  # Client ids.
         # By object id and relationship: the references that may point to a later entry.
         self._deferred: dict[tuple[str, str], tuple[Operation, Entry]] = {}
 
@@ -81,6 +83,8 @@ class Compiler:
             item = self.graph.declared[object_id]
             with self._reporting(operation, entry):
                 peers = self._resolve_peers(item.kind, name, entry.peers[name])
+                if entry.client_id in self._matched_by_value:
+                    self._require_same_peers(object_id, name, peers)
                 self.graph.update(object_id, {name: peers}, override=False)
             if name not in item.peers:
                 item.invalid_fields |= {name}
@@ -104,6 +108,35 @@ class Compiler:
             if value is not None and encode(kind, name, value) != encode(kind, name, wanted):
                 return f"is outside the scope, because it has another {name}"
         return None
+
+    def explain_taken_key(self, object_id: str) -> tuple[str, str] | None:
+        """Return the problem and the next step for a new object whose key another object has, if one is known."""
+        if object_id not in self._creators:
+            return None
+        operation, entry = self._creators[object_id]
+        for key, holder in self.graph.iter_key_holders(object_id):
+            fields = " and ".join(key)
+            verb = "already exists" if holder in self.graph.nodes else "is also declared"
+            reason, advice = self._explain_mismatch(operation, entry, holder, key)
+            problem = f"{self.graph.describe(holder)} {verb} with the same {fields}, but {reason}"
+            return problem, f"{advice}, or change the entry's {fields}"
+        return None
+
+    def _explain_mismatch(self, operation: Operation, entry: Entry, holder: str, key: Sequence[str]) -> tuple[str, str]:
+        """Return why an entry did not match the object that has its key, and how to make it match."""
+        kind = self.graph.get_kind(holder)
+        if kind.kind != entry.kind:
+            return "is of another kind", "destroy that object"
+        if operation.action == "create":
+            return "a create never matches an object", "use upsert"
+        scope = self._resolve_scope(operation) or {}
+        for name, wanted in scope.items():
+            if encode(kind, name, self.graph.get(holder, name)) != encode(kind, name, wanted):
+                return f"its {name} puts it outside the scope", "widen the scope"
+        advice = f"set matchOn to [{', '.join(key)}]"
+        if match_key := operation.get_match_key(kind):
+            return f"the entry is matched on {' and '.join(match_key)}, which it does not share", advice
+        return "the entry is matched by value, and differs from it", advice
 
     def _find_comparable_value(self, operation: Operation, root: str, member: RemovedObject, name: str) -> Any:
         """Return a cascade member's value for a field of the scope, or None if the field means something else there."""
@@ -185,16 +218,18 @@ class Compiler:
         if match is not None and match in seen:
             problem = f"{subject} makes it a duplicate of {seen[match].label}"
             raise _CompileError(problem, "remove one of them, or add a field that differs to matchOn")
+        if match is not None and not key:
+            self._matched_by_value.add(entry.client_id)
         return match
 
     def _find_by_value(self, entry: Entry, scalars: Fields, scope: Fields) -> list[str]:
-        """Return the objects that have an entry's scalars, preferring those that have no others.
+        """Return the objects that have an entry's scalars and peers, preferring those that have no other scalars.
 
-        References only tell equal objects apart, such as two cables of one colour.
+        An object with other peers is never a match. Equal values say little: many hosts have the same firewall rule.
         """
         links = {}
         for name in entry.peers:
-            with suppress(_CompileError):  # A peer that comes later cannot help.
+            with suppress(_CompileError):  # A peer that comes later is compared at the end.
                 links[name] = self._resolve_field(entry, name)
         given = {name: value for name, value in scalars.items() if name in entry.values or name in scope}
 
@@ -203,14 +238,12 @@ class Compiler:
             return exact
         # Next, accept objects that have further values, unless another entry has taken them.
         with_more_values = self.graph.find([entry.kind], given | links)
-        free = [object_id for object_id in with_more_values if object_id not in self.graph.declared]
-        if free or not given:
-            return free
-        # Last, accept an object with other peers, but only if its values leave no doubt.
-        with_other_peers = self.graph.find([entry.kind], given)
-        if len(with_other_peers) == 1 and with_other_peers[0] not in self.graph.declared:
-            return with_other_peers
-        return []
+        return [object_id for object_id in with_more_values if object_id not in self.graph.declared]
+
+    def _require_same_peers(self, object_id: str, name: str, peers: Collection[str]) -> None:
+        if set(peers) != set(self.graph.get(object_id, name)):
+            problem = f"it has the values of {self.graph.describe(object_id)}, and its {name} is needed for matching"
+            raise _CompileError(problem, "move the peer to an earlier operation")
 
     def _declare(self, operation: Operation, entry: Entry, match: str | None) -> str:
         """Set the writable fields of an entry on its match or on a new object, and return the object's id."""
@@ -219,6 +252,8 @@ class Compiler:
         if unknown:
             raise _CompileError(f"{kind.kind} has no field {min(unknown)!r}", "remove the field")
         object_id = match or f"#{entry.client_id}"  # A new object has no node id yet.
+        if match is None:
+            self._creators[object_id] = operation, entry
         origin = locate(operation, entry)
         values = {name: value for name, value in entry.values.items() if not kind.attributes[name].read_only}
 

@@ -94,6 +94,21 @@ class Graph:
                 for values in product(*candidates.values()):
                     yield from self.find([name], dict(zip(candidates, values, strict=True)))
 
+    def iter_key_holders(self, object_id: str) -> Iterator[tuple[list[str], str]]:
+        """Yield the fields of each complete key of an object, with each other object that has the same values."""
+        kind = self.get_kind(object_id)
+        keys = [(kind, kind.human_friendly_id)]
+        for name in (kind.kind, *kind.inherit_from):
+            if scope := self.schema.kinds.get(name):
+                keys += [(scope, paths) for paths in scope.uniqueness_constraints]
+        for scope, paths in keys:
+            fields = {path.field: self.get(object_id, path.field) for path in paths}
+            if not fields or None in fields.values():
+                continue
+            for holder in self.find(self.list_kinds(scope.kind), fields):
+                if holder != object_id:
+                    yield list(fields), holder
+
     def add(self, item: DeclaredObject, fields: Fields) -> None:
         """Add a declared object. A new one starts with ``fields``, so that even its read-only ones can be matched."""
         self.declared[item.id] = item

@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import partial
 
 from ledger.core.errors import Finding
+from ledger.plan.errors import DestinationIdentityCollisionError
 from producers.documents.compiler import Compiler, locate, select_fields
 from producers.documents.graph import Graph
 from producers.documents.model import Document, DocumentRefusedError, Operation
@@ -62,7 +63,7 @@ async def _plan(run: Run, document: Document, tenant: str) -> PlannedRun:
     findings += check_tenants(compiler.graph, tenant, tenant_links, deletes)
     computed = await planner.compute(compiler.graph.declared.values(), deletes, compiler.explain_kept)
 
-    findings += _locate_findings(computed)
+    findings += _locate_findings(computed, compiler)
     if findings:
         raise DocumentRefusedError(findings)
     if not writes and computed.claims is not None:  # A teardown says nothing about the source's other objects.
@@ -76,13 +77,19 @@ def _compile(context: Context, operations: Sequence[Operation], findings: list[F
     return compiler
 
 
-def _locate_findings(computed: ComputedPlan) -> list[Finding]:
+def _locate_findings(computed: ComputedPlan, compiler: Compiler) -> list[Finding]:
     """Return the findings of a plan as the author of a document needs them."""
     located = {}
-    for row in computed.matches.rows:
+    for object_id, row in zip(compiler.graph.declared, computed.matches.rows, strict=True):
         for finding in computed.problems.get_errors(row.record):
+            is_collision = finding.code == DestinationIdentityCollisionError.code
+            explanation = compiler.explain_taken_key(object_id) if is_collision else None
+            if explanation is not None:
+                problem, next_action = explanation
+                message = f"{row.record.label}: {problem}."
+                located[finding] = Finding(code=finding.code, message=message, next_action=next_action)
             # The planner's own errors name their entry. Those of validation do not, and they advise on a mapping.
-            if finding.code != InvalidRowError.code:
+            elif finding.code != InvalidRowError.code:
                 located[finding] = _locate_finding(finding, row)
     return [located.get(finding, finding) for finding in computed.findings]
 

@@ -73,7 +73,7 @@ async def test_reconcile_deletes_last_and_dependants_first(lab: DocumentLab) -> 
 async def test_changed_entry_collides_when_reconciled_by_value(lab: DocumentLab) -> None:
     await lab.converge(reconcile("Host", on="*", a={"note": "x"}))
     (message,) = await lab.refuse(reconcile("Host", on="*", a={"note": "y"}))
-    assert "cannot tell 2 LabHost objects apart" in message
+    assert "already exists with the same name, but the entry is matched by value" in message
 
 
 @pytest.mark.rules("S24", "S40", "S47", "S48", "S49")

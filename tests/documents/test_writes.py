@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from producers.documents.model import DocumentRefusedError
 from scripts.paths import ROOT
-from tests.support.harness.documents import DocumentLab, create, reconcile, update, upsert
+from tests.support.harness.documents import DocumentLab, Operation, create, reconcile, update, upsert
 from tests.support.harness.pipeline import Pipeline
 from tests.support.servers.sandbox import RunningSandbox
 
@@ -57,6 +58,37 @@ async def test_references_tell_equal_cables_apart(lab: DocumentLab) -> None:
     await lab.converge(upsert("Host", "a", "b"), *cables)
     await lab.converge(upsert("Cable", on=["ends"], d={"ends": ["b"]}))
     assert lab.list_names("Cable") == ["c", "d"]
+
+
+async def test_match_by_value_leaves_object_with_other_peers_alone(lab: DocumentLab) -> None:
+    await lab.run(upsert("Host", "a", "b"), upsert("Cable", c={"ends": ["#a"]}))
+    run = await lab.converge(upsert("Cable", c={"ends": ["b"]}))
+    assert (run.counts["create"], run.counts["update"]) == (1, 0)
+
+
+async def test_match_by_value_is_refused_if_a_later_peer_differs(lab: DocumentLab) -> None:
+    cable = upsert("Cable", c={"ends": ["#end"]})
+    await lab.converge(cable, upsert("Host", end={"name": "a"}))
+    (message,) = await lab.refuse(cable, upsert("Host", end={"name": "b"}))
+    assert "its ends is needed for matching" in message
+
+
+@pytest.mark.parametrize(
+    ("operation", "reason", "advice"),
+    [
+        (upsert("Host", "a", scope={"note": "green"}), "its note puts it outside the scope", "widen the scope"),
+        (create("Host", "a"), "a create never matches an object", "use upsert"),
+        (upsert("Host", on=["serial"], a={"serial": "1"}), "the entry is matched on serial", "set matchOn to [name]"),
+    ],
+)
+async def test_taken_name_is_explained(lab: DocumentLab, operation: Operation, reason: str, advice: str) -> None:
+    lab.pipeline.add("LabHost", name="a", note="blue")
+    with pytest.raises(DocumentRefusedError) as caught:
+        await lab.compile(operation)
+    (finding,) = caught.value.findings
+    assert finding.message.startswith("LabHost #a (lab.ndjson:1, operation 1): LabHost 'a'")
+    assert f"already exists with the same name, but {reason}" in finding.message
+    assert finding.next_action == f"{advice}, or change the entry's name"
 
 
 @pytest.mark.rules("S22", "S23", "S80")
