@@ -7,6 +7,7 @@ import re
 import unicodedata
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from datetime import datetime
 from functools import reduce
 from typing import Any, Literal
@@ -16,16 +17,27 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count, shorten_text, with_close_match
-from ledger.events.catalog import ApprovalRequested, PlanDecided, PlanSuperseded, StoredEvent
+from ledger.events.catalog import ApprovalRequested, PlanDecided, PlanNarrowed, PlanSuperseded, RejectionWithdrawn, StoredEvent
 from ledger.events.commit import Policy
 from ledger.events.policy import ApprovalPolicy, ApprovalRules
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.coverage import read_observed_values
 from ledger.plan.model import PlannedOperation, collect_removed, group_steps, list_deletes, merge_steps
+from ledger.plan.holds import Hold
 from ledger.plan.read import PlanArtifact
 from ledger.plan.split import PlanContent
 
-APPROVAL_KINDS = frozenset({"approval.requested", "plan.approved", "plan.rejected", "plan.reopened", "plan.superseded"})
+APPROVAL_KINDS = frozenset(
+    {
+        "approval.requested",
+        "plan.approved",
+        "plan.rejected",
+        "plan.narrowed",
+        "plan.superseded",
+        "rejection.lifted",
+        "rejection.withdrawn",
+    }
+)
 REJECTED_BY = "rejected by "
 """The part of a skip's reason by which the planner recognises a rejected change."""
 
@@ -207,25 +219,32 @@ def _hash(value: object) -> str:
 
 
 class Decision(PlanDecided):
-    """An approver's decision and its place in the log."""
+    """A person's decision and its place in the log."""
 
     position: int
     at: datetime = Field(strict=False)
 
 
 class Approval(BaseModel):
-    """A request for approval and what became of it. A run has at most one."""
+    """A run's latest request for a decision, and what became of it."""
 
     model_config = ConfigDict(extra="forbid", frozen=True)
 
     run_id: str
-    state: Literal["waiting", "approved", "rejected", "reopened", "superseded"] = "waiting"
+    state: Literal["waiting", "approved", "superseded", "rejected", "lifted", "withdrawn"] = Field(
+        default="waiting",
+        description="A rejection ends as `lifted` by a person, or as `withdrawn` once its source asks for none of it.",
+    )
     request: ApprovalRequested
     requested_at: datetime
     requested_position: int
     decision: Decision | None = Field(default=None, description="The approval or rejection.")
-    reopened: Decision | None = None
+    lifted: Decision | None = None
     superseded_by: str | None = None
+    remainder: str | None = Field(
+        default=None, description="The run that waits with the changes that were neither rejected nor withdrawn."
+    )
+    withdrawn_by: list[str] = Field(default=[], description="The runs that ended the rejection of some changes.")
     admission: Literal["passed", "refused"] | None = Field(
         default=None, description="The result of the writer's checks after the approval."
     )
@@ -240,10 +259,15 @@ class Approval(BaseModel):
         """The decision that lets the run start, if there is one."""
         return self.decision if self.state == "approved" else None
 
+    @property
+    def rejection(self) -> Decision | None:
+        """The decision that rejected the plan or some of its changes, even if it no longer holds."""
+        return self.decision if self.state in ("rejected", "lifted", "withdrawn") else None
+
     def describe_rejection(self) -> str:
-        """Return who rejected the plan, why, and how to reopen it."""
+        """Return who rejected the plan, why, and how to lift the rejection."""
         who = f"{self.decision.actor}: {shorten_text(self.decision.reason)}" if self.decision else "nobody"
-        return f"{REJECTED_BY}{who} (undo with `apply-ledger reopen {self.run_id}`)"
+        return f"{REJECTED_BY}{who} (undo with `apply-ledger approve {self.run_id}`)"
 
     def covers(self, fingerprint: str) -> bool:
         """Return whether this pending request makes another one for a plan with this fingerprint unnecessary."""
@@ -252,6 +276,50 @@ class Approval(BaseModel):
     def yields_to(self, *, has_changes: bool) -> bool:
         """Return whether a different, later plan supersedes this one. An idle pass says nothing about a revert."""
         return has_changes or self.request.reverts is None
+
+
+@dataclass(frozen=True, slots=True)
+class HeldChange:
+    """A change to one object that waits for a decision, or was rejected.
+
+    Attributes:
+        approval: The request that it belongs to.
+        operation: The object's main operation, merged with its steps.
+        observed: The previous value of each field that an update changes.
+        hold: Why it was held. None if it only needs another held change.
+    """
+
+    approval: Approval
+    operation: PlannedOperation
+    observed: Mapping[str, Any] | None
+    hold: Hold | None
+
+    @property
+    def target(self) -> str:
+        """The key by which plans and decisions name the change."""
+        return self.operation.target
+
+    @property
+    def fingerprint(self) -> str:
+        """The digest of the whole change."""
+        return fingerprint_operation(self.operation, self.observed)
+
+    @property
+    def parts(self) -> list[str]:
+        """The digests of :func:`fingerprint_parts`."""
+        return fingerprint_parts(self.operation, self.observed)
+
+
+def list_held_changes(approval: Approval, artifact: PlanArtifact) -> list[HeldChange]:
+    """Return all changes of a request's plan."""
+    holds_by_cause = {hold.cause: hold for hold in reversed(approval.request.holds)}
+    causes = {line.operation_id: line.hold for line in artifact.coverage or ()}
+    changes = []
+    for operation, observed in iter_changes(artifact.operations, artifact.raw.coverage_lines):
+        # A plan without holds of its own waits as a whole, because of a rule.
+        cause = causes.get(operation.operation_id) if artifact.manifest.holds else "approval_rule"
+        changes.append(HeldChange(approval, operation, observed, holds_by_cause.get(cause) if cause else None))
+    return changes
 
 
 def is_same_person(actor: str, other: str) -> bool:
@@ -268,15 +336,16 @@ def _parse_person(actor: str) -> bytes:
 def advance_approval(approval: Approval | None, event: StoredEvent) -> Approval | None:
     """Return a run's approval after its next event. An unreadable event changes nothing, and ``verify`` reports it."""
     with suppress(ValidationError):
-        if approval is not None:
-            return approval.model_copy(update=_get_changes(approval, event))
-        if event.kind == "approval.requested":
+        # A run asks again if a rule has come to apply since its committer released it.
+        if event.kind == "approval.requested" and (approval is None or approval.state == "approved"):
             return Approval(
                 run_id=str(event.run_id),
                 request=ApprovalRequested.model_validate_json(event.body),
                 requested_at=event.recorded_at,
                 requested_position=event.position,
             )
+        if approval is not None:
+            return approval.model_copy(update=_get_changes(approval, event))
     return approval
 
 
@@ -292,8 +361,14 @@ def _get_changes(approval: Approval, event: StoredEvent) -> dict[str, object]:
             return _get_decision_changes(approval, event, state="approved", field="decision")
         case "waiting", "plan.rejected":
             return _get_decision_changes(approval, event, state="rejected", field="decision")
-        case "rejected", "plan.reopened":
-            return _get_decision_changes(approval, event, state="reopened", field="reopened")
+        case "rejected", "rejection.lifted":
+            return _get_decision_changes(approval, event, state="lifted", field="lifted")
+        case "rejected", "rejection.withdrawn":
+            withdrawal = RejectionWithdrawn.model_validate_json(event.body)
+            state = "rejected" if withdrawal.remaining else "withdrawn"
+            return {"state": state, "withdrawn_by": [*approval.withdrawn_by, withdrawal.withdrawn_by]}
+        case _, "plan.narrowed":
+            return {"remainder": PlanNarrowed.model_validate_json(event.body).remainder}
         case "waiting" | "approved", "plan.superseded":
             successor = PlanSuperseded.model_validate_json(event.body).superseded_by
             return {"state": "superseded", "superseded_by": successor}

@@ -66,7 +66,8 @@ def build_commit(
     manifest = artifact.manifest
     _require_unaltered(artifact)
     _require_checksum(manifest, expected_checksum)
-    if not policy.allow_deletes and (removed := collect_removed(artifact.operations)):
+    removed = collect_removed(artifact.operations)
+    if removed and not (policy.allow_deletes or manifest.holds):  # The approval of a held plan is the consent.
         raise DeletesNotAllowedError(manifest.run_id, len(removed))
     record = _load_run_record(run_dir, configuration)
     config_version = _verify_config_version(record, manifest, configuration or record.find_input(run_dir))

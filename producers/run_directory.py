@@ -22,6 +22,7 @@ from ledger.core.errors import ConfigurationError, Finding
 from ledger.events.commit import LedgerPosition
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.files import write_durably
+from ledger.plan.files import generate_run_id
 from producers.errors import RunDirectoryError, SyncBusyError
 
 CACHE_VARIABLE = "INFRAHUB_SYNC_CACHE_DIR"
@@ -102,11 +103,6 @@ def get_cache_root(environ: Mapping[str, str]) -> Path:
             next_action="use an absolute path",
         )
     return path
-
-
-def generate_run_id(now: datetime) -> str:
-    """Return a new run id."""
-    return f"{now.astimezone(UTC):%Y%m%dT%H%M}-{secrets.token_hex(4)}"
 
 
 @contextmanager

@@ -134,13 +134,17 @@ begin
 end
 $$;
 
--- Return the canonical JSON of a value without arrays or fractions.
+-- Return the canonical JSON of a value without fractions.
 create function ledger.encode_json(p_value jsonb) returns text
 language plpgsql as $$
 declare
     v_members text;
 begin
-    if jsonb_typeof(p_value) <> 'object' then
+    if jsonb_typeof(p_value) = 'array' then
+        select string_agg(ledger.encode_json(value), ',' order by ordinality)
+        into v_members from jsonb_array_elements(p_value) with ordinality;
+        return concat('[', v_members, ']');
+    elsif jsonb_typeof(p_value) <> 'object' then
         return p_value::text;
     end if;
     select string_agg(to_json(key)::text || ':' || ledger.encode_json(value), ',' order by key collate "C")
@@ -206,8 +210,10 @@ insert into ledger.event_kind (kind, by_writer, by_control) values
     ('approval.requested',    true,  false),
     ('plan.approved',         false, false),
     ('plan.rejected',         false, false),
-    ('plan.reopened',         false, false),
+    ('plan.narrowed',         false, false),
     ('plan.superseded',       true,  false),
+    ('rejection.lifted',      false, false),
+    ('rejection.withdrawn',   true,  false),
     ('run.started',           true,  false),
     ('run.resumed',           true,  false),
     ('operation.applied',     true,  false),
@@ -409,14 +415,14 @@ $$;
 -- =====================================================================================================================
 -- Inbox
 --
--- Commands wait here for the writer of their binding: commit, resume and stop. A command is durable before its sender
--- gets a receipt, and one that is delivered twice is stored once (G7).
+-- Commands wait here for the writer of their binding: commit, resume, stop and narrow. A command is durable before its
+-- sender gets a receipt, and one that is delivered twice is stored once (G7).
 
 create table ledger.inbox (
     binding_id bigint not null references ledger.binding,
     inbox_id bigint not null check (inbox_id > 0),
     command_id uuid not null,
-    kind text collate "C" not null check (kind in ('commit', 'resume', 'stop')),
+    kind text collate "C" not null check (kind in ('commit', 'resume', 'stop', 'narrow')),
     run_id text collate "C" not null check (octet_length(run_id) between 1 and 128),
     state text collate "C" not null default 'open' check (state in ('open', 'done', 'refused')),
     body text collate "C" not null check (jsonb_typeof(body::jsonb) = 'object'),
@@ -469,7 +475,7 @@ return (
     where binding_id = p_binding_id and run_id = p_run_id
       and kind in ('plan.committed', 'plan.refused', 'run.started', 'run.resumed', 'run.stopped', 'run.applied',
                    'run.failed', 'run.interrupted', 'approval.requested', 'plan.approved', 'plan.rejected',
-                   'plan.reopened', 'plan.superseded')
+                   'plan.superseded')
     order by position desc limit 1);
 
 -- Return whether a run is queued or in progress. A run that a crash interrupted has ended in the log, but its command
@@ -558,7 +564,7 @@ begin
         raise exception 'no such run was committed on this binding' using errcode = 'LG015';
     elsif v_last_event = 'approval.requested' then
         raise exception 'the run is waiting for approval' using errcode = 'LG040';
-    elsif v_last_event in ('plan.rejected', 'plan.reopened', 'plan.superseded') then
+    elsif v_last_event in ('plan.rejected', 'plan.superseded') then
         raise exception 'the plan was rejected or superseded' using errcode = 'LG041';
     elsif v_last_event = 'run.applied' or (p_kind = 'stop' and not v_is_open) then
         raise exception 'this run has ended' using errcode = 'LG016';
@@ -1120,7 +1126,8 @@ $$;
 -- =====================================================================================================================
 -- Approvals
 --
--- Only decide_plan() appends a decision, and only in exchange for the secret of an approver's token.
+-- Only decide_plan() appends a decision. If the request needs an approver, it does so only in exchange for the secret
+-- of an approver's token.
 
 -- Return the person in an actor such as "Ada (token 0123456789abcdef)", normalized for comparison.
 create function ledger.parse_person(p_actor text) returns text
@@ -1144,55 +1151,114 @@ begin
 end
 $$;
 
--- Approve, reject or reopen a plan. An approval also queues the run. Repeating the last decision changes nothing.
+-- Return whether a person committed or resumed a run before it first asked for a decision.
+create function ledger.has_submitted(p_binding_id bigint, p_run_id text, p_person text) returns boolean
+language sql stable
+return exists (
+    select from ledger.inbox
+    where binding_id = p_binding_id and run_id = p_run_id and kind <> 'stop'
+      and ledger.parse_person(body::jsonb ->> 'actor') = ledger.parse_person(p_person)
+      and position < (select min(position) from ledger.event
+                      where binding_id = p_binding_id and run_id = p_run_id and kind = 'approval.requested'));
+
+-- Approve or reject a plan, or lift a rejection. Repeating the last decision changes nothing.
+--
+--   p_token    an approver's token. Without one, the decision is a committer's, and is recorded under p_actor.
+--   p_targets  the changes that a rejection is limited to, or an empty array
 create function ledger.decide_plan(
-    p_binding_id bigint, p_run_id text, p_kind text, p_checksum text, p_reason text, p_token text)
+    p_binding_id bigint, p_run_id text, p_kind text, p_checksum text, p_reason text, p_token text,
+    p_actor text default null, p_targets text[] default '{}')
 returns void
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
     v_binding ledger.binding := ledger.lock_binding(p_binding_id);
-    v_required_kind text := case p_kind when 'plan.reopened' then 'plan.rejected' else 'approval.requested' end;
+    v_required_kind text := case p_kind when 'rejection.lifted' then 'plan.rejected' else 'approval.requested' end;
+    v_targets text[] := array(select distinct target from unnest(p_targets) target where target is not null order by 1);
     v_token ledger.api_token;
+    v_actor text := p_actor;
+    v_request jsonb;
     v_last ledger.event;
     v_body jsonb;
+    v_position bigint;
 begin
-    if (p_kind in ('plan.approved', 'plan.rejected', 'plan.reopened')
-        and p_reason ~ '[^[:space:]]' and octet_length(p_reason) <= 16384) is not true then
-        raise exception 'a decision needs a kind and a reason of at most 16 KiB' using errcode = 'LG021';
+    if p_token is not null then
+        v_token := ledger.authenticate_approver(p_token);
+        v_actor := v_token.name;
     end if;
-    v_token := ledger.authenticate_approver(p_token);
+    if (p_kind in ('plan.approved', 'plan.rejected', 'rejection.lifted') and octet_length(v_actor) between 1 and 1024
+        and p_reason ~ '[^[:space:]]' and octet_length(p_reason) <= 16384) is not true then
+        raise exception 'a decision needs a kind, an actor and a reason of at most 16 KiB' using errcode = 'LG021';
+    elsif v_targets <> '{}' and p_kind <> 'plan.rejected' then
+        raise exception 'only a rejection can be limited to some changes' using errcode = 'LG021';
+    end if;
     v_body := jsonb_build_object(
-        'plan_checksum', p_checksum, 'actor', v_token.name, 'token_id', v_token.token_id, 'reason', p_reason);
+        'plan_checksum', p_checksum, 'actor', v_actor, 'token_id', v_token.token_id, 'reason', p_reason,
+        'targets', v_targets);
 
     -- A rejection wins a race with plan.superseded.
     select * into v_last from ledger.event
     where binding_id = p_binding_id and run_id = p_run_id
-      and kind in ('approval.requested', 'plan.approved', 'plan.rejected', 'plan.reopened', 'plan.superseded')
-    order by kind in ('plan.rejected', 'plan.reopened') desc, position desc limit 1;
+      and kind in ('approval.requested', 'plan.approved', 'plan.rejected', 'rejection.lifted', 'plan.superseded')
+    order by kind in ('plan.rejected', 'rejection.lifted') desc, position desc limit 1;
     if not found then
         raise exception 'it is not waiting for approval' using errcode = 'LG034';
     elsif v_last.kind = p_kind and v_last.body::jsonb = v_body then
         return;
-    elsif v_last.kind = 'approval.requested' and p_kind = 'plan.reopened' then
-        raise exception 'its plan has not been rejected' using errcode = 'LG034';
     elsif v_last.kind <> v_required_kind then
-        raise exception 'its plan is already %', split_part(v_last.kind, '.', 2) using errcode = 'LG034';
+        raise exception 'its % is already %', split_part(v_last.kind, '.', 1), split_part(v_last.kind, '.', 2)
+            using errcode = 'LG034';
     elsif v_last.body::jsonb ->> 'plan_checksum' is distinct from p_checksum then
         raise exception 'its plan has a different checksum' using errcode = 'LG034';
     end if;
 
-    -- Whoever resumes a refused run has submitted it too.
-    if p_kind = 'plan.approved' and ledger.parse_person(v_token.name) in (
-        select ledger.parse_person(body::jsonb ->> 'actor')
-        from ledger.inbox where binding_id = p_binding_id and run_id = p_run_id and kind <> 'stop')
-    then
-        raise exception 'nobody can approve their own commit' using errcode = 'LG033';
+    select body::jsonb into v_request from ledger.event
+    where binding_id = p_binding_id and run_id = p_run_id and kind = 'approval.requested'
+    order by position desc limit 1;
+    if p_token is null and v_last.body::jsonb ->> 'token_id' is not null then
+        raise exception 'an approver rejected it, so only an approver can lift that' using errcode = 'LG035';
+    elsif v_request -> 'needs_approver' is distinct from 'false' then
+        if p_token is null then
+            raise exception 'an approval rule applies, so it needs an approver''s token' using errcode = 'LG035';
+        elsif p_kind <> 'plan.rejected' and (ledger.has_submitted(p_binding_id, p_run_id, v_actor)
+                                             or ledger.has_submitted(p_binding_id, v_request ->> 'narrows', v_actor)) then
+            raise exception 'nobody can approve their own commit' using errcode = 'LG033';
+        end if;
     end if;
 
-    perform ledger.insert_event(v_binding, null, gen_random_uuid(), p_kind, p_run_id, ledger.encode_json(v_body));
+    v_position := ledger.insert_event(v_binding, null, gen_random_uuid(), p_kind, p_run_id, ledger.encode_json(v_body));
+    v_body := jsonb_build_object('actor', v_actor, 'reason', p_reason);
     if p_kind = 'plan.approved' then
         perform ledger.submit_command(p_binding_id, gen_random_uuid(), 'resume', p_run_id, ledger.encode_json(
-            jsonb_build_object('actor', v_token.name, 'reason', p_reason, 'policy', v_last.body::jsonb -> 'policy')));
+            v_body || jsonb_build_object('policy', v_request -> 'policy')));
+    elsif v_targets <> '{}' then
+        perform ledger.insert_command(
+            p_binding_id, gen_random_uuid(), 'narrow', p_run_id, ledger.encode_json(v_body), v_position);
+    end if;
+end
+$$;
+
+-- Record that a request has lost some changes. p_commit and p_request are the commit and the request of the run that
+-- waits with the others, or null. A request is narrowed once. This needs no lease, because it starts nothing.
+create function ledger.narrow_request(p_binding_id bigint, p_run_id text, p_commit text, p_request text) returns void
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+declare
+    v_binding ledger.binding := ledger.lock_binding(p_binding_id);
+    v_remainder text := p_commit::jsonb ->> 'run_id';
+    v_receipt ledger.receipt;
+begin
+    perform ledger.set_command_state(p_binding_id, inbox_id, 'done') from ledger.inbox
+    where binding_id = p_binding_id and run_id = p_run_id and kind = 'narrow' and state = 'open';
+    if exists (select from ledger.event where binding_id = p_binding_id and run_id = p_run_id and kind = 'plan.narrowed')
+    then
+        return;
+    end if;
+    perform ledger.insert_event(v_binding, null, gen_random_uuid(), 'plan.narrowed', p_run_id,
+                                ledger.encode_json(jsonb_build_object('remainder', v_remainder)));
+    if v_remainder is not null then
+        v_receipt := ledger.submit_commit(p_binding_id, gen_random_uuid(), gen_random_uuid(), p_commit);
+        perform ledger.insert_event(
+            ledger.lock_binding(p_binding_id), null, gen_random_uuid(), 'approval.requested', v_remainder, p_request);
+        perform ledger.set_command_state(p_binding_id, v_receipt.inbox_id, 'done');
     end if;
 end
 $$;

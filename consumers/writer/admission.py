@@ -15,7 +15,7 @@ from consumers.freshness import FreshnessMonitor, lacks_observed_values
 from consumers.writer.history import RunHistory
 from consumers.writer.ownership import OwnershipResult, check_ownership
 from consumers.writer.staleness import check_staleness
-from ledger.approvals import Approval, fingerprint_parts, iter_changes
+from ledger.approvals import Approval, HeldChange, fingerprint_parts, iter_changes
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ErrorGroup, Finding, RefusalError, Remedy
 from ledger.core.schema import DestinationSchema
@@ -204,7 +204,8 @@ class Admission:
         """Check the deletes of the whole plan, so that resuming a run cannot get around the limit."""
         count = len(collect_removed(artifact.operations))
         findings: list[Finding] = []
-        if count and not self.policy.allow_deletes:
+        # A held plan waits, and its approval is the consent to its deletes.
+        if count and not (self.policy.allow_deletes or artifact.manifest.holds):
             findings += DeletesNotAllowedError(self.commit.run_id, count).findings
         if count > self.max_deletes:
             findings += RefusalError(
@@ -231,8 +232,8 @@ class Admission:
         return await self.freshness.check_plan(mode, artifact, self.destination.schema, self.destination.reader)
 
     async def _check_rejections(self, artifact: PlanArtifact) -> Sequence[Finding]:
-        """Report the operations that repeat a change which an approver has rejected."""
-        rejected = await self.ledger.read_rejected_operations(self.binding_id, self.commit.source)
+        """Report the operations that repeat a change which was rejected."""
+        rejected = await self.ledger.list_rejected_changes(self.binding_id, self.commit.source)
         if not rejected:
             return []
         return await asyncio.to_thread(_find_rejected_changes, artifact, self.destination.schema, rejected)
@@ -247,6 +248,8 @@ class Admission:
             artifact.manifest,
             source=self.commit.source,
             bindings=self.bindings,
+            # Without observed values, freshness cannot stand in for the revision.
+            is_approved=self.approved is not None and not lacks_observed_values(artifact),
         )
         return [] if error is None else error.findings
 
@@ -259,12 +262,19 @@ class Admission:
 
 
 def _find_rejected_changes(
-    artifact: PlanArtifact, schema: DestinationSchema, rejected: Mapping[str, Approval]
+    artifact: PlanArtifact, schema: DestinationSchema, rejected: Sequence[HeldChange]
 ) -> list[Finding]:
+    rejections: dict[str, Approval] = {}
+    for change in rejected:
+        # Rejecting reassigned ids says how to match the rows. Once matched by key, they may write the same values.
+        is_reassigned = change.hold is not None and change.hold.cause == "reassigned_ids"
+        for part in [change.fingerprint] if is_reassigned else change.parts:
+            rejections[part] = change.approval
+
     findings: list[Finding] = []
     secrets = SecretFields(schema)
     for operation, observed in iter_changes(artifact.operations, artifact.raw.coverage_lines):
-        matches = [rejected[part] for part in fingerprint_parts(operation, observed) if part in rejected]
+        matches = [rejections[part] for part in fingerprint_parts(operation, observed) if part in rejections]
         if not matches or matches[0].decision is None:
             continue
         run_id, decision = matches[0].run_id, matches[0].decision
@@ -274,7 +284,7 @@ def _find_rejected_changes(
             checked=f"the {subject}",
             expected="a change that has not been rejected",
             found=f"rejected by {decision.actor} in run {run_id}: {decision.reason}",
-            next_action=f"create a new plan, or ask an approver to run `apply-ledger reopen {run_id}`",
+            next_action=f"create a new plan, or lift the rejection with `apply-ledger approve {run_id}`",
             remedy=Remedy.REPLAN,
         ).findings
     return findings

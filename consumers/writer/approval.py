@@ -3,84 +3,124 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import datetime
 
 from consumers.freshness import ObjectCheck, lacks_observed_values
 from consumers.writer.admission import Admission
-from ledger.approvals import Approval, fingerprint_plan, has_changes, list_approval_reasons
+from ledger.approvals import HeldChange, fingerprint_operation, fingerprint_plan, iter_changes, list_approval_reasons
 from ledger.core.text import shorten_text
 from ledger.events.catalog import ApprovalRequested, PlanSuperseded
 from ledger.events.policy import ApprovalPolicy
+from ledger.plan.holds import Hold
 from ledger.plan.read import PlanArtifact
+
+_MAX_HOLDS_PER_CAUSE = 5
+_MAX_REASON_LENGTH = 500
 
 
 @dataclass(frozen=True, slots=True)
 class GateResult:
-    """What must happen before a run starts. It starts at once if there is neither a request nor a successor.
+    """What must happen before a run starts. It starts at once if both attributes are None.
 
     Attributes:
-        request: The request for approval that the run must wait for.
-        superseded: Names the pending request of the same source that makes this run unnecessary.
-        supersedes: The pending requests of the same source that this run makes unnecessary.
+        request: The request for a decision that the run must wait for.
+        duplicate: Names the pending request that already has the same changes.
     """
 
     request: ApprovalRequested | None = None
-    superseded: PlanSuperseded | None = None
-    supersedes: Sequence[Approval] = ()
+    duplicate: PlanSuperseded | None = None
 
 
 async def check_approval(admission: Admission, artifact: PlanArtifact, required: ApprovalPolicy) -> GateResult:
-    """Decide whether a run without an approval may start. ``required`` is the destination's recorded setting."""
-    commit = admission.commit
-    request = await _build_request(admission, artifact, required)
-    if admission.history.started:  # A resumption says nothing new about the source.
-        return GateResult(request)
+    """Decide whether a run may start. ``required`` is the recorded policy for its source."""
+    commit, approved = admission.commit, admission.approved
+    if approved is not None and approved.needs_approver:
+        return GateResult()
 
-    pending = await admission.ledger.list_pending_approvals(admission.binding_id, commit.source)
-    rivals = [approval for approval in pending if approval.yields_to(has_changes=has_changes(artifact))]
-    for rival in rivals:
-        is_duplicate = request is not None and rival.covers(request.fingerprint)
-        if is_duplicate or _predates(artifact, commit.ledger_position, rival):
-            body = PlanSuperseded(
-                plan_checksum=commit.plan_checksum, superseded_by=rival.run_id, duplicate=is_duplicate
-            )
-            return GateResult(superseded=body)
-    return GateResult(request, supersedes=rivals)
-
-
-async def _build_request(
-    admission: Admission, artifact: PlanArtifact, required: ApprovalPolicy
-) -> ApprovalRequested | None:
-    commit, schema, reader = admission.commit, admission.destination.schema, admission.destination.reader
     # Use the commit's own policy, because a resume command could leave its request out.
+    schema = admission.destination.schema
     reasons = await asyncio.to_thread(list_approval_reasons, artifact, schema, required, commit.policy)
-    if not reasons:
-        return None
+    if approved is not None and not reasons:  # A committer's release does not count against a rule that is newer.
+        return GateResult()
+    is_new = approved is None and not admission.history.started
+    if is_new and not reasons:
+        waiting = await admission.ledger.list_waiting_changes(admission.binding_id, commit.source)
+        reasons = await asyncio.to_thread(_list_inherited_reasons, artifact, waiting)
+
+    holds = _combine_holds(artifact.manifest.holds or (), reasons)
+    if not holds:
+        return GateResult()
+    request = await _build_request(admission, artifact, holds)
+    duplicate = await _find_duplicate(admission, artifact, request) if is_new else None
+    return GateResult(duplicate=duplicate) if duplicate else GateResult(request)
+
+
+def _list_inherited_reasons(artifact: PlanArtifact, waiting: Sequence[HeldChange]) -> list[str]:
+    """Return a reason if the plan repeats or replaces a change that waits for an approver.
+
+    Otherwise a smaller plan could take a change past a rule about size.
+    """
+    ruled = {change.target: change for change in waiting if change.approval.request.needs_approver}
+    if not ruled:
+        return []
+    for operation, observed in iter_changes(artifact.operations, artifact.raw.coverage_lines):
+        earlier = ruled.get(operation.target)
+        if earlier is None or earlier.operation.action != operation.action:
+            continue
+        is_held_by_rule = earlier.hold is not None and earlier.hold.cause == "approval_rule"
+        is_repeated = is_held_by_rule and earlier.fingerprint == fingerprint_operation(operation, observed)
+        if artifact.manifest.holds or is_repeated:
+            return [f"it has changes that were waiting for an approver in run {earlier.approval.run_id}"]
+    return []
+
+
+def _combine_holds(planned: Sequence[Hold], rule_reasons: Sequence[str]) -> list[Hold]:
+    """Return the plan's holds and those of the rules, shortened so that they fit into an event."""
+    holds = [Hold(cause="approval_rule", reason=reason) for reason in rule_reasons]
+    # The writer's own reasons replace the planner's prediction of them.
+    holds += [hold for hold in planned if hold.cause != "approval_rule" or not rule_reasons]
+    counts: Counter[str] = Counter()
+    kept = []
+    for hold in holds:
+        counts[hold.cause] += 1
+        if counts[hold.cause] <= _MAX_HOLDS_PER_CAUSE:
+            kept.append(Hold(cause=hold.cause, reason=shorten_text(hold.reason, _MAX_REASON_LENGTH)))
+    return kept
+
+
+async def _build_request(admission: Admission, artifact: PlanArtifact, holds: list[Hold]) -> ApprovalRequested:
+    commit, schema, reader = admission.commit, admission.destination.schema, admission.destination.reader
+    warnings = []
     if lacks_observed_values(artifact):
-        reasons.append("it has no observed values, so its freshness cannot be checked")
+        warnings.append("it has no observed values, so its freshness cannot be checked")
     if reader is not None:
         # Writes address nodes by id, so a hand-made plan could mislead its approver.
         check = await asyncio.to_thread(ObjectCheck, artifact, schema, reader, admission.history)
         misnamed = await check.find_misnamed()
         if misnamed:
             example = shorten_text(misnamed[0], 300)
-            reasons.append(f"Infrahub has another name for {len(misnamed):,} of its objects: check {example}")
+            warnings.append(f"Infrahub has another name for {len(misnamed):,} of its objects: check {example}")
     return ApprovalRequested(
         plan_checksum=commit.plan_checksum,
         source=commit.source,
-        reasons=reasons,
+        holds=holds,
+        needs_approver=any(hold.cause == "approval_rule" for hold in holds),
+        warnings=warnings,
         fingerprint=await asyncio.to_thread(fingerprint_plan, artifact),
-        policy=admission.policy,
-        created_at=artifact.manifest.created_at,
+        policy=admission.policy.model_copy(update={"allow_deletes": True}),  # An approval is the consent to deletes.
         reverts=artifact.manifest.reverts,
+        narrows=admission.approved.narrows if admission.approved else None,
     )
 
 
-def _predates(artifact: PlanArtifact, ledger_position: int | None, rival: Approval) -> bool:
-    """Return whether this plan is the older one. Clocks decide only where the log cannot."""
-    was_planned_after_request = (ledger_position or 0) >= rival.requested_position
-    if was_planned_after_request:
-        return False
-    return datetime.fromisoformat(artifact.manifest.created_at) < datetime.fromisoformat(rival.request.created_at)
+async def _find_duplicate(
+    admission: Admission, artifact: PlanArtifact, request: ApprovalRequested
+) -> PlanSuperseded | None:
+    replaced = artifact.manifest.withdraws or {}
+    for pending in await admission.ledger.list_pending_approvals(admission.binding_id, request.source):
+        is_strict_enough = pending.request.needs_approver or not request.needs_approver
+        if pending.covers(request.fingerprint) and is_strict_enough and pending.run_id not in replaced:
+            return PlanSuperseded(plan_checksum=request.plan_checksum, superseded_by=pending.run_id, duplicate=True)
+    return None

@@ -13,14 +13,15 @@ from ledger.store.ledger import Ledger
 
 
 async def list_run_commands(ledger: Ledger, keeper: LeaseKeeper) -> list[RunCommand]:
-    """Return the open commit and resume commands, in the order in which they should be executed.
+    """Return the open commands in the order in which they should be executed.
 
     A stop command is left to its run, or closed if the run has ended. An approved run waits for the queued commits of
-    its source, because they may supersede it.
+    its source, because they may withdraw its changes. Narrowing comes first, so that commits find the remainder.
     """
     binding_id = keeper.lease.binding_id
     commands = await ledger.list_open_commands(binding_id)
-    queued = [command for command in commands if command.kind != "stop"]
+    queued = [command for command in commands if command.kind == "narrow"]
+    queued += [command for command in commands if command.kind in ("commit", "resume")]
     queued_runs = {command.run_id for command in queued}
     for command in commands:
         if command.kind == "stop" and command.run_id not in queued_runs:

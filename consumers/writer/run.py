@@ -22,10 +22,10 @@ from consumers.writer.control import ControlledReader, RunControl, ShutdownReque
 from consumers.writer.errors import LeaseExpiringError, LeaseLostError, find_exhausted_resource
 from consumers.writer.history import RunHistory, read_history
 from consumers.writer.hooks import Failpoint
-from consumers.writer.lease import LeaseGuard, LeaseKeeper, run_to_completion
+from consumers.writer.lease import LeaseGuard, LeaseKeeper
 from consumers.writer.log import RunLog
+from consumers.writer.narrowing import narrow_rejected, record_withdrawals
 from consumers.writer.policy import record_policy
-from ledger.approvals import Approval
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, RefusalError, UnavailableError
 from ledger.core.exit_codes import ExitCode
@@ -40,7 +40,6 @@ from ledger.events.catalog import (
     RunResumed,
     RunStarted,
     Truncation,
-    new_event,
 )
 from ledger.events.commit import PlanCommit, Policy
 from ledger.events.refusals import StoppedBeforeStartError, get_refusal_exit_code
@@ -130,6 +129,10 @@ async def execute_command(session: WriterSession, command: RunCommand, signals: 
 
 
 async def _execute(session: WriterSession, command: RunCommand, signals: Signals) -> RunOutcome:
+    if command.kind == "narrow":
+        await narrow_rejected(session.ledger, session.binding_id, command.run_id)
+        return RunOutcome(command.run_id, "plan.rejected")
+
     history = await session.read_history(command.run_id)
     if is_executed(command, history):
         await session.keeper.close_command(command.inbox_id)
@@ -176,11 +179,11 @@ class _Run:
                 return await self._refuse_after(exception)
 
             self._keeper.hooks.on_failpoint(Failpoint.BEFORE_PLAN_STORED)
-            if gate.superseded is not None:
-                return await self._hold("plan.superseded", gate.superseded)
+            if gate.duplicate is not None:
+                return await self._hold("plan.superseded", gate.duplicate)
             await self._store_plan(plan, commit)
-            for rival in gate.supersedes:
-                await self._supersede(rival)
+            if self._history.run.approval is None and not self._history.started:
+                await record_withdrawals(self._ledger, self._keeper, plan.artifact.manifest, commit.source)
             if gate.request is not None:
                 return await self._hold("approval.requested", gate.request)
 
@@ -194,6 +197,9 @@ class _Run:
     # Admission
 
     async def _read_plan(self, commit: PlanCommit, resources: AsyncExitStack) -> RawPlanArtifact:
+        binding_id = self._session.binding_id
+        if self._history.endings and await self._ledger.is_remainder(binding_id, commit.run_id):
+            return (await self._ledger.read_plan(binding_id, commit.run_id)).raw
         root = self._keeper.settings.artifact_root
         if isinstance(root, Path):
             return await asyncio.to_thread(read_committed_plan, root, commit)
@@ -225,10 +231,8 @@ class _Run:
             approved=approval,
         )
         plan = await admission.admit(raw)
-        if approval is not None:
-            return plan, GateResult()
         gate = await check_approval(admission, plan.artifact, recorded_policy.get_approval_policy(commit.source))
-        if gate.request is not None or gate.superseded is not None:
+        if gate.request is not None or gate.duplicate is not None:
             await self._control.raise_if_stopped()  # Otherwise an approval would undo the stop.
         return plan, gate
 
@@ -304,13 +308,6 @@ class _Run:
         if reverted is not None:  # The next scheduled pass would undo the revert.
             reason = f"Run {commit.run_id} reverts {reverted}."
             await self._ledger.pause_source(self._session.binding_id, commit.run_id, actor=commit.actor, reason=reason)
-
-    async def _supersede(self, rival: Approval) -> None:
-        """Withdraw another run's request. This also voids an approval that arrives at the same moment."""
-        lease = self._keeper.lease
-        body = PlanSuperseded(plan_checksum=rival.request.plan_checksum, superseded_by=self._command.run_id)
-        event = new_event("plan.superseded", body, url=lease.url, branch=lease.branch, run_id=rival.run_id, key=0)
-        await run_to_completion(self._keeper.append([event]))
 
     async def _start(self, commit: PlanCommit, policy: Policy) -> None:
         """Record ``run.started`` or ``run.resumed``, unless the last writer left the run open."""

@@ -3,6 +3,9 @@
 A plan is stale if another run of the same source had an effect, or its claims were transferred, after it was created.
 The evidence is the source's revision in the manifest, which the plan's checksum covers (G1). For a plan without one,
 creation times decide.
+
+A held plan waits while its source goes on applying safe plans, so these do not make it stale. Passes withdraw what the
+source no longer asks for, and the approval checks freshness.
 """
 
 from __future__ import annotations
@@ -19,7 +22,13 @@ from ledger.store.ledger import Ledger
 
 
 async def check_staleness(
-    ledger: Ledger, binding_id: int, manifest: PlanManifest, *, source: str, bindings: Sequence[DestinationBinding]
+    ledger: Ledger,
+    binding_id: int,
+    manifest: PlanManifest,
+    *,
+    source: str,
+    bindings: Sequence[DestinationBinding],
+    is_approved: bool = False,
 ) -> StalePlanError | None:
     """Return an error if the plan is stale, otherwise None. The writes of its own run do not make it stale.
 
@@ -29,18 +38,33 @@ async def check_staleness(
         manifest: The plan's manifest.
         source: The source that created the plan.
         bindings: The names of the destination. A revision says nothing about any other.
+        is_approved: Whether the plan has waited and was approved.
     """
     planned, planned_binding = manifest.source_revision, manifest.destination_binding
     is_same_destination = planned_binding is not None and any(planned_binding.same_as(name) for name in bindings)
-    if planned is None or not is_same_destination:
-        return await _check_by_time(ledger, binding_id, manifest, source)
-    current = await ledger.get_source_revision(binding_id, source, without_run=manifest.run_id)
-    if current == planned:
+    if planned is not None and is_same_destination:
+        current = await ledger.get_source_revision(binding_id, source, without_run=manifest.run_id)
+        expected, found = _describe_revision(planned), _describe_revision(current)
+        if current.transfers != planned.transfers:
+            message = f"Claims of source '{source}' were released or transferred after this plan was created."
+            return _stale_error(message, source, expected=expected, found=found)
+        if current == planned:
+            return None
+        if not (manifest.holds or is_approved):
+            message = f"Another plan of source '{source}' was applied after this one was created."
+            return _stale_error(message, source, expected=expected, found=found)
+    if is_approved:
+        return await _check_since_start(ledger, binding_id, manifest.run_id, source)
+    return await _check_by_time(ledger, binding_id, manifest, source)
+
+
+async def _check_since_start(ledger: Ledger, binding_id: int, run_id: str, source: str) -> StalePlanError | None:
+    """Check an approved plan. Once its run has started, passes no longer withdraw its changes."""
+    later_run = await ledger.find_later_run(binding_id, source, run_id)
+    if later_run is None:
         return None
-    message = f"Another plan of source '{source}' was applied after this one was created."
-    if current.transfers != planned.transfers:
-        message = f"Claims of source '{source}' were released or transferred after this plan was created."
-    return _stale_error(message, source, expected=_describe_revision(planned), found=_describe_revision(current))
+    message = f"Another plan of source '{source}' was applied after this one had started."
+    return _stale_error(message, source, expected="no later run of this source", found=f"run {later_run}")
 
 
 def _describe_revision(revision: SourceRevision) -> str:
@@ -51,7 +75,7 @@ def _describe_revision(revision: SourceRevision) -> str:
 
 
 async def _check_by_time(ledger: Ledger, binding_id: int, manifest: PlanManifest, source: str) -> StalePlanError | None:
-    """Compare creation times, for a plan that was made without this destination's ledger."""
+    """Compare creation times, for a held plan or one that was made without this destination's ledger."""
     stored = await ledger.get_last_applied_manifest(binding_id, source)
     if stored is None:
         return None
@@ -62,7 +86,7 @@ async def _check_by_time(ledger: Ledger, binding_id: int, manifest: PlanManifest
     return _stale_error(
         f"Another plan of source '{source}' was applied after this one was created.",
         source,
-        expected="no later plan of this source applied (this plan was made without the ledger, so created_at decides)",
+        expected="no later plan of this source applied (created_at decides)",
         found=f"run {last['run_id']} from {last['created_at']}; this plan is from {manifest.created_at}",
     )
 

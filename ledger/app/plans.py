@@ -222,8 +222,15 @@ async def find_staleness(ledger: Ledger, binding_id: int, manifest: PlanManifest
     """Return the findings with which the plan's own destination would refuse it as stale. An applied plan has none."""
     if manifest.source is None or manifest.destination_binding is None:
         return []
-    bindings = [manifest.destination_binding]
-    error = await check_staleness(ledger, binding_id, manifest, source=manifest.source, bindings=bindings)
+    has_waited = await ledger.get_approval(binding_id, manifest.run_id) is not None
+    error = await check_staleness(
+        ledger,
+        binding_id,
+        manifest,
+        source=manifest.source,
+        bindings=[manifest.destination_binding],
+        is_approved=has_waited,
+    )
     if error is None:
         return []
     run = await ledger.get_run(binding_id, manifest.run_id)

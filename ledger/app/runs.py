@@ -104,7 +104,7 @@ async def find_waitable_run(context: Context, run: str, target: Target) -> Recei
         return receipt if receipt.served else None
     try:
         resolve_run_destination(context, row.binding, run, target).read_token(context.environ)
-        if isinstance(context.settings.artifact_root, Path):
+        if isinstance(context.settings.artifact_root, Path) and not await ledger.is_remainder(row.id, run_id):
             find_run_directory(context.settings.cache_dir, run)
     except (ConfigurationError, NotFoundError):
         return None

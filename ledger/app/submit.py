@@ -37,10 +37,9 @@ from ledger.store.log import BindingRow
 from producers.commit import build_commit, store_run
 from producers.config.binding import BRANCH_VARIABLE, DEFAULT_BRANCH
 
-Decision = Literal["approve", "reject", "reopen"]
+Decision = Literal["approve", "reject"]
 
 MAX_DECISION_REASON = 4096
-_DECISION_EVENTS = {"approve": "plan.approved", "reject": "plan.rejected", "reopen": "plan.reopened"}
 _UNSTORABLE = re.compile("[\0\ud800-\udfff]")
 """NUL, and the surrogates that stand for bytes that are not UTF-8. PostgreSQL stores neither."""
 
@@ -177,14 +176,24 @@ async def decide_plan(
     expected_checksum: str | None = None,
     target: Target = Target(),
 ) -> Approval:
-    """Record an approver's decision and return the run's approval. Approving also queues the run.
+    """Record a decision and return the run's approval.
 
-    The database checks the token and the run, so no front end can skip the rules. For a local caller, ``token``
-    defaults to the setting ``approver_token``. ``expected_checksum`` defaults to that of the run's commit.
+    Approving a waiting plan queues its run. Approving a rejected one lifts the rejection, so that the next pass can
+    propose its changes again. The database checks the token and the run, so no front end can skip the rules.
+
+    Args:
+        context: The installation and the caller, who is named if there is no token.
+        decision: What to do.
+        run: The name of a committed run.
+        reason: Why. It is recorded permanently.
+        token: An approver's token, which is needed if an approval rule applies. For a local caller, it defaults to the
+            setting ``approver_token``.
+        expected_checksum: The checksum of the reviewed plan. Defaults to that of the run's commit.
+        target: Selects the destination, if the run has several.
 
     Raises:
         UsageError: The reason is empty or too long.
-        ForbiddenError: The token is not an approver's, or its owner committed the plan to approve.
+        ForbiddenError: The decision needs an approver's token, or the token's owner committed the plan to approve.
         ConflictError: The run's state does not allow the decision, or it has another checksum.
     """
     secret = _read_approver_token(context, token)
@@ -199,7 +208,8 @@ async def decide_plan(
     ledger = await context.get_ledger()
     if commit := await ledger.get_run_commit(row.id, run_id):
         checksum = commit.plan_checksum if expected_checksum is None else parse_checksum(expected_checksum)
-        await ledger.decide_plan(row.id, run_id, _DECISION_EVENTS[decision], checksum, reason=reason, token=secret)
+        kind = _select_event(decision, await ledger.get_approval(row.id, run_id))
+        await ledger.decide_plan(row.id, run_id, kind, checksum, reason=reason, by=secret or context.actor)
     if approval := await ledger.get_approval(row.id, run_id):
         return approval
     raise NotFoundError(
@@ -450,14 +460,19 @@ async def _check_repeat(
     )
 
 
-def _read_approver_token(context: Context, token: SecretStr | None) -> str:
+def _select_event(decision: Decision, approval: Approval | None) -> str:
+    if decision == "reject":
+        return "plan.rejected"
+    return "rejection.lifted" if approval is not None and approval.rejection else "plan.approved"
+
+
+def _read_approver_token(context: Context, token: SecretStr | None) -> SecretStr | None:
     if token is None and not context.remote:
         token = context.settings.approver_token
     text = token.get_secret_value().strip() if token else ""
-    if parse_token_id(text) is None:  # Another system's secret must not reach the database.
+    if text and parse_token_id(text) is None:  # Another system's secret must not reach the database.
         raise DecisionForbiddenError(
-            "A decision needs an approver's token.",
-            next_action="ask for one from `apply-ledger token create NAME --role approver`, "
-            "and set APPLY_LEDGER_APPROVER_TOKEN",
+            "The approver's token is not a token of apply-ledger.",
+            next_action="ask for one from `apply-ledger token create NAME --role approver`",
         )
-    return text
+    return SecretStr(text) if text else None

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from pydantic import BaseModel, Field, ValidationError, computed_field
 
-from ledger.approvals import APPROVAL_KINDS, fold_approval, is_same_person, list_approval_reasons
+from ledger.approvals import APPROVAL_KINDS, Approval, fold_approval, is_same_person, list_approval_reasons
 from ledger.audit import Progress
 from ledger.audit.checkpoint import find_signers
 from ledger.audit.keys import PublicKey
@@ -39,7 +39,8 @@ from ledger.events.commit import PlanCommit
 from ledger.events.policy import Precedence
 from ledger.plan.claims import ClaimChange
 from ledger.plan.errors import UnserializablePayloadValueError
-from ledger.plan.manifest import artifact_digest
+from ledger.plan.manifest import artifact_digest, decode_manifest, parse_manifest
+from ledger.plan.holds import Hold
 from ledger.plan.model import PlannedOperation
 from ledger.plan.split import PlanContent
 from ledger.plan.verify import check_stored_plan
@@ -75,7 +76,7 @@ class Check(StrEnum):
     OUTCOMES = "outcomes"
     """Outcomes follow the plan's operations in order, and an applied run has completed all of them."""
     APPROVALS = "approvals"
-    """A run that needed an approval started only after a second person had approved its plan."""
+    """A held plan started only after it was approved, and by a second person if an approval rule applied."""
 
 
 class AuditProblem(BaseModel):
@@ -329,9 +330,10 @@ class _LogVerifier:
         files = await self._load_plan(run.commit.run_id)
         # Parsing a large plan takes seconds, and a server may share this event loop with its writers.
         plan = await asyncio.to_thread(_check_plan, run, run.commit, files, report)
-        if plan is not None:
+        if files is not None and plan is not None:
             _check_outcomes(run, plan.operations, report)
-            _check_approvals(run, run.commit, plan, report)
+            holds = parse_manifest(decode_manifest(files.manifest)).holds or ()
+            _check_approvals(run, run.commit, plan, holds, report)
 
 
 def _parse_body(event: StoredEvent) -> Body | None:
@@ -426,23 +428,32 @@ def _check_outcomes(run: _Run, operations: Sequence[PlannedOperation], report: V
         report.add_problem(Check.OUTCOMES, last_event.position, message)
 
 
-def _check_approvals(run: _Run, commit: PlanCommit, plan: PlanContent, report: VerifyReport) -> None:
+def _check_approvals(run: _Run, commit: PlanCommit, plan: PlanContent, holds: Sequence[Hold], report: VerifyReport) -> None:
     """Report each start or resumption that lacks an approval which it needed."""
     approval_events = [event for event in run.events if event.kind in APPROVAL_KINDS]
     for position, policy in run.policies.items():
         approval = fold_approval([event for event in approval_events if event.position < position])
+        # The destination's schema is not in the log, so a rule on a generic kind cannot be evaluated here.
+        reasons = list_approval_reasons(plan, None, policy.get_approval_policy(commit.source), commit.policy)
+        reasons += [hold.reason for hold in holds if hold.cause == "approval_rule"]
         if approval is None:
-            # The destination's schema is not in the log, so a rule on a generic kind cannot be evaluated here.
-            reasons = list_approval_reasons(plan, None, policy.get_approval_policy(commit.source), commit.policy)
-            if not reasons:
-                continue
-            problem = f"none was requested, although {' and '.join(reasons)}"
-        elif approval.grant is None:
-            problem = f"its request was {approval.state}"
-        elif approval.grant.plan_checksum != commit.plan_checksum:
-            problem = "the approval is for another plan"
-        elif is_same_person(approval.grant.actor, commit.actor):
-            problem = "its committer approved it"
+            reasons = reasons or [hold.reason for hold in holds]
+            problem = f"none was requested, although {' and '.join(reasons)}" if reasons else None
         else:
+            problem = _find_approval_problem(approval, commit, needs_approver=bool(reasons))
+        if problem is None:
             continue
         report.add_problem(Check.APPROVALS, position, f"Run {run.id} started without a valid approval: {problem}.")
+
+
+def _find_approval_problem(approval: Approval, commit: PlanCommit, *, needs_approver: bool) -> str | None:
+    grant = approval.grant
+    if grant is None:
+        return f"its request was {approval.state}"
+    if grant.plan_checksum != commit.plan_checksum:
+        return "the approval is for another plan"
+    if not (needs_approver or approval.request.needs_approver):
+        return None
+    if grant.token_id is None:
+        return "an approval rule applied, but no approver decided"
+    return "its committer approved it" if is_same_person(grant.actor, commit.actor) else None

@@ -14,7 +14,7 @@ from ledger.app.context import Context, describe_ledger
 from ledger.app.destinations import Target
 from ledger.app.lookup import find_run_directory, get_replan_command, read_plan_origin
 from ledger.app.runs import WaitOptions, find_waitable_run, wait_for_run
-from ledger.app.submit import Decision, Receipt, commit_plan, decide_plan, resume_run, stop_run
+from ledger.app.submit import Receipt, commit_plan, decide_plan, resume_run, stop_run
 from ledger.cli.invocation import call_app, create_stop_event, get_settings
 from ledger.cli.options import (
     ActorOption,
@@ -132,8 +132,7 @@ def register(app: typer.Typer) -> None:
     app.command("resume")(resume)
     app.command("stop")(stop)
     app.command("approve", epilog=_APPROVER_EPILOG)(approve)
-    app.command("reject", help="Reject a waiting plan. Later passes skip its changes.", epilog=_APPROVER_EPILOG)(decide)
-    app.command("reopen", help="Let passes propose a rejected plan's changes again.", epilog=_APPROVER_EPILOG)(decide)
+    app.command("reject", epilog=_APPROVER_EPILOG)(reject)
 
 
 @with_option_groups
@@ -289,7 +288,7 @@ def approve(
 
 
 @with_option_groups
-def decide(
+def reject(
     context: typer.Context,
     run: RunArgument,
     reason: ReasonOption,
@@ -297,15 +296,13 @@ def decide(
     expected_checksum: ChecksumOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
-    """Reject or reopen a plan, according to the name of the command."""
-    decision: Decision = "reject" if context.command.name == "reject" else "reopen"
+    """Reject a waiting plan. Later passes skip its changes."""
     approval = call_app(
         context,
-        lambda app: decide_plan(app, decision, run, reason=reason, expected_checksum=expected_checksum, target=target),
+        lambda app: decide_plan(app, "reject", run, reason=reason, expected_checksum=expected_checksum, target=target),
     )
     write_result(approval.model_dump(mode="json"), output, stream="approval")
-    effect = "skip its changes until it is reopened" if decision == "reject" else "can propose its changes again"
-    stderr.print(f"Run {approval.run_id} is {approval.state}. Later passes of {approval.request.source} {effect}.")
+    stderr.print(f"Run {approval.run_id} is rejected. Later passes of {approval.request.source} skip its changes.")
 
 
 def _resolve_checksum(checksum: str | None) -> str | None:

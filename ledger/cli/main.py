@@ -55,7 +55,6 @@ SECTIONS = {
         ("runs", "runs", "List runs, or show one."),
         ("approve", "apply", "Approve a waiting plan."),
         ("reject", "apply", "Reject a waiting plan."),
-        ("reopen", "apply", "Allow a rejected plan's changes to be proposed again."),
         ("stop", "apply", "Stop a run after the current operation."),
         ("resume", "apply", "Continue a run that stopped, failed or was refused."),
         ("revert", "plan", "Save the plan that undoes a run."),

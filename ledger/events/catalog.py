@@ -19,6 +19,7 @@ from ledger.core.errors import Finding, Remedy
 from ledger.events.commit import NAMESPACE, FreshnessMode, PlanCommit, Policy, SourceName
 from ledger.events.policy import ApprovalPolicy, ApprovalRules, Precedence
 from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.holds import Hold
 
 SCHEMA_VERSION = 1
 MAX_BODY_BYTES = 256 * 1024
@@ -215,31 +216,62 @@ class PolicyChanged(Body):
 
 
 class ApprovalRequested(Body):
-    """A plan passed admission and is stored, but waits for an approver.
+    """A plan is stored, but waits for a decision.
 
-    ``policy`` is the one with which an approval queues the run. ``created_at`` and ``reverts`` are from the manifest.
+    Attributes:
+        holds: Why it waits.
+        needs_approver: An approval rule applies, so a second person must decide. Otherwise whoever may commit can.
+        warnings: Clauses about what the writer could not confirm.
+        policy: The policy with which an approval queues the run.
+        reverts, narrows: As in the manifest.
     """
 
     plan_checksum: str
     source: str
-    reasons: list[str]
+    holds: list[Hold]
+    needs_approver: bool
+    warnings: list[str] = []
     fingerprint: str
     policy: Policy
-    created_at: str
     reverts: str | None = None
+    narrows: str | None = None
+
+    @property
+    def reasons(self) -> list[str]:
+        """The clauses that complete "The plan waits, because ..."."""
+        return [hold.reason for hold in self.holds] + self.warnings
 
 
 class PlanDecided(Body):
-    """The body of ``plan.approved``, ``plan.rejected`` and ``plan.reopened``. ``actor`` is the name of the token."""
+    """The body of ``plan.approved``, ``plan.rejected`` and ``rejection.lifted``.
+
+    Attributes:
+        actor: The name of the approver's token or, without a ``token_id``, the name that a committer gave.
+        targets: The changes that a rejection is limited to. Empty if the decision is about the whole plan.
+    """
 
     plan_checksum: str
     actor: str
-    token_id: str
+    token_id: str | None
     reason: str
+    targets: list[str] = []
+
+
+class PlanNarrowed(Body):
+    """Changes were rejected or withdrawn from a request. The others wait as the run ``remainder``, if there are any."""
+
+    remainder: str | None
+
+
+class RejectionWithdrawn(Body):
+    """The source no longer asks for some rejected changes. The manifest of the run ``withdrawn_by`` lists them."""
+
+    withdrawn_by: str
+    remaining: int
 
 
 class PlanSuperseded(Body):
-    """Another run of the source takes this one's place. A ``duplicate`` has the same changes as that run."""
+    """Another run has withdrawn changes of this one or, if this is a ``duplicate``, already waits with the same."""
 
     plan_checksum: str
     superseded_by: str
@@ -275,8 +307,10 @@ BODIES: Mapping[str, type[Body]] = {
     "approval.requested": ApprovalRequested,
     "plan.approved": PlanDecided,
     "plan.rejected": PlanDecided,
-    "plan.reopened": PlanDecided,
+    "plan.narrowed": PlanNarrowed,
     "plan.superseded": PlanSuperseded,
+    "rejection.lifted": PlanDecided,
+    "rejection.withdrawn": RejectionWithdrawn,
 }
 
 OUTCOME_KINDS = frozenset({"operation.applied", "operation.skipped", "operation.failed", "operation.unknown"})

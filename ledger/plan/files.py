@@ -9,6 +9,8 @@ import re
 import secrets
 import stat
 from collections.abc import Iterable, Iterator
+import secrets
+from datetime import UTC, datetime
 from pathlib import Path, PurePosixPath
 from typing import IO, Self
 
@@ -32,6 +34,11 @@ MAX_FILE_BYTES = 256 * 1024**2
 
 _MAX_PATH_LENGTH = 1_024
 _RUN_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
+
+
+def generate_run_id(now: datetime) -> str:
+    """Return a new run id."""
+    return f"{now.astimezone(UTC):%Y%m%dT%H%M}-{secrets.token_hex(4)}"
 
 
 def require_run_id(run_id: str) -> str:

@@ -140,6 +140,8 @@ class PlanHeader(StrictModel):
         holds: Why the whole plan must wait for a person's decision. The writer enforces this.
         withdraws: The changes of waiting or rejected runs that this plan's pass has replaced, or that the source no
             longer asks for. Each is a ``PlannedOperation.target``, by run id.
+        narrows: The run that first asked for these changes, if the plan is what remains of a request. Such a plan has
+            no run directory.
     """
 
     config_version: ConfigVersion
@@ -156,6 +158,7 @@ class PlanHeader(StrictModel):
     reverts: NonEmptyText | None = None
     holds: list[Hold] | None = None
     withdraws: dict[str, list[str]] | None = None
+    narrows: NonEmptyText | None = None
 
 
 class PlanManifest(PlanHeader):

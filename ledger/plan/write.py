@@ -34,6 +34,7 @@ from ledger.plan.manifest import (
     FORMAT_VERSION,
     PlanHeader,
     PlanManifest,
+    decode_manifest,
     parse_manifest,
     plan_checksum,
 )
@@ -64,6 +65,22 @@ def write_plan_artifact(
         PlanArtifactError: The plan is invalid or too large, or the run already has one. Nothing is written.
         ApplyLedgerError: A write fails. No manifest is written.
     """
+    files = encode_plan(run_dir.name, header, operations, created_at=created_at, coverage=coverage, claims=claims)
+    manifest = parse_manifest(decode_manifest(files[MANIFEST_FILE]))
+    _write_files(run_dir, files)
+    return manifest
+
+
+def encode_plan(
+    run_id: str,
+    header: PlanHeader,
+    operations: Iterable[PlannedOperation],
+    *,
+    created_at: datetime,
+    coverage: Iterable[CoverageLine] | None = None,
+    claims: Iterable[ClaimChange] | None = None,
+) -> dict[str, bytes]:
+    """Return the files of a plan by name. See :func:`write_plan_artifact` for the arguments."""
     ordered = sorted(operations, key=lambda operation: operation.order)
     is_extended = any(operation.needs_extended_format for operation in ordered)
     format_version = EXTENDED_FORMAT_VERSION if is_extended else FORMAT_VERSION
@@ -72,7 +89,7 @@ def write_plan_artifact(
     files = {OPERATIONS_FILE: b"".join(operation.line() for operation in ordered)}
     document = _encode_header(header) | {
         "format_version": format_version,
-        "run_id": require_run_id(run_dir.name),
+        "run_id": require_run_id(run_id),
         "created_at": created_at.astimezone(UTC).isoformat(timespec="microseconds"),
         "operations_count": len(ordered),
     }
@@ -88,10 +105,7 @@ def write_plan_artifact(
         document["claims"] = summarise_claims(lines).model_dump()
     document["plan_checksum"] = plan_checksum(document, files[OPERATIONS_FILE])
     files[MANIFEST_FILE] = canonical_json_bytes(document)
-
-    manifest = parse_manifest(document)
-    _write_files(run_dir, files)
-    return manifest
+    return files
 
 
 def _encode_header(header: PlanHeader) -> dict[str, Any]:

@@ -106,7 +106,7 @@ class Ending(View):
 class OpenCommand(View):
     """A command that is queued or being executed."""
 
-    kind: Literal["commit", "resume", "stop"]
+    kind: Literal["commit", "resume", "stop", "narrow"]
     actor: str | None
     reason: str | None
     received_at: Timestamp

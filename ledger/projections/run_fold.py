@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from ledger.approvals import advance_approval
+from ledger.core.text import format_count
 from ledger.events.catalog import (
     ApprovalRequested,
     Body,
@@ -13,7 +14,10 @@ from ledger.events.catalog import (
     OperationSkipped,
     OperationUnknown,
     PlanCommitted,
+    PlanDecided,
+    PlanNarrowed,
     PlanRefused,
+    RejectionWithdrawn,
     PlanSuperseded,
     RunEnded,
     RunResumed,
@@ -173,18 +177,30 @@ def _build_step(event: StoredEvent, body: Body) -> RunStep:
         actor=getattr(request, "actor", None) or None,
         reason=getattr(request, "reason", None) or None,
         policy=format_policy(policy) if policy else None,
-        detail=_describe_step(body),
+        detail=_describe_decision(body) or _describe_progress(body),
         writer_epoch=event.writer_epoch,
     )
 
 
-def _describe_step(body: Body) -> str | None:
-    """Describe the operation that the run had reached, or why it did not start."""
+def _describe_decision(body: Body) -> str | None:
+    """Describe what became of the run's request for a decision."""
     match body:
         case ApprovalRequested():
             return f"for approval, because {' and '.join(body.reasons)}"
         case PlanSuperseded():
             return f"by run {body.superseded_by}" + (", which has the same changes" if body.duplicate else "")
+        case PlanDecided(targets=[_, *_]):
+            return format_count(len(body.targets), "change")
+        case PlanNarrowed():
+            return f"the rest waits as run {body.remainder}" if body.remainder else "no other change remains"
+        case RejectionWithdrawn():
+            return f"by run {body.withdrawn_by}, with {format_count(body.remaining, 'change')} still rejected"
+    return None
+
+
+def _describe_progress(body: Body) -> str | None:
+    """Describe the operation that the run had reached, or why it did not start."""
+    match body:
         case PlanRefused():
             return ", ".join(dict.fromkeys(finding.code for finding in body.findings))
         case RunResumed():

@@ -120,8 +120,8 @@ def print_approval(printer: Printer, approval: Approval | None) -> None:
     verb = "needs" if approval.state == "waiting" else "needed"
     reasons = shorten_text(" and ".join(approval.request.reasons), 1000)
     printer.add_line(Text(f"This plan {verb} approval, because {reasons}.", style="bold"))
-    verdict = "Rejected" if approval.state in ("rejected", "reopened") else "Approved"
-    for action, decision in ((verdict, approval.decision), ("Reopened", approval.reopened)):
+    verdict = "Rejected" if approval.rejection else "Approved"
+    for action, decision in ((verdict, approval.decision), ("Rejection lifted", approval.lifted)):
         if decision:
             printer.add_line(Text(shorten_text(f"{action} by {decision.actor}: {decision.reason}")), 2)
     if approval.superseded_by:

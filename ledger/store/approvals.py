@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import json
+from collections.abc import Sequence
 from itertools import groupby
 
-from ledger.approvals import Approval, fingerprint_parts, fold_approval, iter_changes
-from ledger.plan.model import PlannedOperation
+from pydantic import SecretStr
+
+from ledger.approvals import Approval, HeldChange, fold_approval, list_held_changes
+from ledger.events.catalog import ApprovalRequested
+from ledger.events.commit import PlanCommit
 from ledger.store.log import parse_event
 from ledger.store.plans import PlanQueries
 
@@ -15,15 +20,39 @@ class ApprovalQueries(PlanQueries):
     """The approval methods of ``Ledger``."""
 
     async def decide_plan(
-        self, binding_id: int, run_id: str, kind: str, checksum: str, *, reason: str, token: str
+        self,
+        binding_id: int,
+        run_id: str,
+        kind: str,
+        checksum: str,
+        *,
+        reason: str,
+        by: SecretStr | str,
+        targets: Sequence[str] = (),
     ) -> None:
-        """Append a decision of this event kind in the name of the token's owner. An approval also queues the run."""
-        action = f"decide on run {run_id}"
-        await self._session.fetch_one("decide_plan", binding_id, run_id, kind, checksum, reason, token, action=action)
+        """Append a decision of this event kind. ``by`` is an approver's token, or the name of a committer.
+
+        An approval also queues the run. A rejection of only some ``targets`` queues a command to narrow the request.
+        """
+        token, actor = (by.get_secret_value(), None) if isinstance(by, SecretStr) else (None, by)
+        arguments = (binding_id, run_id, kind, checksum, reason, token, actor, list(targets))
+        await self._session.fetch_one("decide_plan", *arguments, action=f"decide on run {run_id}")
+
+    async def record_narrowing(
+        self, binding_id: int, run_id: str, commit: PlanCommit | None = None, request: ApprovalRequested | None = None
+    ) -> None:
+        """Record that the rest of a request waits as ``commit``, or that nothing is left. A repeat has no effect."""
+        bodies = [None if body is None else body.canonical_bytes().decode() for body in (commit, request)]
+        await self._session.fetch_one("narrow_request", binding_id, run_id, *bodies)
 
     async def get_approval(self, binding_id: int, run_id: str) -> Approval | None:
         """Return a run's request for approval, or None if it has none."""
         return next(iter(await self._read_approvals(binding_id, [run_id])), None)
+
+    async def is_remainder(self, binding_id: int, run_id: str) -> bool:
+        """Return whether a run is the rest of a narrowed request. Only the ledger has its plan."""
+        approval = await self.get_approval(binding_id, run_id)
+        return approval is not None and approval.request.narrows is not None
 
     async def list_pending_approvals(self, binding_id: int, source: str | None = None) -> list[Approval]:
         """Return the plans that are waiting, or are approved and have not started, oldest first."""
@@ -31,27 +60,40 @@ class ApprovalQueries(PlanQueries):
         return [item for item in await self._read_approvals(binding_id, run_ids) if item.is_pending]
 
     async def list_rejections(self, binding_id: int, source: str | None = None) -> list[Approval]:
-        """Return the rejected plans that have not been reopened, oldest first."""
+        """Return the rejected plans whose rejection still holds, oldest first."""
         run_ids = await self._session.fetch_value("rejected_runs", binding_id, source)
         return [item for item in await self._read_approvals(binding_id, run_ids) if item.state == "rejected"]
 
+    async def list_waiting_changes(self, binding_id: int, source: str) -> list[HeldChange]:
+        """Return the changes of a source's pending requests, oldest request first."""
+        approvals = await self.list_pending_approvals(binding_id, source)
+        return [change for approval in approvals for change in await self.list_changes(binding_id, approval)]
+
+    async def list_rejected_changes(self, binding_id: int, source: str) -> list[HeldChange]:
+        """Return the changes that a source may not repeat, oldest rejection first."""
+        approvals = await self.list_rejections(binding_id, source)
+        return [change for approval in approvals for change in await self.list_changes(binding_id, approval)]
+
+    async def list_changes(self, binding_id: int, approval: Approval) -> list[HeldChange]:
+        """Return the changes of a request or, if it was rejected, those that are still rejected."""
+        artifact = await self.read_plan(binding_id, approval.run_id)
+        changes = await asyncio.to_thread(list_held_changes, approval, artifact)
+        if approval.rejection is not None and approval.rejection.targets:
+            rejected = set(approval.rejection.targets)
+            changes = [change for change in changes if change.target in rejected]
+        withdrawn: set[str] = set()
+        for run_id in approval.withdrawn_by:
+            if stored := await self.get_artifact(binding_id, run_id):
+                withdrawn.update(json.loads(stored.manifest)["withdraws"][approval.run_id])
+        return [change for change in changes if change.target not in withdrawn]
+
     async def read_rejected_operations(self, binding_id: int, source: str) -> dict[str, Approval]:
         """Return the rejection of each write that a source may not repeat, by each of its fingerprints."""
-        rejected: dict[str, Approval] = {}
-        for rejection in await self.list_rejections(binding_id, source):
-            checksum = rejection.request.plan_checksum
-            lines = [line async for line in self.iter_plan_lines(checksum)]
-            coverage = [line async for line in self.iter_coverage_lines(checksum) if b'"differences":' in line]
-            rejected |= dict.fromkeys(await asyncio.to_thread(_fingerprint_writes, lines, coverage), rejection)
-        return rejected
+        changes = await self.list_rejected_changes(binding_id, source)
+        return {part: change.approval for change in changes for part in change.parts}
 
     async def _read_approvals(self, binding_id: int, run_ids: list[str]) -> list[Approval]:
         rows = await self._session.fetch_all("approval_events", binding_id, run_ids) if run_ids else []
         runs = groupby(rows, key=lambda row: row["run_id"])
         approvals = (fold_approval(map(parse_event, events)) for _, events in runs)
         return [approval for approval in approvals if approval]
-
-
-def _fingerprint_writes(lines: list[bytes], coverage: list[bytes]) -> list[str]:
-    operations = [PlannedOperation.model_validate_json(line) for line in lines]
-    return [part for change in iter_changes(operations, coverage) for part in fingerprint_parts(*change)]

@@ -79,7 +79,7 @@ class ApprovalMissingError(CommandRefusedError):
 
 
 class DecisionForbiddenError(StoreError, ForbiddenError):
-    """The token is not an approver's, or its owner committed the plan."""
+    """The decision needs an approver's token, or the token's owner committed the plan."""
 
     exit_code = ExitCode.REFUSED
 
@@ -128,6 +128,11 @@ _ERRORS: Mapping[str, tuple[type[StoreError], str]] = {
     "LG032": (DecisionForbiddenError, "check its role and state with `apply-ledger token list`"),
     "LG033": (DecisionForbiddenError, "ask another approver"),
     "LG034": (CommandRefusedError, "review the plan that is waiting now, if any; `apply-ledger syncs` links to it"),
+    "LG035": (
+        DecisionForbiddenError,
+        "ask an approver, or set APPLY_LEDGER_APPROVER_TOKEN to a token from "
+        "`apply-ledger token create NAME --role approver`",
+    ),
     "LG040": (ApprovalMissingError, "ask an approver; `apply-ledger runs show RUN` has the link to the review"),
     "LG041": (CommandRefusedError, "create a new plan"),
     "08": (LedgerUnavailableError, _RETRY),  # connection exception

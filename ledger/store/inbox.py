@@ -19,7 +19,7 @@ from ledger.store.database import build_record
 from ledger.store.errors import CommandRefusedError, StoreError, UnreadableValueError
 from ledger.store.log import BindingQueries
 
-CommandKind = Literal["commit", "resume", "stop"]
+CommandKind = Literal["commit", "resume", "stop", "narrow"]
 CommandState = Literal["done", "refused"]
 """The final state of a command."""
 
@@ -36,7 +36,7 @@ class Receipt:
 
 @dataclass(frozen=True, slots=True)
 class RunCommand:
-    """A commit, resume or stop command in the inbox."""
+    """A command in the inbox. ``narrow`` asks for the rest of a request of which some changes were rejected."""
 
     inbox_id: int
     command_id: uuid.UUID

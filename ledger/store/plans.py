@@ -6,13 +6,14 @@ import asyncio
 import json
 from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 from ledger.plan.canonical import object_key
 from ledger.plan.coverage import select_changed_lines
-from ledger.plan.files import split_lines
+from ledger.plan.files import CLAIMS_FILE, COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE, split_lines
 from ledger.plan.manifest import encode_checksum_body
-from ledger.plan.read import PlanArtifact
+from ledger.plan.read import PlanArtifact, RawPlanArtifact, parse_artifact
 from ledger.store.database import PAGE_SIZE, Session
 from ledger.store.errors import StoreError
 
@@ -170,6 +171,26 @@ class PlanQueries:
             digest=row["artifact_digest"].hex(),
         )
 
+    async def read_plan(self, binding_id: int, run_id: str) -> PlanArtifact:
+        """Return the ledger's copy of a run's plan, whose coverage report lacks the unchanged objects.
+
+        Raises:
+            StoreError: The plan has not been stored.
+        """
+        stored = await self.get_artifact(binding_id, run_id)
+        if stored is None:
+            raise _not_stored_error(run_id)
+        files = {
+            MANIFEST_FILE: stored.manifest,
+            OPERATIONS_FILE: b"".join([line async for line in self.iter_plan_lines(stored.checksum)]),
+        }
+        manifest = json.loads(stored.manifest)
+        if manifest.get("coverage"):
+            files[COVERAGE_FILE] = b"".join([line async for line in self.iter_coverage_lines(stored.checksum)])
+        if manifest.get("claims"):
+            files[CLAIMS_FILE] = b"".join([line async for line in self.iter_claim_lines(stored.checksum)])
+        return await asyncio.to_thread(parse_artifact, RawPlanArtifact(Path(run_id), files))
+
     async def store_detail(self, data: bytes) -> str:
         """Store a list that is too large for an event body and return its SHA-256 in hex."""
         digest: bytes = await self._session.fetch_value("store_detail", data)
@@ -181,8 +202,8 @@ class PlanQueries:
         return data
 
 
-def _not_stored_error(checksum: str) -> StoreError:
+def _not_stored_error(plan: str) -> StoreError:
     return StoreError(
-        f"Plan {checksum} is not stored in the ledger.",
+        f"Plan {plan} is not stored in the ledger.",
         next_action="read the plan's files in its run directory instead",
     )

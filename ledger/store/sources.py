@@ -34,6 +34,11 @@ class SourceQueries:
         row = await self._session.fetch_one("source_revision", binding_id, source, without_run)
         return SourceRevision(**row)
 
+    async def find_later_run(self, binding_id: int, source: str, run_id: str) -> str | None:
+        """Return a run of the source that first started after this one did, or None."""
+        later: str | None = await self._session.fetch_value("later_run", binding_id, source, run_id)
+        return later
+
     async def get_last_applied_manifest(self, binding_id: int, source: str) -> bytes | None:
         """Return the raw manifest of the source's last fully applied run, or None."""
         manifest: bytes | None = await self._session.fetch_value("last_applied_manifest", binding_id, source, 0)

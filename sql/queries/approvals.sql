@@ -4,10 +4,10 @@ select array(
     select r.run_id from ledger.event r
     where r.binding_id = $1 and r.kind = 'approval.requested'
       and ($2::text is null or r.body::jsonb ->> 'source' = $2)
-      and (select e.kind from ledger.event e
+      and (select e.position from ledger.event e
            where e.binding_id = $1 and e.run_id = r.run_id
              and e.kind in ('approval.requested', 'plan.rejected', 'plan.superseded', 'run.started', 'run.resumed')
-           order by e.position desc limit 1) = 'approval.requested'
+           order by e.position desc limit 1) = r.position
     order by r.position);
 
 -- name: rejected_runs
@@ -25,11 +25,15 @@ select b.url, b.branch, e.position, e.event_id, e.kind, e.schema_version, e.run_
        e.attempt, e.writer_epoch, e.recorded_at, e.body, e.prev_hash, e.hash
 from ledger.event e join ledger.binding b on b.id = e.binding_id
 where binding_id = $1 and run_id = any($2::text[])
-  and kind in ('approval.requested', 'plan.approved', 'plan.rejected', 'plan.reopened', 'plan.superseded',
-               'plan.refused', 'run.started', 'run.resumed')
+  and kind in ('approval.requested', 'plan.approved', 'plan.rejected', 'plan.narrowed', 'plan.superseded',
+               'rejection.lifted', 'rejection.withdrawn', 'plan.refused', 'run.started', 'run.resumed')
 order by array_position($2, run_id), position;
 
 -- name: decide_plan
 -- action: record the decision
--- Record an approver's decision. $6 is the whole token.
-select ledger.decide_plan($1, $2, $3, $4, $5, $6);
+-- Record a decision. $6 is an approver's whole token, or null.
+select ledger.decide_plan($1, $2, $3, $4, $5, $6, $7, $8);
+
+-- name: narrow_request
+-- action: record the rest of the request
+select ledger.narrow_request($1, $2, $3, $4);

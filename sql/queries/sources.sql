@@ -57,6 +57,14 @@ select (select encode(plan_checksum, 'hex') from last_plan) as last_plan,
         where binding_id = $1 and kind = 'ownership.transferred'
           and $2 in (body::jsonb ->> 'source', body::jsonb ->> 'to')) as transfers;
 
+-- name: later_run
+-- A run of source $2 that started after run $3, if that one has started.
+select e.run_id
+from ledger.event e join ledger.artifact a using (binding_id, run_id)
+where e.binding_id = $1 and e.kind = 'run.started' and a.source = $2
+  and e.position > (select position from ledger.event where binding_id = $1 and run_id = $3 and kind = 'run.started')
+limit 1;
+
 -- name: last_applied_manifest
 -- The manifest of the last fully applied run of source $2, after passing over $3 of them.
 select a.manifest

@@ -145,7 +145,7 @@ async def test_rejected_or_reopened_plan_is_pending_until_next_pass(site: Instal
     await record_sync_error(site.app, NAME, "The source is down.")
     assert (await site.get_status()).skipped == 1
     await site.sync()
-    await decide_plan(site.app, "reopen", run, reason="retired", token=token)
+    await decide_plan(site.app, "approve", run, reason="retired", token=token)
     assert (await site.get_status()).state == "pending"
 
 

@@ -10,13 +10,13 @@ import pytest
 
 from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
+from ledger.plan.files import generate_run_id
 from producers.errors import RunDirectoryError, SyncBusyError
 from producers.run_directory import (
     DEFAULT_ROOT,
     RunRecord,
     create_run_directory,
     finish_run,
-    generate_run_id,
     get_cache_root,
     lock_sync_directory,
     read_run_record,

@@ -103,7 +103,6 @@ def _add_decision_route(action: Decision) -> None:
 
 _add_decision_route("approve")
 _add_decision_route("reject")
-_add_decision_route("reopen")
 
 
 @router.post("/syncs/{name}/trigger", status_code=202, dependencies=[CAN_TRIGGER])

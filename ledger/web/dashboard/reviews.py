@@ -35,7 +35,7 @@ Filters = Annotated[ReviewQuery, Query()]
 class DecisionForm(BaseModel):
     """The fields of the decision form. ``token`` is for local mode, which has no login."""
 
-    decision: Literal["approve", "reject", "reopen"]
+    decision: Literal["approve", "reject"]
     expected_checksum: str
     reason: str = ""
     token: SecretStr | None = None

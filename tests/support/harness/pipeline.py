@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import httpx
+from pydantic import SecretStr
 
 from consumers.writer.hooks import WriterHooks
 from consumers.writer.run import RunOutcome
@@ -183,7 +184,7 @@ class Pipeline:
         async with self.open_ledger() as ledger:
             await ledger.submit_stop(self.binding_id, run_id=run_id, actor="ada", reason="")
 
-    async def decide(self, kind: str, run_id: str) -> None:
+    async def decide(self, kind: str, run_id: str, *targets: str) -> None:
         """Record an approver's decision, such as ``plan.approved``."""
         token = generate_token()
         async with self.open_ledger("admin") as ledger:
@@ -192,7 +193,7 @@ class Pipeline:
             commit = await ledger.get_run_commit(self.binding_id, run_id)
             assert commit is not None
             await ledger.decide_plan(
-                self.binding_id, run_id, kind, commit.plan_checksum, reason="seen", token=token.text
+                self.binding_id, run_id, kind, commit.plan_checksum, reason="seen", by=SecretStr(token.text), targets=targets
             )
 
     async def read_ownership(self) -> Ownership:

@@ -32,6 +32,7 @@ from ledger.events.catalog import (
 from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
 from ledger.plan.canonical import canonical_json_bytes, object_key, operation_id
 from ledger.plan.coverage import summarise_coverage
+from ledger.plan.holds import Hold
 from ledger.plan.manifest import artifact_digest, encode_checksum_body, plan_checksum
 from ledger.plan.model import PlannedOperation
 from ledger.store.inbox import CommandState
@@ -190,10 +191,10 @@ class Recorder:
         body = ApprovalRequested(
             plan_checksum=plan.checksum,
             source=plan.source,
-            reasons=["it is risky"],
+            holds=[Hold(cause="approval_rule", reason="it is risky")],
+            needs_approver=True,
             fingerprint="f" * 64,
             policy=Policy(),
-            created_at="2026-01-01T00:00:00+00:00",
         )
         return await self.event("approval.requested", body, plan.run_id, n=0)
 

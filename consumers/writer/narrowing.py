@@ -1,0 +1,151 @@
+"""Narrowing a request: some changes are rejected or withdrawn, and the others go on waiting.
+
+A plan never changes (G1), so the others become a new run with its own checksum, the *remainder*. It is built from the
+ledger's copy of the plan, and exists only there.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+from datetime import UTC, datetime
+from pathlib import Path
+
+from consumers.writer.lease import LeaseKeeper, run_to_completion
+from ledger.approvals import Approval, fingerprint_plan, has_changes, list_approval_reasons
+from ledger.events.catalog import ApprovalRequested, Body, PlanSuperseded, RejectionWithdrawn, new_event
+from ledger.events.commit import PlanCommit, commit_id, format_utc
+from ledger.plan.files import generate_run_id
+from ledger.plan.holds import Hold
+from ledger.plan.manifest import PlanHeader, PlanManifest
+from ledger.plan.read import PlanArtifact, RawPlanArtifact, parse_artifact
+from ledger.plan.split import PlanContent, find_dependants, split_plan
+from ledger.plan.write import encode_plan
+from ledger.store.ledger import Ledger
+
+
+async def narrow_rejected(ledger: Ledger, binding_id: int, run_id: str) -> None:
+    """Let the changes that a rejection has spared wait as a new run. This needs the writer's role, but not its lease."""
+    approval = await ledger.get_approval(binding_id, run_id)
+    if approval is not None and approval.rejection is not None:
+        await _narrow(ledger, binding_id, approval, approval.rejection.targets)
+
+
+async def record_withdrawals(ledger: Ledger, keeper: LeaseKeeper, manifest: PlanManifest, source: str) -> None:
+    """Take the changes in ``manifest.withdraws`` out of the requests and rejections of a source. Retrying is safe."""
+    for run_id, targets in (manifest.withdraws or {}).items():
+        approval = await ledger.get_approval(keeper.lease.binding_id, run_id)
+        # A pass says nothing about another source, nor about a revert.
+        if approval is None or approval.request.source != source or approval.request.reverts is not None:
+            continue
+        await _withdraw_from_rejection(ledger, keeper, approval, set(targets), manifest.run_id)
+        await _withdraw_from_request(ledger, keeper, approval, set(targets), manifest.run_id)
+
+
+async def _withdraw_from_rejection(
+    ledger: Ledger, keeper: LeaseKeeper, approval: Approval, targets: set[str], by_run: str
+) -> None:
+    if approval.state != "rejected":
+        return
+    rejected = {change.target for change in await ledger.list_changes(keeper.lease.binding_id, approval)}
+    if rejected & targets:
+        body = RejectionWithdrawn(withdrawn_by=by_run, remaining=len(rejected - targets))
+        await _append(keeper, "rejection.withdrawn", body, approval.run_id, key=by_run)
+
+
+async def _withdraw_from_request(
+    ledger: Ledger, keeper: LeaseKeeper, approval: Approval, targets: set[str], by_run: str
+) -> None:
+    binding_id = keeper.lease.binding_id
+    # The request may have been narrowed since the pass read it, for example by the pass's own safe plan.
+    pending: Approval | None = approval
+    while pending is not None and not pending.is_pending:
+        pending = await ledger.get_approval(binding_id, pending.remainder) if pending.remainder else None
+    if pending is None:
+        return
+    if targets.isdisjoint(change.target for change in await ledger.list_changes(binding_id, pending)):
+        return
+    await _narrow(ledger, binding_id, pending, targets)
+    # This also voids an approval that arrives at the same moment.
+    body = PlanSuperseded(plan_checksum=pending.request.plan_checksum, superseded_by=by_run)
+    await _append(keeper, "plan.superseded", body, pending.run_id, key=0)
+
+
+async def _append(keeper: LeaseKeeper, kind: str, body: Body, run_id: str, *, key: str | int) -> None:
+    event = new_event(kind, body, url=keeper.lease.url, branch=keeper.lease.branch, run_id=run_id, key=key)
+    await run_to_completion(keeper.append([event]))
+
+
+async def _narrow(ledger: Ledger, binding_id: int, approval: Approval, targets: Collection[str]) -> None:
+    original = await ledger.read_plan(binding_id, approval.run_id)
+    content = await asyncio.to_thread(_remove_changes, original, targets)
+    original_commit = await ledger.get_run_commit(binding_id, approval.run_id)
+    if original_commit is None or not has_changes(content):
+        await ledger.record_narrowing(binding_id, approval.run_id)
+        return
+
+    _, policy = await ledger.get_last_policy(binding_id)
+    required = policy.get_approval_policy(original_commit.source)
+    holds = _select_holds(approval, content, list_approval_reasons(content, None, required, original_commit.policy))
+    remainder = await asyncio.to_thread(_build_plan, original.manifest, content, holds)
+    request: ApprovalRequested = approval.request.model_copy(
+        update={
+            "plan_checksum": remainder.manifest.plan_checksum,
+            "holds": holds,
+            "fingerprint": await asyncio.to_thread(fingerprint_plan, remainder),
+            "narrows": remainder.manifest.narrows,
+        }
+    )
+    await ledger.store_plan(binding_id, remainder, source=original_commit.source)
+    await ledger.record_narrowing(binding_id, approval.run_id, _build_commit(original_commit, remainder), request)
+
+
+def _remove_changes(artifact: PlanArtifact, targets: Collection[str]) -> PlanContent:
+    if artifact.coverage is None:  # Nothing records what its changes need, so none is known to work alone.
+        return PlanContent()
+    content = PlanContent(artifact.operations, artifact.coverage, artifact.claims)
+    rest, _ = split_plan(content, {*targets, *find_dependants(content, targets)})
+    return rest
+
+
+def _select_holds(approval: Approval, content: PlanContent, rule_reasons: list[str]) -> list[Hold]:
+    """Return why the remainder waits. It needs an approver if the request did, however small it has become."""
+    request = approval.request
+    causes = {line.hold for line in content.coverage}
+    guards = [hold for hold in request.holds if hold.cause != "approval_rule" and hold.cause in causes]
+    if not request.needs_approver:
+        return guards or request.holds
+    reasons = rule_reasons or [f"its changes were waiting for an approver in run {approval.run_id}"]
+    return [Hold(cause="approval_rule", reason=reason) for reason in reasons] + guards
+
+
+def _build_plan(original: PlanManifest, content: PlanContent, holds: list[Hold]) -> PlanArtifact:
+    fields = {name: getattr(original, name) for name in PlanHeader.model_fields}
+    # The ledger has no snapshots. They stay with the run that ``narrows`` names.
+    fields.update(source_snapshot=[], holds=holds, withdraws=None, narrows=original.narrows or original.run_id)
+    run_id = generate_run_id(datetime.now(UTC))
+    files = encode_plan(
+        run_id,
+        PlanHeader(**fields),
+        content.operations,
+        created_at=datetime.fromisoformat(original.created_at),  # The source was read no later than that.
+        coverage=content.coverage,
+        claims=content.claims,
+    )
+    return parse_artifact(RawPlanArtifact(Path(run_id), files))
+
+
+def _build_commit(original: PlanCommit, remainder: PlanArtifact) -> PlanCommit:
+    """Return the commit of a remainder. It keeps the original's actor, who therefore cannot approve it either."""
+    manifest = remainder.manifest
+    changes = {
+        "commit_id": commit_id(manifest.run_id, manifest.plan_checksum),
+        "run_id": manifest.run_id,
+        "plan_checksum": manifest.plan_checksum,
+        "artifact_digest": remainder.raw.artifact_digest,
+        "format_version": manifest.format_version,
+        "operations_count": manifest.operations_count,
+        "artifact": f"{original.source}/{manifest.run_id}",
+        "committed_at": format_utc(datetime.now(UTC)),
+    }
+    return original.model_copy(update=changes)
