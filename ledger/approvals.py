@@ -17,13 +17,20 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count, shorten_text, with_close_match
-from ledger.events.catalog import ApprovalRequested, PlanDecided, PlanNarrowed, PlanSuperseded, RejectionWithdrawn, StoredEvent
+from ledger.events.catalog import (
+    ApprovalRequested,
+    PlanDecided,
+    PlanNarrowed,
+    PlanSuperseded,
+    RejectionWithdrawn,
+    StoredEvent,
+)
 from ledger.events.commit import Policy
 from ledger.events.policy import ApprovalPolicy, ApprovalRules
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.coverage import read_observed_values
-from ledger.plan.model import PlannedOperation, collect_removed, group_steps, list_deletes, merge_steps
 from ledger.plan.holds import Hold
+from ledger.plan.model import PlannedOperation, collect_removed, group_steps, list_deletes, merge_steps
 from ledger.plan.read import PlanArtifact
 from ledger.plan.split import PlanContent
 

@@ -7,7 +7,6 @@
 from __future__ import annotations
 
 import os
-import secrets
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime
@@ -21,8 +20,7 @@ from pydantic import BaseModel, ConfigDict, TypeAdapter, ValidationError
 from ledger.core.errors import ConfigurationError, Finding
 from ledger.events.commit import LedgerPosition
 from ledger.plan.canonical import canonical_json_bytes
-from ledger.plan.files import write_durably
-from ledger.plan.files import generate_run_id
+from ledger.plan.files import generate_run_id, write_durably
 from producers.errors import RunDirectoryError, SyncBusyError
 
 CACHE_VARIABLE = "INFRAHUB_SYNC_CACHE_DIR"

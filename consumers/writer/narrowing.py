@@ -25,7 +25,7 @@ from ledger.store.ledger import Ledger
 
 
 async def narrow_rejected(ledger: Ledger, binding_id: int, run_id: str) -> None:
-    """Let the changes that a rejection has spared wait as a new run. This needs the writer's role, but not its lease."""
+    """Let the changes that a rejection has spared wait as a new run. This needs the writer's role, but no lease."""
     approval = await ledger.get_approval(binding_id, run_id)
     if approval is not None and approval.rejection is not None:
         await _narrow(ledger, binding_id, approval, approval.rejection.targets)

@@ -39,8 +39,8 @@ from ledger.events.commit import PlanCommit
 from ledger.events.policy import Precedence
 from ledger.plan.claims import ClaimChange
 from ledger.plan.errors import UnserializablePayloadValueError
-from ledger.plan.manifest import artifact_digest, decode_manifest, parse_manifest
 from ledger.plan.holds import Hold
+from ledger.plan.manifest import artifact_digest, decode_manifest, parse_manifest
 from ledger.plan.model import PlannedOperation
 from ledger.plan.split import PlanContent
 from ledger.plan.verify import check_stored_plan
@@ -428,7 +428,9 @@ def _check_outcomes(run: _Run, operations: Sequence[PlannedOperation], report: V
         report.add_problem(Check.OUTCOMES, last_event.position, message)
 
 
-def _check_approvals(run: _Run, commit: PlanCommit, plan: PlanContent, holds: Sequence[Hold], report: VerifyReport) -> None:
+def _check_approvals(
+    run: _Run, commit: PlanCommit, plan: PlanContent, holds: Sequence[Hold], report: VerifyReport
+) -> None:
     """Report each start or resumption that lacks an approval which it needed."""
     approval_events = [event for event in run.events if event.kind in APPROVAL_KINDS]
     for position, policy in run.policies.items():

@@ -9,7 +9,6 @@ import re
 import secrets
 import stat
 from collections.abc import Iterable, Iterator
-import secrets
 from datetime import UTC, datetime
 from pathlib import Path, PurePosixPath
 from typing import IO, Self

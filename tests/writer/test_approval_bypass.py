@@ -72,7 +72,9 @@ class Site:
 
     async def decide(self, commit: PlanCommit, state: str = "approved", *, token: str = "", reason: str = "ok") -> None:
         kind, checksum = f"plan.{state}", commit.plan_checksum
-        await self.ledger.decide_plan(1, commit.run_id, kind, checksum, reason=reason, by=SecretStr(token or self.token))
+        await self.ledger.decide_plan(
+            1, commit.run_id, kind, checksum, reason=reason, by=SecretStr(token or self.token)
+        )
 
     async def resume(self, by: str = "mallory") -> None:
         await self.ledger.submit_resume(1, run_id="run", actor=by, reason="", policy=Policy(freshness="none"))
@@ -163,7 +165,9 @@ async def test_approval_covers_only_its_binding_run_and_checksum(site: Site) -> 
     other = await site.admin.register_binding(first.binding.model_copy(update={"branch": "other"}))
     for binding, checksum in ((other, first.plan_checksum), (1, "0" * 64)):
         with pytest.raises(errors.CommandRefusedError):
-            await site.ledger.decide_plan(binding, "first", "plan.approved", checksum, reason="ok", by=SecretStr(site.token))
+            await site.ledger.decide_plan(
+                binding, "first", "plan.approved", checksum, reason="ok", by=SecretStr(site.token)
+            )
     await site.decide(first)
     assert await site.drain("first") == "run.applied"
     replay = await site.request("replay", policy=Policy(allow_stale=True))

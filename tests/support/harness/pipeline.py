@@ -193,7 +193,13 @@ class Pipeline:
             commit = await ledger.get_run_commit(self.binding_id, run_id)
             assert commit is not None
             await ledger.decide_plan(
-                self.binding_id, run_id, kind, commit.plan_checksum, reason="seen", by=SecretStr(token.text), targets=targets
+                self.binding_id,
+                run_id,
+                kind,
+                commit.plan_checksum,
+                reason="seen",
+                by=SecretStr(token.text),
+                targets=targets,
             )
 
     async def read_ownership(self) -> Ownership:
