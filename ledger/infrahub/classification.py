@@ -210,7 +210,8 @@ def _classify_errors(errors: Sequence[ServerError]) -> Cause:
     if any((error.http_status or 0) >= 500 for error in errors):
         # Unknown fields and invalid variables are also reported as 500, but without a path.
         return Cause.SERVER_FAULT if any(error.path for error in errors) else Cause.INVALID_REQUEST
-    if any("uniqueness constraint" in error.message for error in errors):
+    # Infrahub has a code for this only from version 1.12.
+    if any(error.code == "UNIQUENESS_VIOLATION" or "uniqueness constraint" in error.message for error in errors):
         return Cause.NOT_UNIQUE
     return _BY_ERROR_CODE.get(errors[0].code, Cause.REJECTED)
 

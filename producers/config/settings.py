@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from pydantic import SecretStr
@@ -44,6 +44,18 @@ def list_secrets(settings: Mapping[str, Any]) -> set[str]:
     """Return the credentials in settings as text, also without a scheme such as ``Bearer`` or a NetBox key prefix."""
     secrets = {secret.strip() for secret in _reveal_secrets(protect_settings(settings))}
     return (secrets | {_PUBLIC_PREFIX.sub("", secret) for secret in secrets}) - {""}
+
+
+def redact_secrets(text: str, secrets: Iterable[str]) -> str:
+    """Return a text with ``***`` in place of each secret."""
+    for secret in sorted(secrets, key=len, reverse=True):  # A short one must not leave the rest of a longer one.
+        text = text.replace(secret, "***")
+    return text
+
+
+def reveal(value: Any) -> Any:
+    """Return a credential as plain text, and any other value as it is."""
+    return value.get_secret_value() if isinstance(value, SecretStr) else value
 
 
 def has_literal_secret(value: Any) -> bool:

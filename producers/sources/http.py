@@ -13,7 +13,7 @@ import httpx
 from pydantic import Field, SecretStr
 from tenacity import RetryCallState, Retrying, retry_if_exception, stop_after_attempt, wait_exponential
 
-from producers.config.settings import list_secrets
+from producers.config.settings import list_secrets, redact_secrets, reveal
 from producers.errors import SourceUnreadableError
 from producers.sources.context import ServerSettings, build_setting_error
 
@@ -42,6 +42,13 @@ class RestSettings(ServerSettings):
     headers: dict[str, SecretStr] = Field(default_factory=dict)
     params: dict[str, Any] = Field(default_factory=dict)
     response_key_pattern: str | None = None
+    cursor_param: str | None = None
+    page_param: str | None = None
+    offset_param: str | None = None
+    page_size_param: str = "limit"
+    cursor_path: str | None = None
+    total_path: str | None = None
+    paged: bool = True
     url_env_vars: tuple[str, ...] = ("URL", "ADDRESS")
     token_env_vars: tuple[str, ...] = ("TOKEN",)
     username_env_vars: tuple[str, ...] = ("USERNAME",)
@@ -61,7 +68,7 @@ class RestSettings(ServerSettings):
 
     def require(self, name: Literal["url", "token", "username", "password"]) -> str:
         """Return a setting as plain text, or raise ``ConfigurationError`` if it is missing."""
-        value: str | None = _reveal(getattr(self, name))
+        value: str | None = reveal(getattr(self, name))
         if not value:
             places = " or ".join((*getattr(self, f"{name}_env_vars")[:1], f"source.settings.{name}"))
             raise build_setting_error(name, "is missing", f"set {places}")
@@ -76,8 +83,7 @@ class RestClient:
         self.base_url = settings.require("url").removesuffix(prefix) + prefix
         self._settings = settings
         headers = _build_headers(settings)
-        # Longest first, so that redacting a short secret cannot leave the rest of a longer one.
-        self._secrets = sorted(list_secrets({**dict(settings), "headers": headers}), key=len, reverse=True)
+        self._secrets = list_secrets({**dict(settings), "headers": headers})
         self._client = httpx.Client(
             headers={"accept": "application/json", **headers},
             timeout=settings.timeout,
@@ -111,13 +117,13 @@ class RestClient:
             reason = f"no response within {self._settings.timeout:g} seconds"
             advice = "check the server, raise the source's timeout or lower its page_size"
         except httpx.HTTPError as exc:
-            reason = self._redact(str(exc) or type(exc).__name__)
+            reason = redact_secrets(str(exc) or type(exc).__name__, self._secrets)
             advice = _get_connection_advice(exc)
         raise self.build_error(path, reason, advice)
 
     def get_configured_params(self, path: str) -> httpx.QueryParams:
         """Return the setting ``params`` merged with the query of a path."""
-        params = httpx.QueryParams({name: _reveal(value) for name, value in self._settings.params.items()})
+        params = httpx.QueryParams({name: reveal(value) for name, value in self._settings.params.items()})
         return params.merge(path.partition("?")[2])
 
     def build_error(self, path: str, reason: str, next_action: str) -> SourceUnreadableError:
@@ -148,7 +154,8 @@ class RestClient:
         except ValueError:
             body = None
         if isinstance(body, dict):
-            reason += f" ({self._redact(str(body.get('detail', body)))[:_MAX_DETAIL_LENGTH]})"
+            detail = redact_secrets(str(body.get("detail", body)), self._secrets)
+            reason += f" ({detail[:_MAX_DETAIL_LENGTH]})"
         return reason, _ADVICE.get(response.status_code, "check the server, then try again")
 
     def _hide_query(self, record: logging.LogRecord) -> bool:
@@ -160,15 +167,6 @@ class RestClient:
                 for arg in record.args
             )
         return True
-
-    def _redact(self, text: str) -> str:
-        for secret in self._secrets:
-            text = text.replace(secret, "***")
-        return text
-
-
-def _reveal(value: Any) -> Any:
-    return value.get_secret_value() if isinstance(value, SecretStr) else value
 
 
 def _get_origin(url: httpx.URL) -> str:

@@ -1,7 +1,8 @@
 """Strict paging of a REST endpoint.
 
-A read yields every row that exists from its start to its end, or raises. Rows that are created or deleted in the
-meantime may or may not be included. The host of a ``next`` link is ignored, because a proxy can change it.
+A read yields every row that exists from its start to its end, or raises. If the API gives no evidence either way,
+``Pager.is_end_certain`` says so. Rows that are created or deleted in the meantime may or may not be included. The host
+of a ``next`` link is ignored, because a proxy can change it.
 """
 
 from __future__ import annotations
@@ -13,26 +14,23 @@ from typing import Any
 from urllib.parse import parse_qs, urljoin, urlsplit
 
 from ledger.infrahub.errors import IncompleteExtractionError
-from producers.sources.http import RestClient
+from producers.sources.http import RestClient, RestSettings
+from producers.sources.paging_hints import PagingHints, is_link, parse_hints
 
 Row = dict[str, Any]
 
 _MAX_REREADS = 3
 _MAX_STEPS_BACK = 20
-_TOTAL_KEYS = ("total_count", "total", "count")
-_PAGE_COUNT_KEYS = ("total_pages", "totalPages", "last_page")
-_LINK_KEYS = ("next", "next_page", "next_url", "next_page_url", "nextLink", "@odata.nextLink")
-_SECTION_KEYS = ("meta", "pagination", "paging", "links", "_links")
-_CONTINUATION_KEYS = ("has_more", "hasMore", "next_cursor", "nextCursor", "next_page_token", "nextPageToken")
+_PAGING_ADVICE = "name the API's query parameter in the source's cursor_param, page_param or offset_param"
 
 
 @dataclass(frozen=True, slots=True)
 class SourcePage:
-    """The rows of one response, the total that the server reports, and the next page's query and path, if any."""
+    """The rows of one response, what it says about the other rows, and the next page's query and path, if any."""
 
     rows: list[Row]
-    total: int | None
-    next_query: Mapping[str, Any] | None
+    hints: PagingHints
+    next_query: Mapping[str, Any] | None = None
     next_path: str | None = None
 
     @property
@@ -76,7 +74,7 @@ class _OffsetScan:
             self.steps_back = 0
             return True
         # Known rows are normal after a step back or an insertion, as long as the scan moves and rows remain.
-        return self.stride != 0 and self.offset < (page.total or 0)
+        return self.stride != 0 and self.offset < (page.hints.total or 0)
 
 
 class Pager:
@@ -84,13 +82,22 @@ class Pager:
 
     Args:
         client: The server.
+        settings: The source's settings, which may say how the API pages.
         path: The endpoint's path below the API's root.
         params: Query parameters for every request.
         keys: The keys under which a response may hold its rows, in order of preference.
+
+    Attributes:
+        is_end_certain: False after a read in which the API gave neither a total nor a sign of the last page.
     """
 
-    def __init__(self, client: RestClient, path: str, params: Mapping[str, Any], keys: Sequence[str]) -> None:
+    def __init__(
+        self, client: RestClient, settings: RestSettings, path: str, params: Mapping[str, Any], keys: Sequence[str]
+    ) -> None:
+        self.is_end_certain = True
         self._client = client
+        self._settings = settings
+        self._offset_param = settings.offset_param or "offset"
         self._path = path
         self._params = params
         self._keys = keys
@@ -100,7 +107,8 @@ class Pager:
         """Return one page. ``path`` replaces the endpoint's path.
 
         Raises:
-            SourceUnreadableError: The request failed, or the response holds no list of rows.
+            SourceUnreadableError: The request failed, the response holds no list of rows, or it announces
+                a page that cannot be requested.
         """
         response = self._client.get(path or self._path, {**self._params, **query})
         try:
@@ -110,21 +118,39 @@ class Pager:
             advice = "check the source's url, and that no login page or proxy responds in its place"
             raise self._client.build_error(self._path, f"the server sent {content}", advice) from None
         rows = self._extract_rows(body)
-        metadata = _extract_metadata(body)
-        total = _find_total(metadata, response.headers)
-
-        link = response.links.get("next", {}).get("url") or _find_link(metadata)
-        target = self._parse_link(link, response.url.path) if isinstance(link, str) else None
-        if target is not None:
-            return SourcePage(rows, total, *target)
-        offset = metadata.get("offset")
-        if isinstance(offset, int) and total is not None and offset + len(rows) < total:
-            return SourcePage(rows, total, {"offset": offset + len(rows)})
+        envelope = (
+            {key: value for key, value in body.items() if key not in self._keys} if isinstance(body, dict) else {}
+        )
+        hints = parse_hints(response, envelope, self._settings)
+        if next_query := self._build_next_query(query, rows, hints):
+            return SourcePage(rows, hints, next_query)
+        if hints.has_more and is_link(hints.next) and (target := self._parse_link(hints.next, response.url.path)):
+            return SourcePage(rows, hints, *target)
+        if hints.offset is not None and hints.offset + len(rows) < (hints.total or 0):
+            return SourcePage(rows, hints, {self._offset_param: hints.offset + len(rows)})
         # Taking this for the last page would make the remaining rows look deleted.
-        if link or _announces_more(metadata, is_first_page=not query):
-            advice = "ask for all rows at once with the source's params, or write a source plug-in"
-            raise self._client.build_error(self._path, "the server uses an unsupported kind of paging", advice)
-        return SourcePage(rows, total, None)
+        if _announces_more(rows, hints, is_first_page=not query):
+            reason = "the response announces more rows, but has no link to them"
+            raise self._client.build_error(self._path, reason, _PAGING_ADVICE)
+        return SourcePage(rows, hints)
+
+    def _build_next_query(self, query: Mapping[str, Any], rows: list[Row], hints: PagingHints) -> dict[str, Any] | None:
+        """Return the query of the next page, if the settings name its parameter and the page may exist."""
+        settings = self._settings
+        if hints.has_more is False:
+            return None
+        if settings.cursor_param:
+            cursor = hints.next or hints.cursor
+            is_usable = isinstance(cursor, str | int) and "?" not in str(cursor)  # A link is followed instead.
+            is_stuck = not rows and cursor == query.get(settings.cursor_param)
+            return {settings.cursor_param: cursor} if is_usable and not is_stuck else None
+        if settings.page_param and rows:
+            return {settings.page_param: query.get(settings.page_param, 0) + 1}
+        if settings.offset_param and rows:
+            offset = query.get(settings.offset_param, 0) + len(rows)
+            is_last = offset == hints.total and (hints.is_total_certain or offset > len(rows))
+            return None if is_last else {settings.offset_param: offset}
+        return None
 
     def read_by_id(self) -> Iterator[Row]:
         """Yield all rows by asking for the ids above the last one, which concurrent changes cannot shift."""
@@ -149,29 +175,53 @@ class Pager:
                 return
         raise self._build_incomplete_error(f"only {len(self._seen)} of {total} rows arrived")
 
-    def read_by_link(self, page: SourcePage) -> Iterator[Row]:
+    def read_in_sequence(self, first: SourcePage) -> Iterator[Row]:
         """Yield the rows of a first page and of all that follow it, requiring the total to stay the same."""
-        # Some APIs count only the rows of the current page.
-        total = None if page.total == len(page.rows) else page.total
-        visited: list[object] = []
-        count = len(page.rows)
-        yield from page.rows
-        while page.next_query is not None:
-            if (page.next_query, page.next_path) in visited:
-                raise self._build_incomplete_error("its pages repeat")
-            visited.append((page.next_query, page.next_path))
-            page = self.fetch(page.next_query, page.next_path)
-            if total is not None and page.total not in (None, total):
-                raise self._build_incomplete_error(f"its total changed from {total} to {page.total} rows")
+        total = first.hints.total
+        if total == len(first.rows) and (first.hints.has_more or not first.hints.is_total_certain):
+            total = None  # Some APIs count only the rows of the current page.
+        count = pages = 0
+        for page in self._follow(first):
+            if total is not None and page.hints.total not in (None, total):
+                raise self._build_incomplete_error(f"its total changed from {total} to {page.hints.total} rows")
             count += len(page.rows)
+            pages += 1
             yield from page.rows
+            is_all = count == total or pages == page.hints.page_count
+            if is_all and not page.hints.has_more:
+                break  # Some APIs answer a request beyond the last page with an error.
+        self._judge_end(page, count=count, total=total, pages=pages)
+
+    def _follow(self, page: SourcePage) -> Iterator[SourcePage]:
+        """Yield a page and those after it. Stop if the server sends the same rows again, as it may after the last."""
+        yield page
+        visited: set[str] = set()
+        while page.next_query is not None:
+            request = repr((page.next_query, page.next_path))
+            if request in visited:
+                raise self._build_incomplete_error("its pages repeat")
+            visited.add(request)
+            previous, page = page, self.fetch(page.next_query, page.next_path)
+            if not page.rows or page.rows != previous.rows:
+                yield page
+            elif previous.next_query != {self._settings.page_param: 1}:  # Page 1 is the first or, after 0, the second.
+                return
+
+    def _judge_end(self, last: SourcePage, *, count: int, total: int | None, pages: int) -> None:
+        """Raise if rows are missing after the last page, and note whether anything shows that none are."""
+        hints = last.hints
         if total is not None and count != total:
             raise self._build_incomplete_error(f"{count} of {total} rows arrived")
+        if (hints.has_more and last.rows) or pages < (hints.page_count or 0):
+            raise self._build_incomplete_error(
+                f"the server announces more rows, but sends none after the first {count}"
+            )
+        has_run_out = pages > 1 and last.next_query is None and not hints.has_more
+        is_declared = hints.has_more is False or hints.page_count is not None or not self._settings.paged
+        self.is_end_certain = total is not None or has_run_out or is_declared
 
     def _parse_link(self, link: str, current_path: str) -> tuple[Mapping[str, Any], str | None] | None:
         """Return the query of a link and its path below the API's root, or None if it cannot be followed."""
-        if "?" not in link and not link.startswith(("/", "http://", "https://")):
-            return None  # A bare cursor does not say which parameter takes it.
         try:
             target = urlsplit(urljoin(current_path, link))
         except ValueError:
@@ -188,8 +238,8 @@ class Pager:
         scan = _OffsetScan()
         totals = []
         while scan.steps_back <= _MAX_STEPS_BACK:
-            page = self._fetch_consistent({"offset": scan.offset})
-            totals.append(page.total or 0)
+            page = self._fetch_consistent({self._offset_param: scan.offset})
+            totals.append(page.hints.total or 0)
             if scan.has_gap_before(page):
                 scan.step_back()
                 continue
@@ -206,7 +256,7 @@ class Pager:
             page = self.fetch(query)
             if not page.has_ids:
                 raise self._client.build_error(self._path, "its rows have no id", "check the endpoint in the mapping")
-            remaining = (page.total or 0) - query.get("offset", 0)
+            remaining = (page.hints.total or 0) - query.get(self._offset_param, 0)
             is_last = page.next_query is None
             expected = remaining if is_last else 1  # The fewest rows that this page can have.
             if len(page.rows) >= expected:
@@ -235,40 +285,14 @@ class Pager:
         endpoint = self._path.partition("?")[0]
         return IncompleteExtractionError(
             f"The source endpoint {endpoint} could not be read completely: {reason}.",
-            next_action="plan again; if the error persists, check the server and any proxy in front of it",
+            next_action=f"plan again; if the error persists, check the server and any proxy, or {_PAGING_ADVICE}",
         )
 
 
-def _extract_metadata(body: Any) -> dict[str, Any]:
-    """Return the top-level keys of a response together with those of its paging sections."""
-    if not isinstance(body, dict):
-        return {}
-    metadata = dict(body)
-    for key in _SECTION_KEYS:
-        if isinstance(body.get(key), dict):
-            metadata.update(body[key])
-    return metadata
-
-
-def _find_total(metadata: Mapping[str, Any], headers: Mapping[str, str]) -> int | None:
-    candidates = [str(metadata.get(key)) for key in _TOTAL_KEYS]
-    candidates.append(headers.get("x-total-count", ""))
-    return next((int(text) for text in candidates if text.isdecimal()), None)
-
-
-def _find_link(metadata: Mapping[str, Any]) -> Any:
-    """Return the reference to the next page, unwrapping a link object such as ``{"href": ...}``."""
-    link = next((metadata[key] for key in _LINK_KEYS if metadata.get(key)), None)
-    if isinstance(link, dict):
-        for key in ("href", "url", "link"):
-            if key in link:
-                return link[key]
-    return link
-
-
-def _announces_more(metadata: Mapping[str, Any], *, is_first_page: bool) -> bool:
-    """Return whether a response has a cursor or a page count that promises more rows."""
-    if any(metadata.get(key) for key in _CONTINUATION_KEYS):
-        return True
-    page_counts = [metadata.get(key) for key in _PAGE_COUNT_KEYS]
-    return is_first_page and any(isinstance(count, int) and count > 1 for count in page_counts)
+def _announces_more(rows: list[Row], hints: PagingHints, *, is_first_page: bool) -> bool:
+    """Return whether a response promises more rows. A later page is judged with all the pages before it."""
+    if hints.has_more is not None:
+        return hints.has_more and bool(rows)
+    if not is_first_page or (hints.is_total_certain and hints.total == len(rows)):
+        return False
+    return hints.cursor is not None or (hints.page_count or 0) > 1 or (hints.total or 0) > len(rows)

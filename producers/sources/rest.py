@@ -35,6 +35,7 @@ class RestSource:
         self._settings = RestSettings.resolve({**self.PRESET, **settings}, context.environ, overridden)
         self._client = RestClient(self._settings, base_directory)
         self._single_pages: dict[str, SourcePage] = {}
+        self.incomplete_read: str | None = None
         self.location = self._client.base_url
         self.effective_settings = self._settings.model_dump(exclude_defaults=True) | {"url": self.location}
 
@@ -46,7 +47,7 @@ class RestSource:
         """Return the number of rows, if the first page tells it."""
         page = self._create_pager(endpoint, {}).fetch({})
         if page.next_query is not None:
-            return page.total
+            return page.hints.total
         self._single_pages[endpoint] = page  # Avoid downloading the whole endpoint twice.
         return len(page.rows)
 
@@ -55,14 +56,20 @@ class RestSource:
         pager = self._create_pager(endpoint, {})
         page = self._single_pages.pop(endpoint, None) or pager.fetch({})
         query = page.next_query or {}
-        if not page.has_ids:
-            return _add_ids(list(pager.read_by_link(page)))
         # Some APIs call an opaque cursor "offset", so check its value. From a link, it is a list of one text.
-        is_offset = query.get("offset") in (len(page.rows), [str(len(page.rows))])
-        can_overlap_pages = 1 < len(page.rows) < (page.total or 0)
-        if is_offset and can_overlap_pages:
-            return self._create_pager(endpoint, query).read_by_offset()
-        return pager.read_by_link(page)
+        is_offset = query.get(self._settings.offset_param or "offset") in (len(page.rows), [str(len(page.rows))])
+        can_overlap_pages = 1 < len(page.rows) < (page.hints.total or 0)
+        if not page.has_ids:
+            yield from _add_ids(list(pager.read_in_sequence(page)))
+        elif is_offset and can_overlap_pages:
+            yield from self._create_pager(endpoint, query).read_by_offset()
+        else:
+            yield from pager.read_in_sequence(page)
+        if not pager.is_end_certain:
+            self.incomplete_read = (
+                f"the API gave neither a total nor a last page for {endpoint.partition('?')[0]} (set the source's "
+                "cursor_param, page_param or offset_param, or paged: false if it always sends all rows)"
+            )
 
     def _build_path(self, endpoint: str) -> str:
         return endpoint.lstrip("/")
@@ -76,8 +83,8 @@ class RestSource:
             keys = [default, resource, "results"]
         # An unknown API may reject "limit", so it gets that only if the user has set page_size.
         if self.PRESET or "page_size" in self._settings.model_fields_set:
-            params = {"limit": self._settings.page_size, **params}
-        return Pager(self._client, self._build_path(endpoint), params, keys)
+            params = {self._settings.page_size_param: self._settings.page_size, **params}
+        return Pager(self._client, self._settings, self._build_path(endpoint), params, keys)
 
 
 class _DjangoSource(RestSource):
@@ -85,7 +92,7 @@ class _DjangoSource(RestSource):
 
     def count(self, endpoint: str) -> int | None:
         """Return the current number of rows."""
-        return self._create_pager(endpoint, {}).fetch({"limit": 1}).total
+        return self._create_pager(endpoint, {}).fetch({"limit": 1}).hints.total
 
     def _build_path(self, endpoint: str) -> str:
         path, separator, query = endpoint.partition("?")
@@ -107,7 +114,7 @@ class NetBoxSource(_DjangoSource):
 
     def count(self, endpoint: str) -> int | None:
         """Return the current number of rows. Asking for ids alone saves NetBox the queries for related objects."""
-        return self._create_pager(endpoint, {"ordering": "id", "fields": "id"}).fetch({"limit": 1}).total
+        return self._create_pager(endpoint, {"ordering": "id", "fields": "id"}).fetch({"limit": 1}).hints.total
 
     def rows(self, endpoint: str) -> Iterator[Row]:
         """Yield all rows in order of id, with only the fields that the mapping reads."""

@@ -80,6 +80,7 @@ SAMPLES: list[tuple[Cause, Exchange, Expectation | None]] = [
     (Cause.DATABASE_UNAVAILABLE, errors(DEFUNCT, error("UNDEFINED_ERROR", 503)), UPDATE),
     (Cause.INVALID_REQUEST, errors({**DEFUNCT, "path": None}), UPDATE),
     (Cause.NOT_UNIQUE, errors(error("UNDEFINED_ERROR", 422, "Violates uniqueness constraint 'name'")), CREATE),
+    (Cause.NOT_UNIQUE, errors(error("UNIQUENESS_VIOLATION", 422, "The name is taken")), CREATE),
     (Cause.TOKEN_REJECTED, respond(b"<html>", 401), UPDATE),
     (Cause.TOKEN_REJECTED, errors(error("TOKEN_EXPIRED", 401)), None),
     (Cause.PERMISSION_DENIED, respond({"errors": [{"message": "no"}]}, 403), UPDATE),

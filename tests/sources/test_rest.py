@@ -84,7 +84,7 @@ def test_short_read_is_refused(server: RestServer, name: str, fault: Callable[[d
         (httpx.Response(503), "HTTP 503"),
         (httpx.Response(200, html="<html>"), "HTML instead of JSON"),
         (httpx.Response(200, json={"data": []}), "its keys are data"),
-        (httpx.Response(200, json={"results": [], "has_more": True}), "unsupported kind of paging"),
+        (httpx.Response(200, json={"results": [{}], "has_more": True}), "announces more rows"),
         (httpx.Response(200, content=b"[]", headers={"Content-Length": "9"}), "complete message body"),
         (httpx.Response(302, headers={"Location": "http://other.invalid/"}), "redirects to http://other.invalid"),
     ],
@@ -175,13 +175,6 @@ def test_credential_in_params_is_not_logged(server: RestServer, caplog: pytest.L
         list(read(server, "netbox", params={"api_key": "canary/key"}))
     assert ENDPOINT in caplog.text
     assert "canary" not in caplog.text
-
-
-@pytest.mark.parametrize("paging", [{"total_pages": 2}, {"count": 1, "totalPages": 2}, {"meta": {"last_page": 2}}])
-def test_first_of_several_pages_without_link_is_refused(server: RestServer, paging: dict[str, Any]) -> None:
-    server.responses = [httpx.Response(200, json={"results": [{"id": 1}], **paging})]
-    with pytest.raises(SourceUnreadableError, match="unsupported kind of paging"):
-        list(read(server, "genericrestapi"))
 
 
 @pytest.mark.parametrize(

@@ -57,17 +57,16 @@ class SourceSide:
     cleared: Counter[tuple[int, str]] = field(default_factory=Counter)
 
     def collect_warnings(self, mapping: CompiledMapping) -> list[str]:
-        """Return warnings about columns that may be misspelt, cleared columns, and values that block a merge."""
+        """Return warnings about misspelt or cleared columns, values that block a merge, and an incomplete read."""
         filter_warnings = [
             f"schema_mapping.{entry.index} ({entry.kind}).filters: no row of {entry.endpoint} has {path}"
             for entry, path in self.list_missing_filter_paths(mapping)
         ]
-        return [
-            *self._warn_about_fields(mapping),
-            *filter_warnings,
-            *self._warn_about_cleared(mapping),
-            *self._warn_about_patterns(),
-        ]
+        warnings = [*self._warn_about_fields(mapping), *filter_warnings]
+        warnings += [*self._warn_about_cleared(mapping), *self._warn_about_patterns()]
+        if self.incomplete_read:
+            warnings.append(f"Rows may be missing, so deletes wait for a decision: {self.incomplete_read}")
+        return warnings
 
     def list_missing_filter_paths(self, mapping: CompiledMapping) -> list[tuple[EntryMapping, str]]:
         """Return the dotted paths that an entry filters on and that no row of its endpoint has."""
@@ -155,6 +154,7 @@ def load_source(
             done += 1
             progress(done, max(total, done) if total else total)  # The source may have grown since it was counted.
         side.rows[endpoint] = EndpointRows(read=read, left_out=left_out)
+    side.incomplete_read = getattr(source, "incomplete_read", None)
     return side
 
 

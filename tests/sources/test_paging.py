@@ -1,0 +1,116 @@
+"""The paging styles of ``genericrestapi``: a read is complete, refused, or known to be doubtful."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+
+from ledger.core.errors import ApplyLedgerError
+from producers.sources.context import SourceContext
+from producers.sources.rest import RestSource
+from tests.support.servers.rest_source import RestServer, serve_recording
+
+ROWS = [{"id": number} for number in range(7)]
+CURSOR, OFFSET, PAGE = {"cursor_param": "after"}, {"offset_param": "after"}, {"page_param": "page"}
+
+Style = Callable[[int, int | None], dict[str, Any]]
+"""Takes the position of a page and that of the next, and returns the rest of the body. ``headers`` are sent as such."""
+
+ANNOUNCING: dict[str, tuple[Style, dict[str, str]]] = {
+    "totalCount": (lambda at, more: {"totalCount": 7, "offset": at, "limit": 3}, OFFSET),
+    "_meta": (lambda at, more: {"_meta": {"start": at, "size": 3, "count": 7}}, OFFSET),
+    "totalElements": (lambda at, more: {"page": {"totalElements": 7, "totalPages": 3}}, PAGE),
+    "last_page": (lambda at, more: {"count": min(3, 7 - at), "meta": {"last_page": 3}}, PAGE),
+    "next_page": (lambda at, more: {"next_page": more and more // 3 + 1}, PAGE),
+    "isLast": (lambda at, more: {"isLast": not more}, OFFSET),
+    "next_page_id": (lambda at, more: {"next_page_id": more and str(more)}, CURSOR),
+    "nextToken": (lambda at, more: {"NextToken": str(more)} if more else {}, CURSOR),
+    "cursor": (lambda at, more: {"cursor": more and str(more), "result_count": 7}, CURSOR),
+    "endless cursor": (lambda at, more: {"scroll_id": str(more or 7)}, CURSOR),
+    "pageInfo": (lambda at, more: {"pageInfo": {"hasNextPage": bool(more), "endCursor": str(more)}}, CURSOR),
+    "response_metadata": (lambda at, more: {"response_metadata": {"next_cursor": str(more or "")}}, CURSOR),
+    "total header": (lambda at, more: {"headers": {"X-Total": "7"}}, PAGE),
+    "range header": (lambda at, more: {"headers": {"Content-Range": f"items {at}-{at + 2}/7"}}, OFFSET),
+}
+SILENT: dict[str, tuple[Style, dict[str, str]]] = {
+    "bare offset": (lambda at, more: {}, OFFSET),
+    "bare page": (lambda at, more: {}, PAGE),
+    "count of the page": (lambda at, more: {"count": len(ROWS[at : at + 3])}, OFFSET),
+    "unknown cursor": (lambda at, more: {"a": {"go_on": more}}, CURSOR | {"cursor_path": "a.go_on"}),
+    "unknown total": (lambda at, more: {"a": {"how_many": 7}}, PAGE | {"total_path": "a.how_many"}),
+}
+
+
+@pytest.fixture(scope="module")
+def server() -> Iterator[RestServer]:
+    with serve_recording("netbox") as running:
+        yield running
+
+
+def read(server: RestServer, style: Style, *, first_page: int = 1, **settings: Any) -> tuple[int, str | None]:
+    """Return the number of rows that are read, three to a page, and why the read may be incomplete."""
+
+    def respond(request: httpx.Request) -> httpx.Response:
+        query = request.url.params
+        at = int(query.get("after", 3 * (int(query.get("page", first_page)) - first_page)))
+        body = style(at, at + 3 if at + 3 < len(ROWS) else None)
+        headers = body.pop("headers", {})
+        return httpx.Response(200, json={"results": ROWS[at : at + 3], **body}, headers=headers)
+
+    settings |= {"url": server.url, "auth_method": "none", "verify_ssl": False}
+    source = RestSource(settings=settings, base_directory=Path(), context=SourceContext(), overridden=())
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(server, "respond", respond)
+        try:
+            rows = list(source.rows("hosts"))
+        finally:
+            source.close()
+    assert rows == ROWS[: len(rows)]
+    return len(rows), source.incomplete_read
+
+
+@pytest.mark.parametrize("name", [*ANNOUNCING, *SILENT])
+def test_all_pages_are_read_with_the_named_parameter(server: RestServer, name: str) -> None:
+    style, settings = (ANNOUNCING | SILENT)[name]
+    assert read(server, style, first_page=1, **settings) == (7, None)
+
+
+def test_pages_may_be_numbered_from_zero(server: RestServer) -> None:
+    assert read(server, lambda at, more: {}, first_page=0, **PAGE) == (7, None)
+
+
+@pytest.mark.parametrize(
+    "style",
+    [
+        lambda at, more: {"links": [{"rel": "next", "href": f"?after={more}"}] if more else []},
+        lambda at, more: {"paging": more and {"next": {"after": str(more), "link": f"?after={more}"}}},
+        lambda at, more: {"paging": {"cursors": {"after": "x"}, **({"next": f"?after={more}"} if more else {})}},
+        lambda at, more: {"headers": {"Link": f"<?after={more}>; rel=next"} if more else {}},
+    ],
+)
+def test_links_need_no_setting(server: RestServer, style: Style) -> None:
+    assert read(server, style) == (7, None)
+
+
+@pytest.mark.parametrize("settings", [{}, {"paged": False}, {"cursor_param": "wrong"}, {"page_param": "wrong"}])
+@pytest.mark.parametrize("name", [name for name in ANNOUNCING if name != "endless cursor"])
+def test_sign_of_more_rows_is_never_taken_for_the_end(server: RestServer, name: str, settings: dict[str, Any]) -> None:
+    with pytest.raises(ApplyLedgerError, match="cursor_param, page_param or offset_param"):
+        read(server, ANNOUNCING[name][0], first_page=1, **settings)
+
+
+@pytest.mark.parametrize("settings", [{}, {"offset_param": "wrong"}, {"page_param": "wrong"}])
+@pytest.mark.parametrize("name", SILENT)
+def test_read_without_total_or_end_is_doubtful(server: RestServer, name: str, settings: dict[str, Any]) -> None:
+    count, doubt = read(server, SILENT[name][0], first_page=1, **settings)
+    assert count == 3
+    assert "neither a total nor a last page for hosts" in str(doubt)
+
+
+@pytest.mark.parametrize(("body", "paged"), [({"total": 3}, True), ({"next": None}, True), ({}, False)])
+def test_single_page_can_be_complete(server: RestServer, body: dict[str, Any], paged: bool) -> None:
+    assert read(server, lambda at, more: dict(body), paged=paged) == (3, None)
