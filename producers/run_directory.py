@@ -21,6 +21,8 @@ from ledger.core.errors import ConfigurationError, Finding
 from ledger.events.commit import LedgerPosition
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.files import generate_run_id, write_durably
+from ledger.plan.files import write_durably
+from ledger.plan.problems import Problem
 from producers.errors import RunDirectoryError, SyncBusyError
 
 CACHE_VARIABLE = "INFRAHUB_SYNC_CACHE_DIR"
@@ -76,6 +78,7 @@ class RunRecord(BaseModel):
     filtered_rows: dict[str, int] = {}
     source_rows: dict[str, EndpointRows] = {}
     warnings: list[str] = []
+    problems: list[Problem] = []
 
     def find_input(self, run_dir: Path) -> Path | None:
         """Return the configuration or document that the run was planned from. Standard input is kept with the run."""

@@ -85,6 +85,7 @@ def read_plan_origin(run_dir: Path) -> PlanOrigin:
         location=record.source_location,
         overrides=record.source_settings,
         warnings=tuple(record.warnings),
+        problems=tuple(record.problems),
         reverts=record.reverts,
         prune=record.prune,
         destination_read=record.destination_read,

@@ -26,6 +26,7 @@ from ledger.events.commit import Policy
 from ledger.plan import SavedPlan, read_saved_plan
 from ledger.plan.holds import Hold
 from ledger.plan.manifest import APPLICABLE_FORMATS, PlanManifest
+from ledger.plan.problems import Problem
 from ledger.review.context import PlanOrigin, ReviewContext
 from ledger.store.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
@@ -46,7 +47,7 @@ class Plan(BaseModel):
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.
         destination_read: ``incremental`` if only the objects that changed since the last plan were fetched.
-        findings: The errors of rows that ``continue_on_error`` skipped.
+        findings: What cannot be applied until something changes, by root cause.
         approval_reasons: Why the destination's ``require_approval`` will make the plan wait, if it will.
         skipped_count: The number of objects that are left out for another reason than a conflict.
         warnings: Problems that did not prevent the plan, such as a column that no row has.
@@ -69,7 +70,7 @@ class Plan(BaseModel):
     filtered_rows: dict[str, int]
     source_rows: dict[str, EndpointRows]
     destination_read: Literal["full", "incremental"]
-    findings: tuple[Finding, ...]
+    findings: tuple[Problem, ...]
     approval_reasons: tuple[str, ...] = ()
     skipped_count: int = 0
     warnings: tuple[SafeText, ...] = ()

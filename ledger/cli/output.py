@@ -16,6 +16,8 @@ from rich.text import Text
 from ledger.core.errors import ApplyLedgerError, ErrorGroup, Finding, format_sentence
 from ledger.core.ndjson import format_record, format_stream_header
 from ledger.core.text import escape_json, escape_text
+from ledger.plan.problems import Problem
+from ledger.review.problems import format_problem
 
 PIPE_WIDTH = 250
 NO_WRAP_COLUMNS = frozenset({"run", "run_id", "operation_id", "kind", "position", "state"})
@@ -201,6 +203,9 @@ def print_findings(findings: Iterable[Finding], *, console: Console = stderr) ->
     """Print the message and next step of each finding. Findings with the same cause share their next step."""
     groups: dict[tuple[str, ...], list[Finding]] = {}
     for finding in findings:
+        if isinstance(finding, Problem):
+            print_problem(finding, console=console)
+            continue
         cause = (finding.code, finding.expected, finding.found, finding.next_action)
         groups.setdefault(cause, []).append(finding)
     for group in groups.values():
@@ -212,12 +217,27 @@ def print_findings(findings: Iterable[Finding], *, console: Console = stderr) ->
         console.print(Text(f"  {format_sentence(group[0].next_action)}"))
 
 
+def print_problem(problem: Problem, *, label: str = "error", console: Console = stderr) -> None:
+    """Print a problem with its examples and advice, and with what was expected and found if it says so (G11)."""
+    message, *details = format_problem(problem)
+    console.print(Text.assemble((f"{label}: ", "bold red"), message))
+    for line in details:
+        console.print(Text.assemble("  ", line))
+    if problem.checked:
+        _print_checks([problem], console)
+
+
 def _print_refusal(group: Sequence[Finding], console: Console) -> None:
     """Print findings that differ only in what was checked, with what was expected and found (G11)."""
     first, *others = group
     count = f" ({len(others):,} more like this)" if others else ""
     console.print(Text.assemble(("error: ", "bold red"), (first.message, "bold"), count))
     console.print(Text(f"  {format_sentence(first.next_action)}"))
+    _print_checks(group, console)
+
+
+def _print_checks(group: Sequence[Finding], console: Console) -> None:
+    first, *others = group
     details = [("code", first.code), ("checked", first.checked)]
     details += [("", other.checked) for other in others]
     details += [("expected", first.expected), ("found", first.found)]

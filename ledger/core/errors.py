@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from enum import StrEnum
-from typing import Annotated, ClassVar
+from typing import Annotated, ClassVar, Self
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field
 
@@ -69,11 +69,13 @@ class ApplyLedgerError(Exception):
         next_action: What the user should do.
         remedy: What a front end should offer.
         findings: The problems behind this error. By default, that is the error itself.
+        field: The field of an object that the error is about, if it is about one.
     """
 
     code: ClassVar[str] = "ApplyLedgerError"
     exit_code: ClassVar[ExitCode] = ExitCode.ERROR
     remedy: Remedy = Remedy.RETRY
+    field: str = ""
 
     def __init_subclass__(cls) -> None:
         cls.code = cls.__name__
@@ -87,6 +89,11 @@ class ApplyLedgerError(Exception):
         self.next_action = finding.next_action
         self.remedy = finding.remedy
         self.findings: tuple[Finding, ...] = tuple(findings) or (finding,)
+
+    def about(self, field: str) -> Self:
+        """Set the field that the error is about, and return the error."""
+        self.field = field
+        return self
 
     def __str__(self) -> str:
         return f"{self.message} {format_sentence(self.next_action)}"

@@ -41,9 +41,6 @@ _OPERATION_ACTION: Mapping[CoverageAction, str] = {"create": "create", "update":
 _LINE_PREFIXES = {action: f'{{"action":"{action}"'.encode() for action in COVERAGE_ACTIONS}
 """The start of an encoded line. The key "action" sorts first, so lines can be told apart without decoding them."""
 
-DELETE_BLOCKED = "delete blocked: "
-"""The start of the reason of a skipped delete."""
-
 ConflictStatus = Literal["open", "overruled", "prevails", "forced", "changed"]
 OnConflict = Literal["skip", "fail"]
 
@@ -128,6 +125,8 @@ class CoverageLine(StrictModel):
         filters: The filters of the mapping entry.
         reason: Why the resource was skipped, or a note for the reviewer.
         needs: The targets of the changes without which this one cannot be applied. See ``split``.
+        blocker: What keeps the object from being deleted, if the skipped change is a delete.
+        problem: The key of the problem for which the resource was skipped, if it was skipped for one.
         hold: The rule or guard that holds this change. None in a held plan means that it needs another held change.
     """
 
@@ -151,6 +150,8 @@ class CoverageLine(StrictModel):
     providers: Providers
     reason: str | None = None
     needs: list[KeyText] = Field(default_factory=list)
+    blocker: str | None = None
+    problem: str | None = None
     hold: HoldCause | None = None
 
     @model_validator(mode="before")

@@ -2,17 +2,52 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from pydantic import Field
 
 from ledger.core.errors import Finding, SafeText
+from ledger.core.text import format_count
 
 MAX_EXAMPLES = 3
 
 
 class Problem(Finding):
-    """A finding about all objects that have one root cause, such as an invalid value or a rejected write."""
+    """A finding about all objects that have one root cause, such as an invalid value or a rejected write.
+
+    The message is that of the first object.
+    """
 
     key: str = Field(description="The same for the same cause in every pass. It is not derived from the message.")
     count: int = Field(default=1, description="The number of objects that have this problem.")
     examples: list[SafeText] = Field(default_factory=list, description="Up to three of those objects.")
     held_back: int = Field(default=0, description="The number of other objects that are left out because of them.")
+    occurrences: tuple[Finding, ...] = Field(
+        default=(), exclude=True, repr=False, description="The finding about each object. It is never serialised."
+    )
+
+    @property
+    def extent(self) -> str:
+        """The sentences that say how many objects are affected. It is empty if the message names the only one."""
+        sentences = []
+        if self.count > 1:
+            omitted = self.count - len(self.examples)
+            more = f" and {omitted:,} more" if omitted else ""
+            sentences.append(f"{self.count:,} objects have this problem: {', '.join(self.examples)}{more}.")
+        if self.held_back:
+            sentences.append(f"This holds back {format_count(self.held_back, 'other object')}.")
+        return " ".join(sentences)
+
+    def __str__(self) -> str:
+        return f"{super().__str__()} {self.extent}".rstrip()
+
+
+def list_occurrences(findings: Iterable[Finding]) -> list[Finding]:
+    """Return the findings, with each problem replaced by the findings about its objects."""
+    expanded: list[Finding] = []
+    for finding in findings:
+        if isinstance(finding, Problem) and finding.occurrences:
+            expanded += finding.occurrences
+        else:
+            expanded.append(finding)
+    return expanded

@@ -17,7 +17,6 @@ from ledger.core.errors import Finding
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import (
     COVERAGE_ACTIONS,
-    DELETE_BLOCKED,
     CoverageAction,
     CoverageLine,
     Difference,
@@ -152,9 +151,12 @@ class Resource:
     @property
     def blocker(self) -> str:
         """What blocks the delete of a skipped object. It is empty for any other resource."""
-        if self.action == "skip" and self.reason and self.reason.startswith(DELETE_BLOCKED):
-            return self.reason.removeprefix(DELETE_BLOCKED)
-        return ""
+        return (self.line.blocker or "") if self.line else ""
+
+    @property
+    def has_problem(self) -> bool:
+        """Whether the object is skipped for one of the plan's problems."""
+        return self.line is not None and self.line.problem is not None
 
 
 def _get_coverage_action(record: PlannedOperation | CoverageLine) -> CoverageAction:

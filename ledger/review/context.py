@@ -11,6 +11,7 @@ from ledger.approvals import Approval
 from ledger.core.errors import Finding
 from ledger.core.text import sanitize_message
 from ledger.plan.describe import SENSITIVE, escape_name, is_secret_name
+from ledger.plan.problems import Problem
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +54,7 @@ class PlanOrigin:
         overrides: Source settings given on the command line.
         rows: Row counts by endpoint, in reading order.
         warnings: Warnings raised during planning.
+        problems: What the plan cannot apply, by root cause.
         reverts: The id of the run that the plan undoes.
         prune: ``created`` or ``adopted``, if the plan was asked to prune such objects.
         destination_read: Whether the destination was read in full or incrementally, in words.
@@ -63,6 +65,7 @@ class PlanOrigin:
     overrides: Mapping[str, str] = field(default_factory=dict)
     rows: Mapping[str, EndpointCount] = field(default_factory=dict)
     warnings: Sequence[str] = ()
+    problems: Sequence[Problem] = ()
     document: str | None = None
     source: str = ""
     reverts: str | None = None

@@ -15,6 +15,7 @@ from rich.console import Console
 from ledger.plan.saved import SavedPlan
 from ledger.review.context import NO_LEDGER, PlanOrigin, ReviewContext
 from ledger.review.printer import Printer
+from ledger.review.problems import print_problems
 from ledger.review.resources import (
     print_blocked_deletes,
     print_change_groups,
@@ -29,11 +30,11 @@ from ledger.review.summary import (
     print_filtered_rows,
     print_header,
     print_notes,
-    print_problems,
     print_released,
     print_shared,
     print_stale,
     print_table,
+    print_verification_failures,
     print_warnings,
 )
 
@@ -60,10 +61,12 @@ def render_markdown(
     resources = saved.resources(kind)
     sections: dict[str, str] = {}
     with _capture(sections, "Warnings") as printer:
-        print_problems(printer, saved)
+        print_verification_failures(printer, saved)
         print_stale(printer, ledger.stale)
         print_warnings(printer, origin)
         print_protected(printer, resources)
+    with _capture(sections, "Problems") as printer:
+        print_problems(printer, origin.problems if origin else ())
     with _capture(sections, "Approval") as printer:
         print_approval(printer, ledger.approval)
     with _capture(sections, "Summary") as printer:
@@ -75,7 +78,7 @@ def render_markdown(
         print_notes(printer, saved, resources, kind)
     with _capture(sections, "Deletes") as printer:
         print_executed_deletes(printer, resources, detail=detail, committed=ledger.committed)
-        print_blocked_deletes(printer, resources)
+        print_blocked_deletes(printer, resources, detail=True)
         print_recorded_deletes(printer, saved, resources, detail=detail)
         print_released(printer, saved, kind)
     with _capture(sections, "Conflicts") as printer:

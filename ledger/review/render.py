@@ -11,6 +11,7 @@ from rich.text import Text
 from ledger.plan.saved import SavedPlan
 from ledger.review.context import NO_LEDGER, PlanOrigin, ReviewContext
 from ledger.review.printer import Printer
+from ledger.review.problems import print_problems
 from ledger.review.resources import (
     print_blocked_deletes,
     print_change_groups,
@@ -25,11 +26,11 @@ from ledger.review.summary import (
     print_filtered_rows,
     print_header,
     print_notes,
-    print_problems,
     print_released,
     print_shared,
     print_stale,
     print_table,
+    print_verification_failures,
     print_warnings,
 )
 
@@ -58,7 +59,7 @@ def render_review(
     printer = Printer(console)
     resources = saved.resources(kind)
     print_header(printer, saved, origin)
-    print_problems(printer, saved)
+    print_verification_failures(printer, saved)
     print_stale(printer, ledger.stale)
     print_approval(printer, ledger.approval)
     print_warnings(printer, origin)
@@ -68,11 +69,14 @@ def render_review(
     print_shared(printer, resources)
     print_conflicts(printer, resources, detail=detail)
     print_protected(printer, resources)
+    problems = origin.problems if origin else ()
     if listed:
-        print_changes(printer, resources, detail=detail)
+        is_summarised = bool(problems) and not detail  # The section on problems stands for the objects that have them.
+        print_changes(printer, [item for item in resources if not (is_summarised and item.has_problem)], detail=detail)
     print_recorded_deletes(printer, saved, resources, detail=detail)
-    print_blocked_deletes(printer, resources)
+    print_blocked_deletes(printer, resources, detail=detail)
     print_executed_deletes(printer, resources, detail=detail, committed=ledger.committed)
     print_released(printer, saved, kind)
+    print_problems(printer, problems)
     print_notes(printer, saved, resources, kind)
     printer.finish(Text(saved.summary.line, style="bold"))

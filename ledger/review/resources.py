@@ -211,15 +211,18 @@ def _print_delete_group(printer: Printer, deletes: Sequence[Resource], *, detail
         printer.add_line(Text(f"- … {len(deletes) - len(visible):,} more; --detail lists all", style="red"), 4)
 
 
-def print_blocked_deletes(printer: Printer, resources: Sequence[Resource]) -> None:
+def print_blocked_deletes(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
     """Print each delete that is left out of the plan, with what blocks it."""
     blocked = sorted((format_object(item.kind, item.identity), item.blocker) for item in resources if item.blocker)
     if not blocked:
         return
     title = f"Blocked deletes ({len(blocked):,}): left out of the plan. These objects stay at the destination."
     printer.add_line(Text(title, style="bold yellow"))
-    for name, blocker in blocked:
+    visible = blocked if detail else blocked[:SUMMARY_LIMIT]
+    for name, blocker in visible:
         printer.add_line(Text(f"! {name}: {escape_text(blocker)}"), 2)
+    if len(blocked) > len(visible):
+        printer.add_line(Text(f"! … {len(blocked) - len(visible):,} more; --detail lists all"), 2)
     printer.add_blank()
 
 

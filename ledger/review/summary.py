@@ -93,7 +93,7 @@ def _describe_format(version: int) -> str:
     return f"{version} (for review only: its updates record no destination id; make a fresh plan to apply)"
 
 
-def print_problems(printer: Printer, saved: SavedPlan) -> None:
+def print_verification_failures(printer: Printer, saved: SavedPlan) -> None:
     """Print the verification failures, if any."""
     if not saved.problems:
         return

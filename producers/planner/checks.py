@@ -19,7 +19,7 @@ from producers.planner.extract.records import Node, ObjectRef, SourceRecord, bui
 from producers.planner.model import Context, DesiredObject, Draft, Matches, Row
 from producers.planner.problems import Problems
 
-MAX_LISTED_ROWS = 5
+MAX_LISTED_ROWS = 2
 """The number of duplicates that one error lists."""
 
 
@@ -113,7 +113,7 @@ def check_rows(context: Context, rows: Sequence[Row], problems: Problems) -> Non
                 f"{row.label} matches {len(nodes)} objects at the destination, with the ids {ids}.",
                 next_action="remove the duplicates at the destination, or choose identifiers that distinguish them",
             )
-            problems.add_error(row.record, error)
+            problems.add_error(row.record, error, "several matches")
 
 
 def _report_duplicate(row: Row, duplicates: Mapping[ObjectRef, Sequence[Row]], problems: Problems) -> None:
@@ -121,7 +121,9 @@ def _report_duplicate(row: Row, duplicates: Mapping[ObjectRef, Sequence[Row]], p
     for name in row.ref.identity:
         for peer in row.peers.get(name, ()):
             if peer in duplicates:
-                problems.skip(row.record, f"{name} refers to {duplicates[peer][0].label}, which cannot be planned")
+                parent = duplicates[peer][0]
+                reason = f"{name} refers to {parent.label}, which cannot be planned"
+                problems.skip(row.record, reason, because=parent.record)
                 return
     group = duplicates[row.ref]
     respelled = [name for name in row.ref.identity if any(name in other.record.original_values for other in group)]
@@ -136,7 +138,7 @@ def _report_duplicate(row: Row, duplicates: Mapping[ObjectRef, Sequence[Row]], p
         found=found,
         next_action="add a distinguishing field to the identifiers, or filter the duplicates out",
     )
-    problems.add_error(row.record, error)
+    problems.add_error(row.record, error, "same identity")
 
 
 def _describe_spelling(row: Row, names: Sequence[str]) -> str:
@@ -188,7 +190,7 @@ def check_collisions(
             record = creates.get(identity_bytes(kind, identity))
             # One collision is enough for a row, and ``check_rows`` may have reported it.
             if record and all(error.code != collision.code for error in problems.get_errors(record)):
-                problems.add_error(record, collision)
+                problems.add_error(record, collision, "same key")
     problems.warnings += index.find_near_misses()
 
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from ledger.plan.canonical import canonical_value
-from ledger.plan.coverage import DELETE_BLOCKED, CoverageLine, Difference, FieldConflict, MappingEntry, Providers
+from ledger.plan.coverage import CoverageLine, Difference, FieldConflict, MappingEntry, Providers
 from ledger.plan.model import DECODED, PlannedOperation
 from producers.planner.deletes import DeletePlan
 from producers.planner.diff import Diff, is_ignored
@@ -61,7 +61,8 @@ def cover_blocked_deletes(plan: DeletePlan, providers: Providers) -> list[Covera
             identity=plan.objects[node_id].identity,
             action="skip",
             destination_id=node_id,
-            reason=DELETE_BLOCKED + reason,
+            reason=f"delete blocked: {reason}",
+            blocker=reason,
             providers=providers,
         )
         for node_id, reason in plan.blocked.items()
@@ -164,12 +165,14 @@ class _LineBuilder:
         node: Node | None = None,
         conflicts: Sequence[FieldConflict] = (),
     ) -> CoverageLine:
+        cause = self._problems.find_root_cause(record)
         return self._build_line(
             record.entry,
             identity=identity,
             action="skip",
             destination_id=None if node is None else node.id,
             reason=self._problems.explain(record),
+            problem=None if cause is None else cause.key,
             conflicts=[conflict for conflict in conflicts if conflict.is_lost],  # A skipped row wins nothing.
         )
 

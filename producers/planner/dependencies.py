@@ -92,11 +92,11 @@ class _Recorder:
         """Let a field of a draft wait until a node is gone."""
         self.dependencies.awaited_deletes.setdefault(draft, {})[self._nodes[node_id]] = name
 
-    def add_error(self, draft: Draft, name: str, problem: str, advice: str) -> None:
-        """Report that a field cannot be written, unless its row is already skipped."""
+    def add_error(self, draft: Draft, name: str, subject: str, problem: str, advice: str) -> None:
+        """Report that a field cannot be written, unless its row is already skipped. See ``Cause`` for ``subject``."""
         if not self._problems.is_skipped(draft.record):  # The first problem of a row often causes the others.
             message = f"Field {name!r} of {draft.row.label} cannot be written: {problem}."
-            self._problems.add_error(draft.record, InvalidRowError(message, next_action=advice))
+            self._problems.add_error(draft.record, InvalidRowError(message, next_action=advice), f"{name} {subject}")
 
     def describe(self, object_id: ObjectId) -> str:
         """Return the name of an object in an error about another one."""
@@ -119,7 +119,7 @@ def _add_value_dependencies(draft: Draft, removed: Set[str], recorder: _Recorder
         rivals = [holder for holder in unique.get_final_holders(value) if holder != draft.desired.id]
         if rivals and draft.node is not None:  # For a create, ``check_collisions`` reports this.
             problem = f"{', '.join(fields)} must be unique, and {recorder.describe(rivals[0])} has the same"
-            recorder.add_error(draft, changed[0], problem, "change the value of one of them")
+            recorder.add_error(draft, changed[0], "is not unique", problem, "change the value of one of them")
         for holder in unique.list_releasers(value):
             # If the two objects swap values, a field that can be null for a while breaks the cycle.
             name = next((name for name in changed if unique.can_clear(draft, name)), changed[0])
@@ -179,7 +179,13 @@ def _add_link_dependencies(context: Context, diff: Diff, removed: Set[str], reco
             recorder.wait_for_delete(change.draft, change.field, change.peer_id)
         elif change.is_contradicted:
             problem = f"{recorder.describe(change.peer_id)} contradicts it in {change.reverse.name}"
-            recorder.add_error(change.draft, change.field, problem, "make both ends agree, or set only one of them")
+            recorder.add_error(
+                change.draft,
+                change.field,
+                "contradicts its reverse",
+                problem,
+                "make both ends agree, or set only one of them",
+            )
         elif _get_capacity(change.reverse):
             competing[change.peer_end].append(change)
 
@@ -308,7 +314,13 @@ def _keep_mandatory_end_linked(end: _LimitedEnd, recorder: _Recorder) -> None:
             recorder.wait_for_link(leaver, end.mover, name)
         else:
             problem = f"{recorder.describe(leaver.peer_id)} would lose its mandatory {name}"
-            recorder.add_error(leaver.draft, leaver.field, problem, f"set {name} on the peer instead of this field")
+            recorder.add_error(
+                leaver.draft,
+                leaver.field,
+                "is required by its peer",
+                problem,
+                f"set {name} on the peer instead of this field",
+            )
 
 
 def _make_room(end: _LimitedEnd, recorder: _Recorder) -> None:
@@ -346,7 +358,7 @@ def _report_full_end(end: _LimitedEnd, taker: _LinkChange, rival: ObjectId, reco
     advice = "remove the other link"
     if end.wanted is None and len(end.takers) == 1:
         advice = f"set {name} on the peer to move it, or {advice}"
-    recorder.add_error(taker.draft, taker.field, problem, advice)
+    recorder.add_error(taker.draft, taker.field, "has a taken peer", problem, advice)
 
 
 def _get_capacity(relationship: Relationship) -> int:

@@ -13,8 +13,6 @@ from pathlib import Path
 from diffsync.enum import DiffSyncFlags
 
 from ledger.core.errors import Finding
-from ledger.plan.coverage import CoverageLine, FieldConflict
-from ledger.plan.describe import format_object
 from ledger.plan.model import PlannedOperation
 from producers.config.model import SyncConfiguration
 from producers.errors import PlanningError, PlanRefusedError
@@ -32,7 +30,6 @@ MIN_MASS_RENAMES = 10
 
 _RENAME_ADVICE = "use --confirm-renames if the objects were renamed, or --rebind-rows if the rows have new ids"
 _PRUNE_ADVICE = "check that the missing rows are deleted and not only hidden, and add --confirm-prune"
-_CONFLICT_ADVICE = "make the sources agree, give one precedence in the settings, or plan with --force-conflicts"
 
 
 # Reassigned row ids
@@ -151,27 +148,6 @@ def require_safe_prune(request: PlanRequest, config: SyncConfiguration, fingerpr
     if changes := find_changed_fingerprints(fingerprints, ledger.history):
         message = f"{refusal}: a change of its {' and '.join(changes)} has not been confirmed."
         raise PlanningError(message, next_action=_PRUNE_ADVICE)
-
-
-# --on-conflict fail
-
-
-def require_no_conflicts(source: str, coverage: Iterable[CoverageLine]) -> None:
-    """Raise ``PlanRefusedError`` with every open conflict of a plan."""
-    findings = []
-    for line in coverage:
-        findings += [_describe_conflict(source, line, item) for item in line.conflicts if item.status == "open"]
-    if findings:
-        message = f"The plan of {source} conflicts with other sources."
-        raise PlanRefusedError(message, findings=findings, next_action=_CONFLICT_ADVICE)
-
-
-def _describe_conflict(source: str, line: CoverageLine, conflict: FieldConflict) -> Finding:
-    kind, identity = conflict.locate(line.kind, line.identity)
-    value, owner_value = conflict.format_values(kind)
-    field = f"{conflict.field} of {format_object(kind, identity)}"
-    message = f"{conflict.owner} owns {field} with {owner_value}, but {source} has {value}."
-    return _build_finding(message, _CONFLICT_ADVICE)
 
 
 def _build_finding(message: str, next_action: str) -> Finding:

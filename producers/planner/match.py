@@ -15,6 +15,7 @@ from typing import Any
 
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.validation.keying import get_candidate_keys, is_usable
+from producers.errors import PlanningError
 from producers.planner.extract.records import Node, SourceRecord
 from producers.planner.guards import Rename, require_stable_row_ids
 from producers.planner.model import Context, Matches, Row, encode_node_field, encode_peer_ids
@@ -39,12 +40,11 @@ def match_rows(context: Context, source: SourceRows, problems: Problems) -> Matc
         require_stable_row_ids(context, matches, renames)
 
     for row, nodes in matcher.find_ambiguous_rows(renames, problems):
-        reason = f"it could be {' or '.join(node.label for node in nodes)}"
-        problems.skip(row.record, reason)
-        problems.warnings.append(
-            f"{row.label} is skipped, because {reason}. "
-            "Rename or delete the wrong object in Infrahub, or match by key with --rebind-rows."
+        error = PlanningError(
+            f"{row.label} could be {' or '.join(node.label for node in nodes)}.",
+            next_action="rename or delete the wrong object in Infrahub",
         )
+        problems.block(row.record, error, "ambiguous row")
     return replace(matches, unmatched=_list_unmatched_nodes(context, matches))
 
 

@@ -24,6 +24,7 @@ from producers.planner.model import Context, Draft, Matches, Need, Row
 from producers.planner.needs import list_referrer_needs
 from producers.planner.problems import Problems
 from producers.planner.prune import Pruner
+from producers.planner.root_causes import get_blocked_delete_cause
 
 _RowField = tuple[Row, str]
 """A row and the name of one of its fields."""
@@ -122,7 +123,7 @@ def _skip_dependants(matches: Matches, dependencies: Dependencies, problems: Pro
         reasons += [(row, _explain_missing_release(name, skipped.label)) for row, name in waiting[skipped]]
         for row, reason in reasons:
             if not problems.is_skipped(row.record):
-                problems.skip(row.record, reason)
+                problems.skip(row.record, reason, because=skipped.record)
                 pending.append(row)
 
 
@@ -143,7 +144,8 @@ def _skip_writes_after_blocked_deletes(
     for draft in drafts:
         for node, name in dependencies.awaited_deletes.get(draft, {}).items():
             if node.id not in pruned.removed:
-                problems.skip(draft.record, _explain_missing_release(name, node.label))
+                reason = _explain_missing_release(name, node.label)
+                problems.skip(draft.record, reason, because=get_blocked_delete_cause(node.kind))
                 has_skipped = True
     return has_skipped
 
@@ -164,4 +166,8 @@ def _report_cycle(cycle: Sequence[Draft], dependencies: Dependencies, problems: 
             swapped = f"its {' and '.join(names)}" if names else "a unique value or a peer"
             message = f"{draft.row.label} swaps {swapped} with another object, and neither can be left empty: {path}."
             advice = "give one of the objects a temporary value in Infrahub, and plan again"
-        problems.add_error(draft.record, InvalidRowError(message, next_action=advice))
+        problems.add_error(
+            draft.record,
+            InvalidRowError(message, next_action=advice),
+            "cycle of creates" if has_only_creates else "swap",
+        )

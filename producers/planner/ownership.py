@@ -97,7 +97,7 @@ def _keep_owned_keys(context: Context, matches: Matches, problems: Problems) -> 
                 "is incomplete or belongs to another row.",
                 next_action="give the object the same key in both sources",
             )
-            problems.add_error(row.record, error)
+            problems.add_error(row.record, error, "key owned by another source")
     return _rename_rows(matches, renamed)
 
 

@@ -1,23 +1,60 @@
-"""The rows that are left out of a plan, and why.
+"""What is left out of a plan, and why.
 
 No stage raises an error for a single row. It records the row here and carries on, so that one attempt reports all
 problems (G11). The caller of the pipeline then either refuses the plan or accepts it without those rows.
+``root_causes`` turns these records into one ``Problem`` per cause.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Iterator
+from typing import NamedTuple
 
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.plan.holds import Hold
 from producers.planner.extract.records import SourceRecord
 
 
-class Problems:
-    """The errors, skipped rows and warnings of one computation. Every stage adds to them.
+class Cause(NamedTuple):
+    """A root cause. All objects that have it are reported as one problem, so they must need the same correction.
 
-    A row is skipped either for an *error*, which somebody must correct in that row, or for a *reason* that lies
-    elsewhere, such as a peer that is skipped. Only errors refuse a plan.
+    Attributes:
+        code: The name of the error class.
+        kind: The kind of the objects.
+        subject: What is wrong with them, such as a field or the name of a check. It never names a single object.
+    """
+
+    code: str
+    kind: str
+    subject: str
+
+    @property
+    def key(self) -> str:
+        """The cause as a text, which is the same in every pass."""
+        return ":".join(self)
+
+
+class Fault(NamedTuple):
+    """One occurrence of a cause."""
+
+    cause: Cause
+    finding: Finding
+
+
+class _Skip(NamedTuple):
+    reason: str
+    because: SourceRecord | Cause | None
+
+
+class Problems:
+    """The errors, skipped rows, holds and warnings of one computation. Every stage adds to them.
+
+    A row is left out in one of three ways:
+
+    * :meth:`add_error`: The row is invalid. This refuses the plan, unless the user continues on errors.
+    * :meth:`block`: The row is valid, but something at the destination is in its way.
+    * :meth:`skip`: The row has no problem of its own. It needs one that has, or a setting excludes it.
 
     Attributes:
         holds: Why the write of a row must wait for a person. The row is planned as usual, and set aside at the end.
@@ -26,17 +63,27 @@ class Problems:
     def __init__(self) -> None:
         self.warnings: list[str] = []
         self.holds: dict[SourceRecord, Hold] = {}
-        self._errors: dict[SourceRecord, list[Finding]] = {}
-        self._reasons: dict[SourceRecord, str] = {}
+        self._errors: dict[SourceRecord, list[Fault]] = {}
+        self._blocked: dict[SourceRecord, Fault] = {}
+        self._skips: dict[SourceRecord, _Skip] = {}
 
-    def add_error(self, record: SourceRecord, error: ApplyLedgerError) -> None:
-        """Skip a row because of an error. Adding the same error again has no effect."""
-        findings = self._errors.setdefault(record, [])
-        findings += [finding for finding in error.findings if finding not in findings]
+    def add_error(self, record: SourceRecord, error: ApplyLedgerError, subject: str = "") -> None:
+        """Leave out an invalid row. ``subject`` is that of the ``Cause``, and defaults to the field of the error."""
+        fault = _build_fault(record, error, subject)
+        faults = self._errors.setdefault(record, [])
+        if fault not in faults:
+            faults.append(fault)
 
-    def skip(self, record: SourceRecord, reason: str) -> None:
-        """Skip a row that need not be corrected itself. The first reason is kept, as it often causes the others."""
-        self._reasons.setdefault(record, reason)
+    def block(self, record: SourceRecord, error: ApplyLedgerError, subject: str) -> None:
+        """Leave out a valid row that cannot be applied until the destination changes. The first error is kept."""
+        self._blocked.setdefault(record, _build_fault(record, error, subject))
+
+    def skip(self, record: SourceRecord, reason: str, *, because: SourceRecord | Cause | None = None) -> None:
+        """Leave out a row that need not be corrected itself. The first reason is kept, as it often causes the others.
+
+        ``because`` is the skipped row or the cause that holds this row back. It is None if a setting excludes the row.
+        """
+        self._skips.setdefault(record, _Skip(reason, because))
 
     def hold(self, record: SourceRecord, hold: Hold) -> None:
         """Make the write of a row wait for a person's decision. The first hold is kept."""
@@ -44,23 +91,57 @@ class Problems:
 
     def is_skipped(self, record: SourceRecord) -> bool:
         """Return whether a row is left out of the plan."""
-        return record in self._errors or record in self._reasons
+        return record in self._errors or record in self._skips or record in self._blocked
 
-    def get_errors(self, record: SourceRecord) -> Sequence[Finding]:
+    def get_errors(self, record: SourceRecord) -> list[Finding]:
         """Return the errors of a row."""
-        return self._errors.get(record, ())
+        return [fault.finding for fault in self._errors.get(record, ())]
 
     def explain(self, record: SourceRecord) -> str:
         """Return why a skipped row is skipped."""
-        return "; ".join(map(str, self.get_errors(record))) or self._reasons[record]
+        if faults := self._get_own_faults(record):
+            return "; ".join(str(fault.finding) for fault in faults)
+        return self._skips[record].reason
+
+    def find_root_cause(self, record: SourceRecord) -> Cause | None:
+        """Return the cause for which a row is left out, directly or through other rows. A setting is not a cause."""
+        visited = set()
+        while not self._get_own_faults(record):
+            visited.add(record)
+            because = self._skips[record].because if record in self._skips else None
+            if not isinstance(because, SourceRecord):
+                return because
+            if because in visited:
+                return None
+            record = because
+        return self._get_own_faults(record)[0].cause
 
     def list_errors(self) -> list[Finding]:
-        """Return the errors in the order of the mapping and its rows. An error of several rows is listed once."""
+        """Return the errors that refuse a plan, in the order of the rows. An error of several rows is listed once."""
         findings: list[Finding] = []
-        for record in sorted(self._errors, key=lambda record: (record.entry.index, record.row_number)):
-            findings += self._errors[record]
+        for record in sorted(self._errors, key=_get_position):
+            findings += self.get_errors(record)
         return list(dict.fromkeys(findings))
 
-    def count_skipped_without_error(self) -> int:
-        """Return the number of rows that are skipped only for a reason."""
-        return len(self._reasons.keys() - self._errors.keys())
+    def iter_faults(self) -> Iterator[tuple[SourceRecord, Fault]]:
+        """Yield the faults of all rows, in the order of the mapping and its rows."""
+        for record in sorted(self._errors.keys() | self._blocked.keys(), key=_get_position):
+            for fault in self._get_own_faults(record):
+                yield record, fault
+
+    def count_held_back(self) -> Counter[Cause | None]:
+        """Return the number of rows that each cause leaves out although they have no fault of their own."""
+        return Counter(self.find_root_cause(record) for record in self._skips if not self._get_own_faults(record))
+
+    def _get_own_faults(self, record: SourceRecord) -> list[Fault]:
+        if record in self._errors:
+            return self._errors[record]
+        return [self._blocked[record]] if record in self._blocked else []
+
+
+def _build_fault(record: SourceRecord, error: ApplyLedgerError, subject: str) -> Fault:
+    return Fault(Cause(error.code, record.kind, subject or error.field), error.findings[0])
+
+
+def _get_position(record: SourceRecord) -> tuple[int, int]:
+    return record.entry.index, record.row_number

@@ -87,6 +87,9 @@ class _PeerPendingError(Exception):
 class _PeerSkippedError(Exception):
     """The named peer has no identity. The error to correct is the peer's, so the record is only skipped."""
 
+    def __init__(self, peer: SourceRecord) -> None:
+        self.peer = peer
+
 
 class _Resolver:
     """Finds the object that each reference means.
@@ -150,7 +153,7 @@ class _Resolver:
             return
         self._unidentifiable.add(record)
         if unreported := [name for name in missing if name not in record.invalid_fields]:
-            self._problems.add_error(record, build_identifier_error(mapped, record, unreported))
+            self._problems.add_error(record, build_identifier_error(mapped, record, unreported), ", ".join(unreported))
 
     def _build_identity_part(self, record: SourceRecord, name: str, pending_kinds: set[str]) -> Any:
         field = next(field for field in record.entry.fields if field.name == name)
@@ -168,7 +171,7 @@ class _Resolver:
         else:
             peer = self._find_row(record, field, reference)
             if peer in self._unidentifiable:
-                raise _PeerSkippedError
+                raise _PeerSkippedError(peer)
             ref = self.rows.get_ref(peer)
         if ref is None:
             raise _PeerPendingError
@@ -195,7 +198,7 @@ class _Resolver:
                     f"The identity of {record.label} depends on itself.",
                     next_action="choose identifiers that do not refer back to the object",
                 )
-                self._problems.add_error(record, error)
+                self._problems.add_error(record, error, "circular identity")
         self._unidentifiable.update(failed)
         return [record for record in records if record not in self._unidentifiable]
 
@@ -220,7 +223,8 @@ class _Resolver:
             except UnresolvedReferenceError as exc:
                 self._problems.add_error(record, exc)
             except _PeerSkippedError as exc:
-                self._problems.skip(record, f"{field.name} refers to {exc}, which cannot be planned")
+                reason = f"{field.name} refers to {exc.peer.label}, which cannot be planned"
+                self._problems.skip(record, reason, because=exc.peer)
             else:
                 peers[field.name] = tuple(sorted(set(refs)) if len(refs) > 1 else refs)
         return peers
@@ -246,7 +250,7 @@ class _Resolver:
         peer = self._find_row(record, field, reference)
         ref = self.rows.get_ref(peer)
         if ref is None:
-            raise _PeerSkippedError(peer.label)
+            raise _PeerSkippedError(peer)
         peer_kinds = self._get_peer_kinds(record, field)
         if reference.object_type or peer_kinds == (ref.kind,):
             return [ref]
@@ -304,4 +308,4 @@ class _Resolver:
             problem = f"does not exist in the source, because no entry of this configuration is for {kinds}"
             advice = f"add an entry for {kinds}, or map the peer's name instead of its id to find it in Infrahub"
         message = f"{self.rows.describe(record)} refers to {field.name} {target}, which {problem}."
-        return UnresolvedReferenceError(message, next_action=advice)
+        return UnresolvedReferenceError(message, next_action=advice).about(field.name)

@@ -14,13 +14,12 @@ from typing import Any, Literal
 
 import structlog
 
-from ledger.approvals import REJECTED_BY
 from ledger.core.errors import ApplyLedgerError, Finding
-from ledger.plan.coverage import CoverageLine, Providers, count_by_action
-from ledger.plan.describe import format_object
+from ledger.plan.coverage import Providers, count_by_action
 from ledger.plan.files import DESTINATION_SIDE, SOURCE_SIDE, write_durably
 from ledger.plan.manifest import Lineage, PlanHeader, PlanManifest
 from ledger.plan.model import collect_removed
+from ledger.plan.problems import Problem, list_occurrences
 from ledger.plan.table import write_plan_table
 from ledger.plan.write import write_plan_artifact
 from producers.config.model import FULL_RESYNC_EVERY
@@ -28,13 +27,13 @@ from producers.planner.claim_index import ClaimIndex
 from producers.planner.extract.cache import CACHE_FILE, CachePolicy, CachingReader, FullReadRequiredError
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import CompiledMapping, compute_schema_hash
-from producers.planner.guards import require_no_conflicts
 from producers.planner.lineage import mark_protected
 from producers.planner.model import ComputedPlan, Context
 from producers.planner.needs import record_needs
 from producers.planner.progress import ProgressReporter
 from producers.planner.request import PlanRequest
 from producers.planner.triage import PlanPart, triage_changes
+from producers.planner.root_causes import list_problems, require_no_conflicts
 from producers.run_directory import (
     EndpointRows,
     RunRecord,
@@ -75,7 +74,7 @@ class PlannedRun:
         deletes_count: The number of objects that executed deletes remove.
         skipped_count: The number of objects that are left out for another reason than a conflict.
         conflicts: The number of conflicts per status.
-        findings: The errors of skipped rows.
+        findings: What cannot be applied until something changes, by root cause.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.
         destination_read: Whether the destination was read in full.
@@ -90,7 +89,7 @@ class PlannedRun:
     deletes_count: int
     skipped_count: int
     conflicts: Mapping[str, int]
-    findings: tuple[Finding, ...]
+    findings: tuple[Problem, ...]
     warnings: tuple[str, ...]
     filtered_rows: Mapping[str, int]
     source_rows: Mapping[str, EndpointRows]
@@ -191,7 +190,7 @@ class Run:
         self, directory: Path, status: str, summary: Mapping[str, int], findings: Sequence[Finding]
     ) -> RunRecord:
         """Write the findings and ``run.json`` of one of the run's directories."""
-        write_error_table(directory, findings)
+        write_error_table(directory, list_occurrences(findings))
         record = RunRecord(
             status=status,
             mode=self.cache.mode,
@@ -200,6 +199,7 @@ class Run:
             finished_at=self.request.clock().astimezone(UTC).isoformat(timespec="microseconds"),
             ledger_position=self.request.ledger.position,
             warnings=self.warnings,
+            problems=[finding for finding in findings if isinstance(finding, Problem)],
             prune=self.request.options.prune_mode,
             **self.details,
         )
@@ -214,7 +214,9 @@ class Run:
         self.warnings += computed.warnings
         self._write_sidecars(context.mapping)
         created_at = self.request.clock()  # The same for both plans, so that neither makes the other stale.
-        first = self._write_plan(self.directory, header, parts[0], created_at, computed.findings)
+        problems = list_problems(self.name, computed)
+        _log_problems(problems)
+        first = self._write_plan(self.directory, header, parts[0], created_at, problems)
         if len(parts) == 1:
             return first
         held_directory = create_run_directory(self.directory.parent, created_at)
@@ -222,7 +224,7 @@ class Run:
         return replace(first, held=self._write_plan(held_directory, held_header, parts[1], created_at, findings=()))
 
     def _write_plan(
-        self, directory: Path, header: PlanHeader, part: PlanPart, created_at: datetime, findings: Sequence[Finding]
+        self, directory: Path, header: PlanHeader, part: PlanPart, created_at: datetime, findings: Sequence[Problem]
     ) -> PlannedRun:
         """Write one plan, and its ``run.json`` last."""
         operations, coverage = part.content.operations, part.content.coverage
@@ -237,7 +239,6 @@ class Run:
         write_plan_table(directory)
         counts = count_by_action(coverage)
         record = self.finish(directory, "planned", counts, findings)
-        _log_skips(coverage)
         return PlannedRun(
             run_dir=directory,
             run_id=directory.name,
@@ -281,8 +282,6 @@ def open_run(name: str, request: PlanRequest) -> Iterator[Run]:
             raise
 
 
-def _log_skips(coverage: Sequence[CoverageLine]) -> None:
-    for line in coverage:
-        # The review lists conflicts, and each rejection has a warning.
-        if line.action == "skip" and not line.conflicts and REJECTED_BY not in (line.reason or ""):
-            _log.warning("left out of the plan", object=format_object(line.kind, line.identity), reason=line.reason)
+def _log_problems(problems: Sequence[Problem]) -> None:
+    for finding in list_occurrences(problems):
+        _log.info("left out of the plan", reason=finding.message)

@@ -19,7 +19,6 @@ from ledger.plan.coverage import Providers
 from producers.config.loader import LoadedConfiguration
 from producers.config.model import IncrementalTable, SyncConfiguration
 from producers.config.settings import expand_variables
-from producers.errors import PlanRefusedError
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.loading import load_sides
 from producers.planner.extract.mapping import CompiledMapping, compile_mapping
@@ -27,9 +26,10 @@ from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.fingerprints import compute_fingerprints
 from producers.planner.guards import require_complete_source, require_moderate_prune, require_safe_prune
 from producers.planner.lineage import resolve_lineage
-from producers.planner.model import ComputedPlan, Context
+from producers.planner.model import Context
 from producers.planner.pipeline import compute_plan
 from producers.planner.request import PlanRequest
+from producers.planner.root_causes import require_valid_rows
 from producers.planner.run import PlannedRun, Run, open_run
 from producers.sources import Source, close_source, get_location, open_source
 from producers.sources.context import InfrahubConnector, SourceContext
@@ -108,8 +108,8 @@ async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: 
 
         context = await _build_context(run, config, mapping, destination)
         computed = await run.reporter.run_in_thread(compute_plan, context, extracted.records)
-        if computed.findings and not options.continue_on_error:
-            raise _build_refusal(config.name, computed)
+        if not options.continue_on_error:
+            require_valid_rows(config.name, computed)
         if options.prune_mode:
             require_moderate_prune(options, extracted.count_rows(mapping.kinds), computed.operations)
         source_snapshot = await run.reporter.run_in_thread(snapshots.close)
@@ -148,13 +148,3 @@ def _bind_cascade_reader(run: Run, schema: DestinationSchema) -> Callable[[Seque
         return asyncio.run_coroutine_threadsafe(read, loop).result()
 
     return read_cascades
-
-
-def _build_refusal(name: str, computed: ComputedPlan) -> PlanRefusedError:
-    others = computed.problems.count_skipped_without_error()
-    dependants = f", nor {others:,} rows that depend on them" if others else ""
-    return PlanRefusedError(
-        f"Some rows of {name} cannot be planned{dependants}.",
-        findings=computed.findings,
-        next_action="correct the source or the mapping, or skip these rows with --continue-on-error",
-    )

@@ -17,7 +17,7 @@ from ledger.infrahub.nodes import is_readable
 from ledger.infrahub.objects import PeerPointer
 from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.claims import Claim, ClaimChange
-from ledger.plan.coverage import DELETE_BLOCKED, CoverageLine, FieldConflict, MappingEntry, Providers
+from ledger.plan.coverage import CoverageLine, FieldConflict, MappingEntry, Providers
 from ledger.plan.describe import format_object, is_reference
 from ledger.plan.errors import DestinationIdentityCollisionError
 from ledger.plan.model import NODE_ID, RemovedObject, collect_removed
@@ -226,13 +226,13 @@ class _Revert:
             notes = "; ".join(dict.fromkeys(self._changes.notes[node]))
             reasons = [f"{conflict.field} has changed since the run" for conflict in conflicts if conflict.is_lost]
             if node.id in blocked:
-                reasons = [DELETE_BLOCKED + blocked[node.id]]
+                reasons = [f"delete blocked: {blocked[node.id]}"]
             elif notes:
                 reasons.append(f"not restorable: {notes}")
                 warnings.append(f"{format_object(node.kind, self._inverse.get_identity(node))}: {reasons[-1]}.")
             key = self._get_name(node.id)
             line = lines.get(key) or self._cover(node, len(lines))
-            lines[key] = _annotate(line, reasons, conflicts)
+            lines[key] = _annotate(line, reasons, conflicts).model_copy(update={"blocker": blocked.get(node.id)})
         return replace(computed, coverage=list(lines.values()), warnings=warnings)
 
     def _list_reported_nodes(self, computed: ComputedPlan, blocked: Mapping[str, str]) -> list[PeerPointer]:

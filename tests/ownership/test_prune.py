@@ -12,7 +12,6 @@ import pytest
 from ledger.app import Application
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.plan.coverage import DELETE_BLOCKED
 from ledger.plan.read import load_plan_artifact
 from producers.errors import PlanningError, PlanRefusedError
 from producers.planner.request import PlanOptions
@@ -99,11 +98,7 @@ def list_writes(run: PlannedRun) -> list[str]:
 
 def get_blocked(run: PlannedRun) -> dict[str, str]:
     lines = load_plan_artifact(run.run_dir).coverage or ()
-    return {
-        line.identity["name"]: line.reason.removeprefix(DELETE_BLOCKED)
-        for line in lines
-        if line.reason and line.reason.startswith(DELETE_BLOCKED)
-    }
+    return {line.identity["name"]: line.blocker for line in lines if line.blocker}
 
 
 async def test_dependants_go_first_even_around_a_cycle(lab: Lab) -> None:

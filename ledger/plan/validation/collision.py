@@ -28,7 +28,7 @@ from ledger.plan.validation.normal_form import normal_form, normalise_peer_ident
 
 Origin = Literal["create", "update", "unchanged", "destination"]
 
-MAX_LISTED_OBJECTS = 20
+MAX_LISTED_OBJECTS = 3
 """The maximum number of objects listed in one error."""
 
 _NULL_NOTE = " (null counts as a value)"

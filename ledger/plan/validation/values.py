@@ -110,7 +110,7 @@ class _Subject:
             expected=expected,
             found=found,
             next_action="correct the mapping entry or the source and make a new plan",
-        )
+        ).about(field)
 
 
 def require_known_kind(operation: PlannedOperation, schema: DestinationSchema) -> Kind:
@@ -163,7 +163,7 @@ def _check_non_attribute(subject: _Subject, name: str, value: Any) -> list[Refus
             expected="exactly one peer: the relationship is mandatory",
             found="null",
             next_action="add this peer to the source object, or exclude it with a filter, and make a new plan",
-        )
+        ).about(name)
     ]
 
 

@@ -158,7 +158,7 @@ def build_value_error(record: SourceRecord, name: str, expected: str, found: str
         expected=expected,
         found=found,
         next_action="correct the mapping entry or the source and make a new plan",
-    )
+    ).about(name)
 
 
 def describe_typed_value(value: Any) -> str:

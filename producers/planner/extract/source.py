@@ -217,7 +217,7 @@ def _build_record(
             if _extract_field(mapped, transformed, record, is_text=is_text):
                 side.seen_fields.add((entry.index, mapped.name))
         except ApplyLedgerError as exc:
-            record.errors.append(_add_row_context(exc, record))
+            record.errors.append(_add_row_context(exc, record).about(mapped.name))
             record.invalid_fields |= {mapped.name}
     return record
 
