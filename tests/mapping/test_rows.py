@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from ledger.plan.problems import list_occurrences
 from producers.errors import InvalidRowError, PlanRefusedError
 from producers.planner.extract.source import ABSENT, get_path_value
 from producers.run_directory import read_run_record
@@ -175,7 +176,7 @@ async def test_row_errors_are_reported_together(tmp_path: Path) -> None:
     }
     with pytest.raises(PlanRefusedError) as caught:
         await plan(write_config(tmp_path, rows, [tags]), FakeDestination(namespaces=()), tmp_path)
-    assert [finding.code for finding in caught.value.findings] == [
+    assert [finding.code for finding in list_occurrences(caught.value.findings)] == [
         "InvalidRowError",
         "InvalidRowError",
         "UnkeyedCreateRefusedError",
@@ -183,7 +184,9 @@ async def test_row_errors_are_reported_together(tmp_path: Path) -> None:
         "DestinationIdentityCollisionError",
         "DestinationIdentityCollisionError",
     ]
-    assert [f"id {number}" in str(finding) for number, finding in enumerate(caught.value.findings, 2)] == [True] * 6
+    assert [
+        f"id {number}" in str(finding) for number, finding in enumerate(list_occurrences(caught.value.findings), 2)
+    ] == [True] * 6
 
 
 async def test_missing_non_key_identifier_is_row_error(tmp_path: Path) -> None:

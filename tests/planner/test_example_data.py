@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from ledger.plan.model import PlannedOperation
+from ledger.plan.problems import list_occurrences
 from ledger.plan.read import load_plan_artifact, read_raw_artifact
 from ledger.plan.verify import verify_plan
 from tests.support.fakes.reader import FakeDestination
@@ -149,8 +150,8 @@ async def test_panel_names_collide_without_transform(tmp_path: Path) -> None:
             next(field for field in item["fields"] if field["name"] == "name")["mapping"] = "name"
 
     run = await plan(edit_config(NETBOX, tmp_path, edit), FakeDestination(), tmp_path, continue_on_error=True)
-    assert [finding.code for finding in run.findings] == ["DestinationIdentityCollisionError"] * 3
-    assert all("DcimDevice 'PP:MDF'" in finding.message for finding in run.findings)
+    assert [finding.code for finding in list_occurrences(run.findings)] == ["DestinationIdentityCollisionError"] * 3
+    assert all("DcimDevice 'PP:MDF'" in finding.message for finding in list_occurrences(run.findings))
     assert run.counts == {"create": 3141, "update": 0, "remove": 0, "skip": 150, "none": 1}
 
 

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from ledger.plan.problems import list_occurrences
 from ledger.core.exit_codes import ExitCode
 from producers.errors import PlanRefusedError
 from tests.support.fakes.memory_source import MemorySource
@@ -37,7 +38,7 @@ async def refuse(pipeline: Pipeline, rows: Rows, *mapping: dict[str, Any]) -> Pl
 
 
 def has_finding_with(error: PlanRefusedError, *fragments: str) -> bool:
-    return any(all(fragment in str(finding) for fragment in fragments) for finding in error.findings)
+    return any(all(fragment in str(finding) for fragment in fragments) for finding in list_occurrences(error.findings))
 
 
 def parts(*pairs: tuple[Any, Any]) -> Rows:
@@ -59,7 +60,7 @@ async def test_each_missing_part_of_a_key_is_reported(pipeline: Pipeline) -> Non
     }
     error = await refuse(pipeline, {"sites": SITE_ROWS, "rooms": list(cases.values())}, SITES, ROOMS)
     assert names(error) == ["UnkeyedCreateRefusedError"] * len(cases)
-    assert [finding.message for finding in error.findings] == [
+    assert [finding.message for finding in list_occurrences(error.findings)] == [
         f"LabRoom (rooms row {number}) has an incomplete key: {problem}." for number, problem in enumerate(cases, 1)
     ]
 
@@ -178,7 +179,7 @@ async def test_rows_with_one_identity_are_all_left_out(
     MemorySource(rows).install(monkeypatch)
     run = await pipeline.plan({}, [PARTS], continue_on_error=True)
     assert [operation.identity["first"] for operation in operations(run)] == ["other"]
-    assert [finding.code for finding in run.findings] == ["DestinationIdentityCollisionError"] * 2
+    assert [finding.code for finding in list_occurrences(run.findings)] == ["DestinationIdentityCollisionError"] * 2
     assert all(fragment in str(run.findings[0]) for fragment in (spelling, "id 0", "id 1"))
 
 
@@ -193,7 +194,7 @@ async def test_children_of_duplicates_are_counted_but_not_reported(pipeline: Pip
     sites = [{"id": number, "name": "dc1", "asset": f"a{number}"} for number in (1, 2)]
     rooms = [{"name": "r", "site": {"id": number}} for number in (1, 2)]
     error = await refuse(pipeline, {"sites": sites, "rooms": rooms}, SITES, ROOMS)
-    assert [finding.message.split()[0] for finding in error.findings] == ["LabSite", "LabSite"]
+    assert [finding.message.split()[0] for finding in list_occurrences(error.findings)] == ["LabSite", "LabSite"]
     assert "1 rows that depend on them" in error.message
 
 

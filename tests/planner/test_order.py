@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from ledger.core.exit_codes import ExitCode
+from ledger.plan.problems import list_occurrences
 from producers.errors import PlanRefusedError
 from tests.support.harness.pipeline import Pipeline, operations
 from tests.support.plans.planning import Rows, entry, mapped, write_config
@@ -69,7 +70,7 @@ async def test_cycle_of_mandatory_references_is_an_error_of_its_rows(pipeline: P
     rows: Rows = {"cells": [{"name": link[0], "neighbour": link[1]} for link in links], "tags": [{"name": "t"}]}
     with pytest.raises(PlanRefusedError, match="cycle of mandatory references") as caught:
         await pipeline.plan(rows, [CELLS, TAGS])
-    assert len(caught.value.findings) == len(links)
+    assert len(list_occurrences(caught.value.findings)) == len(links)
     assert all(f"LabCell '{link[0]}'" in caught.value.findings[0].message for link in links)
 
     run = await pipeline.plan(rows, [CELLS, TAGS], continue_on_error=True)

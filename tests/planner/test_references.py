@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from ledger.plan.model import PlannedOperation
+from ledger.plan.problems import list_occurrences
 from producers.config.loader import LoadedConfiguration
 from producers.errors import PlanRefusedError
 from tests.support.fakes.reader import FakeDestination
@@ -44,7 +45,7 @@ async def _plan_expecting_errors(loaded: LoadedConfiguration, folder: Path) -> l
     with pytest.raises(PlanRefusedError) as caught:
         await plan(loaded, FakeDestination(), folder)
     assert not list(folder.glob("*/*/plan"))
-    return [f"{finding.code}: {finding}" for finding in caught.value.findings]
+    return [f"{finding.code}: {finding}" for finding in list_occurrences(caught.value.findings)]
 
 
 @pytest.mark.rules("A40", "A47", "A49", "A52", "C17", "C19")
@@ -223,7 +224,7 @@ async def test_static_peer_at_destination_is_not_deleted(tmp_path: Path) -> None
     assert unmapped.counts["create"] == 1
     with pytest.raises(PlanRefusedError) as caught:
         await plan(write_config(tmp_path / "n", rows, [prefixes]), FakeDestination(namespaces=[]), tmp_path / "n")
-    findings = [str(finding) for finding in caught.value.findings]
+    findings = [str(finding) for finding in list_occurrences(caught.value.findings)]
     assert "at the destination" in findings[0]
 
 

@@ -12,6 +12,7 @@ import pytest
 
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
+from ledger.plan.problems import list_occurrences
 from ledger.plan.read import load_plan_artifact
 from producers.errors import PlanRefusedError
 from tests.support.fakes.memory_source import MemorySource
@@ -156,7 +157,7 @@ async def test_each_value_that_does_not_fit_the_schema_is_one_error(pipeline: Pi
     with pytest.raises(PlanRefusedError) as caught:
         await pipeline.plan(devices(*cases), [SITES, DEVICES])
     assert names(caught.value) == ["SchemaMismatchError"] * len(cases)
-    for (field,), finding in zip(cases, caught.value.findings, strict=True):
+    for (field,), finding in zip(cases, list_occurrences(caught.value.findings), strict=True):
         assert field in finding.message
     assert pipeline.saved_plans() == []
 
@@ -183,11 +184,13 @@ async def test_row_with_a_value_that_json_or_postgresql_cannot_store_is_skipped(
     MemorySource(devices(*UNSTORABLE, {})).install(monkeypatch)
     run = await pipeline.plan({}, [SITES, DEVICES], continue_on_error=True)
 
-    assert [finding.code for finding in run.findings] == ["UnserializablePayloadValueError"] * len(UNSTORABLE)
-    for (field,), finding in zip(UNSTORABLE, run.findings, strict=True):
+    assert [finding.code for finding in list_occurrences(run.findings)] == ["UnserializablePayloadValueError"] * len(
+        UNSTORABLE
+    )
+    for (field,), finding in zip(UNSTORABLE, list_occurrences(run.findings), strict=True):
         assert f"LabDevice.{field}" in str(finding)
     reasons = [line.reason for line in load_plan_artifact(run.run_dir).coverage or () if line.action == "skip"]
-    assert sorted(map(str, reasons)) == sorted(map(str, run.findings))
+    assert sorted(map(str, reasons)) == sorted(map(str, list_occurrences(run.findings)))
     assert (await pipeline.apply(run)).exit_code is ExitCode.DONE
     assert pipeline.count("LabDevice") == 1
 
@@ -204,7 +207,7 @@ async def test_every_field_that_the_schema_lacks_is_reported(pipeline: Pipeline)
     ]
     with pytest.raises(PlanRefusedError) as caught:
         await pipeline.plan({"sites": []}, mapping)
-    assert len(caught.value.findings) == 4
+    assert len(list_occurrences(caught.value.findings)) == 4
     assert all(name in str(caught.value) for name in ("descripton", "computed", "LabSiet", "LabTag"))
 
 

@@ -30,6 +30,7 @@ from ledger.infrahub.settings import InfrahubSettings
 from ledger.infrahub.write_surface import InfrahubWriteSurface
 from ledger.ownership import Ownership
 from ledger.plan.model import PlannedOperation
+from ledger.plan.problems import list_occurrences
 from ledger.plan.read import load_plan_artifact
 from ledger.store.ledger import Ledger
 from producers.config.loader import LoadedConfiguration
@@ -296,4 +297,4 @@ def operations(run: PlannedRun) -> list[PlannedOperation]:
 
 def names(error: ApplyLedgerError) -> list[str]:
     """Return the codes of an error's findings."""
-    return [finding.code for finding in error.findings]
+    return [finding.code for finding in list_occurrences(error.findings)]
