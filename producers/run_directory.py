@@ -21,7 +21,6 @@ from ledger.core.errors import ConfigurationError, Finding
 from ledger.events.commit import LedgerPosition
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.files import generate_run_id, write_durably
-from ledger.plan.files import write_durably
 from ledger.plan.problems import Problem
 from producers.errors import RunDirectoryError, SyncBusyError
 

@@ -32,8 +32,8 @@ from producers.planner.model import ComputedPlan, Context
 from producers.planner.needs import record_needs
 from producers.planner.progress import ProgressReporter
 from producers.planner.request import PlanRequest
-from producers.planner.triage import PlanPart, triage_changes
 from producers.planner.root_causes import list_problems, require_no_conflicts
+from producers.planner.triage import PlanPart, triage_changes
 from producers.run_directory import (
     EndpointRows,
     RunRecord,
