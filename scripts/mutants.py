@@ -36,8 +36,8 @@ MUTANTS = (
     Mutant(
         "a pass does not undo a revert",
         "ledger/app/schedules.py",
-        "if status.paused or status.applying:",
-        "if status.applying:",
+        "return not (status.paused or status.applying)",
+        "return not status.applying",
         "tests/schedules/test_passes.py::test_revert_pauses_sync",
     ),
     Mutant(

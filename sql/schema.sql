@@ -1668,8 +1668,8 @@ create table ledger.last_pass (
     checked_at timestamptz not null default clock_timestamp(),
     succeeded_at timestamptz,
     error text not null default '',
-    conflicts integer not null default 0 check (conflicts >= 0),
-    skipped integer not null default 0 check (skipped >= 0),
+    -- The open problems, each with the time since when it is open. See OpenProblem in ledger/store/syncs.py.
+    problems json not null default '[]' check (octet_length(problems::text) <= 4000000),
     -- A forgotten source stays hidden although it has commits.
     forgotten boolean not null default false,
     warnings text[] not null default '{}',
@@ -1739,23 +1739,21 @@ begin
 end
 $$;
 
--- Store the result of a pass. A failed pass keeps the counts of the previous one.
+-- Store the result of a pass. An empty p_problems keeps the problems of the previous one.
 create function ledger.record_pass(
-    p_source text, p_url text, p_branch text, p_succeeded boolean, p_error text, p_conflicts integer,
-    p_skipped integer, p_warnings text[])
+    p_source text, p_url text, p_branch text, p_succeeded boolean, p_error text, p_problems text,
+    p_warnings text[])
 returns void
 language plpgsql strict security definer set search_path = pg_catalog, pg_temp as $$
 declare
     -- Any committer can call this, so the stored array is made flat, short and free of nulls.
     v_warnings text[] := array(select left(item, 2000) from unnest(p_warnings) item where item is not null limit 20);
 begin
-    insert into ledger.last_pass (source, url, branch, conflicts, skipped)
-    values (p_source, p_url, p_branch, p_conflicts, p_skipped)
+    insert into ledger.last_pass (source, url, branch) values (p_source, p_url, p_branch)
     on conflict (source, url, branch) do nothing;
     update ledger.last_pass
     set checked_at = clock_timestamp(), error = left(p_error, 2000), forgotten = false, warnings = v_warnings,
-        conflicts = case when p_error = '' then p_conflicts else conflicts end,
-        skipped = case when p_error = '' then p_skipped else skipped end,
+        problems = coalesce(nullif(p_problems, '')::json, problems),
         succeeded_at = case when p_succeeded then clock_timestamp() else succeeded_at end
     where (source, url, branch) = (p_source, p_url, p_branch);
 end
@@ -1781,7 +1779,7 @@ begin
     insert into ledger.last_pass (source, url, branch, forgotten)
     select source, url, branch, true from hidden
     on conflict (source, url, branch) do update
-    set checked_at = clock_timestamp(), error = '', conflicts = 0, skipped = 0, forgotten = true;
+    set checked_at = clock_timestamp(), error = '', problems = '[]', forgotten = true;
     delete from ledger.schedule where name = p_name;
 end
 $$;

@@ -10,6 +10,8 @@ import os
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AbstractContextManager, aclosing, asynccontextmanager, nullcontext
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Protocol, Self
 from urllib.parse import parse_qsl, urlencode, urlsplit
@@ -74,6 +76,7 @@ class Context:
         remote: Whether the caller is somewhere else. This host's environment and run directories then do not choose
             destinations, and errors do not reveal local paths.
         traceparent: The W3C trace context that a commit continues.
+        clock: Returns the current time, with a time zone. It dates plans and problems, and times the backoff.
     """
 
     def __init__(
@@ -90,6 +93,7 @@ class Context:
         self.authenticated = False
         self.remote = False
         self.traceparent = os.environ.get("TRACEPARENT")
+        self.clock: Callable[[], datetime] = partial(datetime.now, UTC)
         self._database = _Database(ledger)
 
     @classmethod

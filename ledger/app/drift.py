@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from pathlib import Path
 from typing import Any, Literal
 
 from pydantic import Field
@@ -22,15 +21,10 @@ from ledger.core.schema import DestinationSchema
 from ledger.infrahub.nodes import NodeLookup, get_pointers, is_readable, iter_batches, list_peers
 from ledger.infrahub.objects import NodeReader, ObservedObject
 from ledger.ownership import Conflict, ObjectOwnership
-from ledger.plan import read_saved_plan
-from ledger.plan.canonical import same_bytes
-from ledger.plan.describe import format_object
+from ledger.retries import MIN_REPEATS
 from ledger.store.history import FieldWrite, Node
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
-
-MIN_REPEATS = 3
-"""Two equal writes are normal: the second one reverts a manual edit."""
 
 _BATCH_SIZE = 2000
 _RECENT_EVENTS = 200
@@ -221,38 +215,6 @@ def _describe_write(node: Node, write: FieldWrite) -> WriteView:
         position=write.position,
         repeats=write.repeats,
     )
-
-
-async def check_convergence(ledger: Ledger, binding_id: int, run_dir: Path) -> list[str]:
-    """Return a warning for each kind and field that a saved plan would rewrite once too often."""
-    writes = await ledger.list_repeated_writes(binding_id, MIN_REPEATS - 1)
-    return await asyncio.to_thread(_build_warnings, writes, run_dir) if writes else []
-
-
-def _build_warnings(writes: Sequence[FieldWrite], run_dir: Path) -> list[str]:
-    plan = read_saved_plan(run_dir)
-    repeated = {(write.node_id, write.field): write for write in writes if write.source == plan.manifest.source}
-    counts: Counter[str] = Counter()
-    examples: dict[str, tuple[str, int]] = {}
-    for operation in plan.operations:
-        values = operation.field_values
-        # An update lists its key even if it does not write it.
-        values = {name: value for name, value in values.items() if name not in operation.identity} or values
-        for name, value in values.items():
-            write = repeated.get((operation.destination_id, name))
-            if write and same_bytes(value, write.new):
-                path = f"{operation.kind}.{name}"
-                counts[path] += 1
-                examples.setdefault(path, (format_object(operation.kind, operation.identity), write.repeats))
-    warnings = []
-    for path, (example, repeats) in sorted(examples.items()):
-        others = f" and {counts[path] - 1:,} more" if counts[path] > 1 else ""
-        warnings.append(
-            f"{path} is not converging on {example}{others}: the last {repeats} runs already wrote this value."
-            " Something changes it back, or Infrahub stores it in another form. Compare the values with"
-            " `apply-ledger drift`."
-        )
-    return warnings
 
 
 _End = tuple[str, str]

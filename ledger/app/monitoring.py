@@ -53,6 +53,7 @@ METRICS = {
     "relay_position": MetricType("gauge", _BINDING, "Position of the last event on Kafka. Absent without a relay."),
     "open_conflicts": MetricType("gauge", _BINDING, "Values on which a source disagrees with the field's owner."),
     "sync_state": MetricType("gauge", (*_BINDING, "sync", "state"), "1 for the current state of a sync."),
+    "sync_problems": MetricType("gauge", (*_BINDING, "sync"), "Open problems of a sync, by root cause."),
     "sync_last_success_timestamp_seconds": MetricType(
         "gauge", (*_BINDING, "sync"), "Unix time of a sync's last successful pass, or 0."
     ),
@@ -171,5 +172,6 @@ async def _add_syncs(scrape: _Scrape, ledger: Ledger) -> None:
         labels = (sync.url, sync.branch, sync.name)
         last_success = sync.last_success.timestamp() if sync.last_success else 0
         scrape.add("sync_last_success_timestamp_seconds", last_success, *labels)
+        scrape.add("sync_problems", len(sync.problems), *labels)
         for state in get_args(SyncState):
             scrape.add("sync_state", state == sync.state, *labels, state)

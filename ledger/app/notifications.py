@@ -20,6 +20,7 @@ from ledger.app.settings import NotificationSettings, Subject
 from ledger.approvals import Approval
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
+from ledger.core.text import format_count
 from ledger.events.catalog import StoredEvent
 from ledger.projections.claims import OWNERSHIP_KINDS
 from ledger.store.ledger import Ledger
@@ -61,6 +62,7 @@ class Outbox(BaseModel):
         conflicts: Digests of the open conflicts, by binding.
         failures: How the last run failed, by binding and source.
         outages: The last success of each failing sync.
+        problems: The keys of the open problems of each sync.
     """
 
     since: datetime
@@ -69,6 +71,7 @@ class Outbox(BaseModel):
     conflicts: dict[int, set[str]] = {}
     failures: dict[str, str] = {}
     outages: dict[str, datetime | None] = {}
+    problems: dict[str, set[str]] = {}
 
     async def collect(self, ledger: Ledger) -> AsyncIterator[Message]:
         """Yield a message for each problem that is new since the last call."""
@@ -144,9 +147,9 @@ class Outbox(BaseModel):
         return Message(subject="new_conflict", about=str(row.binding), text="\n".join(lines), path="/conflicts")
 
     def _check_syncs(self, syncs: Sequence[SyncStatus]) -> Iterator[Message]:
-        """Report a failing sync once, and again only after it has succeeded."""
+        """Report a failing sync and its problems once, and again only after it has recovered from them."""
         for sync in syncs:
-            if sync.state in ("in_sync", "conflicts"):  # A source can recover without a run.
+            if sync.state in ("in_sync", "problems"):  # A source can recover without a run.
                 self.failures.pop(f"{sync.binding_id}/{sync.source}", None)
             key = f"{sync.name} to {sync.url} [{sync.branch}]" if sync.url else sync.name
             is_active = sync.served or (sync.last_check is not None and sync.last_check >= self.since)
@@ -156,6 +159,15 @@ class Outbox(BaseModel):
                 last = f"{sync.last_success:%Y-%m-%d %H:%M %Z}" if sync.last_success else "never"
                 text = f"The sync {key} is failing. Last success: {last}."
                 yield Message(subject="sync_failing", about=sync.name, text=text, path="/")
+            reported = self.problems.get(key, set())
+            new = [problem for problem in sync.problems if problem.key not in reported]
+            if is_active:
+                self.problems[key] = {problem.key for problem in sync.problems}
+            if is_active and new:
+                # The texts of a problem may quote the source, so only its code is sent.
+                codes = ", ".join(sorted({problem.code for problem in new}))
+                text = f"The sync {key} has {format_count(len(new), 'new problem')} ({codes})."
+                yield Message(subject="new_problem", about=sync.name, text=text, path="/")
 
 
 def _describe_failure(event: StoredEvent) -> str:

@@ -18,7 +18,7 @@ from ledger.app.plans import Plan
 from ledger.core.errors import ApplyLedgerError, format_sentence
 from ledger.plan.files import MANIFEST_FILE
 from ledger.store.errors import StoreError
-from ledger.store.syncs import SyncTarget
+from ledger.store.syncs import OpenProblem, SyncTarget
 from producers.errors import RunDirectoryError
 from producers.run_directory import RUN_FILE, read_run_record, write_run_record
 
@@ -33,17 +33,21 @@ def get_sync_target(source: ResolvedSource) -> SyncTarget:
     return SyncTarget(source.name, binding.url, binding.branch)
 
 
-async def record_pass(context: Context, target: SyncTarget, plan: Plan, *, succeeded: bool) -> None:
-    """Record a pass that made a plan. Unless it ``succeeded``, the source's last run determines its state."""
+async def record_commit(context: Context, target: SyncTarget, plan: Plan) -> None:
+    """Record that a pass has committed a plan, whose run now determines the state of the sync."""
     with suppress(StoreError):  # The pass does not depend on its status, and the login may be read-only.
         ledger = await context.get_ledger()
-        await ledger.record_pass(
-            target,
-            succeeded=succeeded,
-            conflicts=plan.conflicts.get("open", 0),
-            skipped=plan.skipped_count,
-            warnings=plan.warnings,
-        )
+        await ledger.record_pass(target, warnings=plan.warnings)
+
+
+async def record_pass(context: Context, target: SyncTarget, plan: Plan, *, succeeded: bool) -> None:
+    """Record a complete pass by its last plan. Unless it ``succeeded``, the source's last run determines its state."""
+    with suppress(StoreError):
+        ledger = await context.get_ledger()
+        since = {problem.key: problem.since for problem in await ledger.list_open_problems(target)}
+        now = context.clock()
+        problems = [OpenProblem(**dict(problem), since=since.get(problem.key, now)) for problem in plan.findings]
+        await ledger.record_pass(target, succeeded=succeeded, problems=problems, warnings=plan.warnings)
         await remove_old_runs(context, target.source)
 
 

@@ -33,11 +33,13 @@ class WaitOptions:
         timeout: Seconds after which the wait ends with ``UnavailableError``. The run stays open.
         stop: Stops the run after the operation in flight if this process is the writer. Otherwise ends the wait.
         detach: Ends the wait after the operation in flight and leaves the run open.
+        may_write: False only follows the run, even if no other process writes it.
     """
 
     timeout: float | None = None
     stop: asyncio.Event | None = None
     detach: asyncio.Event | None = None
+    may_write: bool = True
 
 
 async def apply_plan(
@@ -79,7 +81,7 @@ async def wait_for_run(
         else:
             run_id = run.run_id
             row = await _wait_for_intake(context, run, stop, detach)
-        was_pending = await _write_or_follow(context, row, run_id, target, stop, detach)
+        was_pending = await _write_or_follow(context, row, run_id, target, stop, detach, may_write=wait.may_write)
     finally:
         if timer is not None:
             timer.cancel()
@@ -162,7 +164,14 @@ async def _wait_for_intake(context: Context, receipt: Receipt, *cancel: asyncio.
 
 
 async def _write_or_follow(
-    context: Context, row: BindingRow, run_id: str, target: Target, stop: asyncio.Event, detach: asyncio.Event
+    context: Context,
+    row: BindingRow,
+    run_id: str,
+    target: Target,
+    stop: asyncio.Event,
+    detach: asyncio.Event,
+    *,
+    may_write: bool,
 ) -> bool:
     """Drive a run to its end, and return whether it had anything left to do."""
     from ledger.app.apply import RunWaiter, create_writer  # Reading runs does not need the writer.
@@ -174,11 +183,11 @@ async def _write_or_follow(
         if was_pending:
             await waiter.report_queue()
         writer = None
-        if not ledger.is_committer:
+        if may_write and not ledger.is_committer:
             destination = resolve_run_destination(context, row.binding, run_id, target)
             dsns = await context.get_dsns()
             writer = create_writer(context, dsns.writer, destination, WriterHooks(on_progress=waiter.observe))
-        elif was_pending and not await ledger.is_served(row):
+        elif may_write and was_pending and not await ledger.is_served(row):
             context.reporter.warning(f"This login cannot write. Waiting for `apply-ledger work` on {row.binding}.")
         await waiter.wait(writer, actor=context.actor, stop=stop, detach=detach)
     return was_pending

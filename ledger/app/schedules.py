@@ -1,7 +1,7 @@
 """Scheduled syncs: their status, their control, and the scheduler that runs their passes.
 
 A worker leases a due sync in the database and runs its pass in a child process, so that a slow source delays nothing
-else (ADR 0033). A pass only plans and commits. The destination's writer applies the plan.
+else (ADR 0033). That process only plans, commits and waits. The destination's writer applies the plans.
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ import asyncio
 import difflib
 import os
 import pickle
-import shlex
 import signal
 import sys
 import time
@@ -29,17 +28,14 @@ from ledger.app.passes import (
     describe_error,
     get_sync_target,
     list_run_ages,
-    mark_disposable,
     record_failure,
-    record_pass,
     remove_old_runs,
 )
-from ledger.app.plans import review_plan
+from ledger.app.runs import WaitOptions
 from ledger.app.settings import Settings, SyncSettings
-from ledger.app.submit import commit_plan, validate_reason
+from ledger.app.submit import validate_reason
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConflictError, NotFoundError
-from ledger.core.exit_codes import ExitCode
 from ledger.core.logs import configure_logging
 from ledger.core.tracing import export_spans
 from ledger.events.commit import Policy
@@ -51,9 +47,6 @@ from producers.planner.request import PlanOptions
 _log = structlog.get_logger(__name__)
 
 ACTOR = "scheduler"
-MIN_BACKOFF = 300
-"""Seconds before a plan that has failed twice is committed again. The time doubles with each further failure."""
-MAX_BACKOFF = 6 * 3600
 MAX_LEASE_TTL = 30.0
 POLL_INTERVAL = 1.0
 RETENTION_INTERVAL = 3600.0
@@ -77,7 +70,7 @@ async def list_syncs(context: Context) -> Sequence[SyncStatus]:
 async def trigger_sync(context: Context, name: str, *, retry: bool = True) -> SyncStatus:
     """Ask for a pass of a sync that is not paused. Any number of triggers during a pass cause one more.
 
-    With ``retry``, a plan that keeps failing is committed without further delay.
+    With ``retry``, the writes that are backing off are tried without further delay.
     """
     return await _control(context, name, "retry" if retry else "trigger")
 
@@ -165,58 +158,42 @@ async def _get_status(context: Context, name: str) -> SyncStatus:
 # One pass
 
 
-async def run_pass(context: Context, entry: SyncSettings) -> bool:
-    """Plan a scheduled sync, commit the plan if necessary, and record the result.
+async def run_pass(context: Context, entry: SyncSettings, wait: WaitOptions = WaitOptions()) -> bool:
+    """Run one pass of a scheduled sync in this process, and record the result, also if it is an error.
 
-    The caller must hold the sync's lease. Return False if the source was busy and the pass must be repeated.
+    The caller must hold the sync's lease. Return False if the source was busy or paused, and the pass must be repeated.
     """
+    from ledger.app.sync import Pass  # Only the child process needs the planner.
+
     source = await _declare(context, entry)
     if source is None:
         return True
+
+    async def may_commit() -> bool:
+        # A revert pauses the sync before its first write. One that starts after this check makes the plan stale.
+        status = await _get_status(context, entry.name)
+        return not (status.paused or status.applying)
+
+    scheduled = Pass(
+        context,
+        source,
+        PlanOptions(prune=entry.prune, continue_on_error=entry.continue_on_error),
+        committer=context.on_behalf_of(ACTOR, authenticated=True),
+        reason=f"Scheduled sync '{entry.name}'",
+        policy=Policy(on_unknown="converge"),
+        wait=wait,
+        backs_off=True,
+        may_commit=may_commit,
+    )
     try:
         await _require_own_source(context, entry.name, get_sync_target(source))
-        return await _plan_and_commit(context, entry, source)
+        result = await scheduled.run()
     except SyncBusyError:
         return False
     except ApplyLedgerError as error:
-        await record_failure(context, get_sync_target(source), _describe_failure(entry, error))
+        await record_failure(context, get_sync_target(source), describe_error(error))
         return True
-
-
-async def _plan_and_commit(context: Context, entry: SyncSettings, source: ResolvedSource) -> bool:
-    from ledger.app.planning import plan_source  # Only the child process needs the planner.
-    from ledger.app.sync import needs_commit
-
-    policy = Policy(
-        on_unknown="converge", allow_deletes=True, require_approval="deletes" if entry.approve_deletes else None
-    )
-    plan = await plan_source(context, source, PlanOptions(prune=entry.prune, continue_on_error=entry.continue_on_error))
-    mark_disposable(plan)
-    review = await review_plan(context, plan.run)
-    has_news = await needs_commit(context, source, plan, review.plan, policy)
-    # A revert pauses the sync before its first write. One that starts after this check makes the plan stale.
-    status = await _get_status(context, entry.name)
-    if status.paused or status.applying:
-        return False
-    if has_news and not await _is_backing_off(context, entry.name, plan.plan_checksum):
-        await commit_plan(
-            context.on_behalf_of(ACTOR, authenticated=True),
-            plan.run,
-            expected_checksum=plan.plan_checksum,
-            reason=f"Scheduled sync '{entry.name}'",
-            policy=policy,
-        )
-    await record_pass(context, get_sync_target(source), plan, succeeded=not has_news)
-    return True
-
-
-async def _is_backing_off(context: Context, name: str, checksum: str) -> bool:
-    ledger = await context.get_ledger()
-    failures, age = await ledger.count_plan_failures(name, checksum)
-    if failures < 2:
-        return False
-    backoff: int = min(MIN_BACKOFF * 2 ** (failures - 2), MAX_BACKOFF)
-    return age < backoff
+    return result.outcome != "declined"
 
 
 async def _require_own_source(context: Context, name: str, target: SyncTarget) -> None:
@@ -227,21 +204,6 @@ async def _require_own_source(context: Context, name: str, target: SyncTarget) -
             raise ConflictError(
                 f"Sync '{name}' has the same source as '{other.name}'.", next_action="rename one configuration"
             )
-
-
-def _describe_failure(entry: SyncSettings, error: ApplyLedgerError) -> str:
-    """Describe a failed pass. A refusal may ask for an option, so add the command that can take it."""
-    text = describe_error(error)
-    if entry.config_file is None or error.exit_code is not ExitCode.REFUSED:
-        return text
-    command = ["apply-ledger", "sync", "--config-file", str(entry.config_file)]
-    if entry.branch:
-        command += ["--branch", entry.branch]
-    if entry.prune:
-        command += ["--prune", "--allow-deletes"]
-    if entry.continue_on_error:
-        command.append("--continue-on-error")
-    return f"{text} To run this pass by hand, use `{shlex.join(command)}`."
 
 
 # The scheduler
@@ -289,6 +251,9 @@ class Scheduler:
             async with asyncio.timeout(entry.timeout):
                 code = await self._run_process(entry, holder, claimed_at, stop)
         except TimeoutError:
+            status = await _get_status(self._context, entry.name)
+            if status.applying:  # A long run is no failure. The pass is repeated when it has ended.
+                return False
             error = f"The pass did not end within {entry.timeout:g} s. Check the source, or raise the sync's timeout."
         except OSError as exc:
             error = f"The pass could not start: {exc.strerror}. Check the worker's resource limits."
@@ -347,7 +312,8 @@ def _run_job(settings: Settings, entry: SyncSettings) -> int:
 
     async def run() -> bool:
         async with Context.open(settings) as context:
-            return await run_pass(context, entry)
+            # This process can be killed at any time, so it must not become the writer.
+            return await run_pass(context, entry, WaitOptions(may_write=False))
 
     configure_logging(settings.log_level)
     structlog.contextvars.bind_contextvars(sync=entry.name)

@@ -46,7 +46,7 @@ FILE_NAME = "apply-ledger.toml"
 
 _SECRET_KEYS = ("dsn", "admin_dsn", "approver_token")
 _REPEATED_TABLES = ("destination", "sync", "notification")
-Subject = Literal["approval_needed", "run_failed", "new_conflict", "sync_failing"]
+Subject = Literal["approval_needed", "run_failed", "new_conflict", "new_problem", "sync_failing"]
 _CRON_ALIASES = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
 
 
@@ -64,7 +64,7 @@ class SyncSettings(BaseModel):
     branch: str | None = None
     prune: bool = False
     approve_deletes: bool = True
-    continue_on_error: bool = False
+    continue_on_error: bool = True
     timeout: float = Field(default=3600.0, gt=0, allow_inf_nan=False)
 
     @field_validator("schedule")
@@ -84,10 +84,6 @@ class SyncSettings(BaseModel):
             raise ValueError(f"sync '{self.name}' needs either config_file or document")
         if self.document is None and self.url:
             raise ValueError("url does not apply to a config_file")
-        if self.document is not None and self.prune:
-            raise ValueError("prune does not apply to a document")
-        if self.document is not None and self.continue_on_error:
-            raise ValueError("continue_on_error does not apply to a document")
         return self
 
     def resolve_paths(self, folder: Path) -> Self:

@@ -23,6 +23,7 @@ from ledger.plan.records import get_removed_fields, observed_values
 from ledger.projections.names import Name, NodeIndex, list_peer_names
 from ledger.projections.page import Entry, Transaction
 from ledger.projections.plan_lines import parse_operation
+from ledger.retries import MIN_REPEATS
 
 _NULL = "null"
 
@@ -301,8 +302,9 @@ class _RowBuilder:
 
     def _count_repeats(self, result: _Result, new: str, last: FieldWrite) -> int:
         """Return how many runs in a row have had to write this value. A high count means that it does not last."""
-        is_consecutive = last.source == result.source and last.position >= self.previous_run_start
-        if not is_consecutive or not _is_same_json(last.new, new):
+        # From MIN_REPEATS on, passes leave the write out for a while. Their runs must not restart the count.
+        is_consecutive = last.position >= self.previous_run_start or last.repeats >= MIN_REPEATS
+        if last.source != result.source or not is_consecutive or not _is_same_json(last.new, new):
             return 1
         return last.repeats if last.run_id == str(result.event.run_id) else last.repeats + 1
 

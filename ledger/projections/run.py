@@ -79,6 +79,11 @@ class Failure(View):
     server_code: str | None = Field(default=None, description="The destination's own error code.")
     sent: bool | None = Field(default=None, description="Whether the request was sent.")
 
+    @property
+    def is_about_write(self) -> bool:
+        """Whether the write itself cannot succeed, as opposed to an outage that would stop the other writes too."""
+        return self.remedy is Remedy.REPLAN or self.server_code == "PERMISSION_DENIED" or self.http_status == 403
+
 
 class RunStep(View):
     """An event of a run that is not about an operation, such as its commit, start or end."""

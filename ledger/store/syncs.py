@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 from dataclasses import replace
 from datetime import datetime
-from typing import Literal, NamedTuple, Self, get_args
+from typing import Any, Literal, NamedTuple, Self, get_args
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import AwareDatetime, BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
 
 from ledger.core.errors import SafeText, format_sentence
+from ledger.plan.problems import Problem
+from ledger.projections.plan_lines import parse_operation
 from ledger.projections.run import Run, RunState
+from ledger.retries import MIN_REPEATS, Attempts, FailedWrite, RepeatedWrite, build_repeat_key
 from ledger.store.runs import RunFilter, RunQueries
 
-SyncState = Literal["paused", "failing", "syncing", "waiting", "conflicts", "pending", "in_sync"]
+SyncState = Literal["paused", "failing", "syncing", "waiting", "problems", "pending", "in_sync"]
 SyncAction = Literal["trigger", "retry", "pause", "unpause", "forget"]
 
 _MAX_WARNINGS = 20
+_MAX_PROBLEMS = 100
 _FAILURES = {"refused": "was refused", "failed": "failed", "interrupted": "was interrupted", "stopped": "was stopped"}
 _NOT_SUPERSEDED = tuple(state for state in get_args(RunState) if state != "superseded")
 
@@ -27,6 +32,27 @@ class SyncTarget(NamedTuple):
     source: str
     url: str = ""
     branch: str = ""
+
+
+class OpenProblem(Problem):
+    """A problem that the last pass of a sync found."""
+
+    since: AwareDatetime = Field(description="The first of the consecutive passes that found it.")
+
+    def redact(self) -> OpenProblem:
+        """Return only the code, the counts and the time. The texts may quote a server or a source."""
+        return OpenProblem(
+            key=self.code,
+            code=self.code,
+            message="A difference cannot be applied.",
+            next_action="ask an operator for the details",
+            count=self.count,
+            held_back=self.held_back,
+            since=self.since,
+        )
+
+
+_OPEN_PROBLEMS = TypeAdapter(tuple[OpenProblem, ...])
 
 
 class SyncStatus(BaseModel):
@@ -56,16 +82,21 @@ class SyncStatus(BaseModel):
     last_run: str | None = None
     waiting_run: str | None = None
     error: SafeText | None = None
-    conflicts: int = Field(default=0, description="The open conflicts in the last pass.")
-    skipped: int = Field(default=0, description="The objects that the last pass left out, apart from conflicts.")
+    problems: tuple[OpenProblem, ...] = Field(
+        default=(), description="What the last complete pass could not apply, by root cause. At most 100."
+    )
     warnings: tuple[SafeText, ...] = Field(
         default=(), description="The warnings of the last pass, unless it failed. At most 20."
     )
 
     def redact(self) -> Self:
-        """Return a copy without the texts of the error and warnings, which may quote a server or a source."""
-        warnings = ("The last pass had warnings.",) if self.warnings else ()
-        return self.model_copy(update={"error": self.error and "The last pass failed.", "warnings": warnings})
+        """Return a copy without the texts of its error, problems and warnings, which may quote a server or a source."""
+        texts = {
+            "error": self.error and "The last pass failed.",
+            "problems": tuple(problem.redact() for problem in self.problems),
+            "warnings": ("The last pass had warnings.",) if self.warnings else (),
+        }
+        return self.model_copy(update=texts)
 
 
 class SyncQueries(RunQueries):
@@ -73,7 +104,11 @@ class SyncQueries(RunQueries):
 
     async def list_syncs(self, name: str | None = None) -> list[SyncStatus]:
         """Return the status of every source, or of those called ``name``, the scheduled one first."""
-        return [await self._add_runs(SyncStatus(**row)) for row in await self._session.fetch_all("sync_states", name)]
+        statuses = []
+        for row in await self._session.fetch_all("sync_states", name):
+            values = {**row, "problems": _parse_problems(row["problems"])}
+            statuses.append(await self._add_runs(SyncStatus(**values)))
+        return statuses
 
     async def _add_runs(self, status: SyncStatus) -> SyncStatus:
         """Complete the status of a schedule and its last pass with what the log says about the source's runs."""
@@ -104,7 +139,7 @@ class SyncQueries(RunQueries):
         is_stopped_on_purpose = status.paused and last_result == "stopped"
         if last_result in _FAILURES and not (status.error or is_applying or is_stopped_on_purpose):
             facts["error"] = _describe_failure(latest)
-        return _set_state(SyncStatus(**(status.model_dump() | facts)), last_result=last_result)
+        return _set_state(SyncStatus(**(dict(status) | facts)), last_result=last_result)
 
     async def _find_latest_run(self, filters: RunFilter) -> Run | None:
         runs = await self._find_runs(filters, before=None, limit=1)
@@ -151,33 +186,78 @@ class SyncQueries(RunQueries):
         *,
         succeeded: bool = False,
         error: str = "",
-        conflicts: int = 0,
-        skipped: int = 0,
+        problems: Sequence[OpenProblem] | None = None,
         warnings: Sequence[str] = (),
     ) -> None:
-        """Store the result of a pass. With neither ``succeeded`` nor ``error``, the source's last run decides."""
+        """Store the result of a pass. With neither ``succeeded`` nor ``error``, the source's last run decides.
+
+        Without ``problems``, those of the previous pass stay open.
+        """
         if len(warnings) > _MAX_WARNINGS:
             shown = warnings[: _MAX_WARNINGS - 1]
             warnings = [
                 *shown,
                 f"{len(warnings) - len(shown):,} more warnings. Run `apply-ledger plan` to see them all.",
             ]
-        await self._session.fetch_value("record_pass", *target, succeeded, error, conflicts, skipped, list(warnings))
+        document = "" if problems is None else _OPEN_PROBLEMS.dump_json(tuple(problems[:_MAX_PROBLEMS])).decode()
+        await self._session.fetch_value("record_pass", *target, succeeded, error, document, list(warnings))
 
-    async def count_plan_failures(self, name: str, checksum: str) -> tuple[int, float]:
-        """Return how often a sync's recent runs of one plan have failed, and the time since the last of them."""
-        count, age = await self._session.fetch_one("plan_failures", name, checksum)
-        return count, age
+    async def list_open_problems(self, target: SyncTarget) -> Sequence[OpenProblem]:
+        """Return the problems that the last complete pass of a source found."""
+        return _parse_problems(await self._session.fetch_value("open_problems", *target) or "[]")
+
+    async def list_failed_writes(self, binding_id: int, source: str) -> list[FailedWrite]:
+        """Return the operations that have ended a recent run of a source and were not applied since, oldest first."""
+        return [
+            FailedWrite(
+                operation=parse_operation(json.loads(row["line"])),
+                error=row["error"],
+                message=row["message"],
+                is_denied=row["is_denied"],
+                attempts=_parse_attempts(row),
+            )
+            for row in await self._session.fetch_all("failed_writes", binding_id, source)
+        ]
+
+    async def list_unstable_writes(self, binding_id: int, target: SyncTarget) -> list[RepeatedWrite]:
+        """Return the values that a source has written again and again, and that no pass has seen stay."""
+        rows = await self._session.fetch_all("repeated_writes_of_source", binding_id, target.source, MIN_REPEATS)
+        open_keys = {problem.key for problem in await self.list_open_problems(target)} if rows else set()
+        writes = []
+        for row in rows:
+            has_stayed = row["has_later_pass"] and build_repeat_key(row["kind"], row["field"]) not in open_keys
+            if not has_stayed:
+                value, attempts = json.loads(row["new"]), _parse_attempts(row)
+                writes.append(RepeatedWrite(node_id=row["node_id"], field=row["field"], value=value, attempts=attempts))
+        return writes
 
     async def find_final_runs(self, run_ids: list[str]) -> dict[str, bool]:
         """Return for each committed run among ``run_ids`` whether it can never start again."""
         return dict(await self._session.fetch_all("final_runs", run_ids))
 
 
+def _parse_problems(document: str) -> tuple[OpenProblem, ...]:
+    try:
+        return _OPEN_PROBLEMS.validate_json(document)
+    except ValidationError:  # Any committer can store them, and must not be able to break the list of syncs.
+        return ()
+
+
+def _parse_attempts(row: Any) -> Attempts:
+    return Attempts(
+        count=row["attempts"],
+        position=row["position"],
+        planned_at=datetime.fromisoformat(row["planned_at"]),
+        is_retry_requested=row["is_retry_requested"],
+    )
+
+
 def _describe_failure(run: Run) -> str:
     description = f"Run {run.run_id} {_FAILURES[run.state]}."
     for finding in run.findings[:1]:
         description += f" {finding.message} {format_sentence(finding.next_action)}"
+    if run.failure is not None and not run.findings:
+        description += f" {run.failure.message}"
     return description
 
 
@@ -191,8 +271,8 @@ def _set_state(status: SyncStatus, *, last_result: RunState | None) -> SyncStatu
         state = "syncing"
     elif status.waiting_run:
         state = "waiting"
-    elif status.conflicts:
-        state = "conflicts"
+    elif status.problems:
+        state = "problems"
     elif status.last_success is None or last_result == "rejected":
         state = "pending"
     else:

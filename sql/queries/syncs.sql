@@ -35,7 +35,7 @@ select ledger.pause_source($1, $2, $3, $4);
 -- name: record_pass
 -- action: record the pass
 -- Store the result of a source's latest pass.
-select ledger.record_pass($1, $2, $3, $4, $5, $6, $7, $8);
+select ledger.record_pass($1, $2, $3, $4, $5, $6, $7);
 
 -- name: sync_states
 -- Every source that has a schedule, a pass or a commit, unless it was forgotten since. $1 selects a name.
@@ -53,7 +53,7 @@ select coalesce(s.name, source) as name, source, url, branch, b.id as binding_id
        (s.polled_at > clock_timestamp() - interval '1 minute') is true as served,
        case when not p.forgotten then p.checked_at end as last_check,
        case when not p.forgotten then p.warnings else '{}' end as warnings,
-       nullif(p.error, '') as error, coalesce(p.conflicts, 0) as conflicts, coalesce(p.skipped, 0) as skipped,
+       nullif(p.error, '') as error, coalesce(p.problems, '[]')::text as problems,
        p.succeeded_at as last_success
 from ledger.schedule s
 full join ledger.last_pass p using (source, url, branch)
@@ -69,19 +69,71 @@ select exists (
     select from ledger.inbox queued join ledger.inbox c using (binding_id, run_id)
     where binding_id = $1 and queued.state = 'open' and queued.kind <> 'stop' and c.kind = 'commit' and c.source = $2);
 
--- name: plan_failures
--- How often plan $2 has failed among the last runs of sync $1 since a retry was requested, and how many seconds ago.
-select count(*), coalesce(extract(epoch from clock_timestamp() - max(r.ended_at)), 0)::float8
-from ledger.schedule s, lateral (
-    select * from ledger.run r where (r.source, r.url, r.branch) = (s.source, s.url, s.branch)
-    order by r.committed_at desc limit 10) r
-where s.name = $1 and r.plan_checksum = $2 and (r.committed_at < s.retry_requested_at) is not true
-  and r.state in ('refused', 'failed', 'interrupted') and not r.running;
+-- name: open_problems
+-- The problems that the last pass of source $1 found at the destination with URL $2 and branch $3.
+select problems::text from ledger.last_pass where (source, url, branch) = ($1, $2, $3);
+
+-- name: failed_writes
+-- The operations that have ended a run of source $2 in the last week and were not applied since, oldest first. A
+-- failure that concerns every write, such as a rejected token, says nothing about the operation that met it.
+with failures as (
+    select o.operation_id, o.position, o.recorded_at, o.ordinal, o.error, o.message, r.run_id, r.url, r.branch,
+           d.is_denied
+    from ledger.run r,
+    lateral (select * from ledger.operation where (binding_id, run_id) = (r.binding_id, r.run_id)
+             order by ordinal desc, position desc limit 1) o,
+    lateral (select (r.details #>> '{failure,server_code}' = 'PERMISSION_DENIED'
+                     or r.details #>> '{failure,http_status}' = '403') is true as is_denied) d
+    where (r.binding_id, r.source) = ($1, $2) and r.committed_at > clock_timestamp() - interval '7 days'
+      and r.state in ('failed', 'interrupted') and o.outcome in ('failed', 'unknown')
+      and (not o.rejected or d.is_denied or r.details #>> '{failure,remedy}' = 'replan')
+), successes as (
+    select operation_id, max(position) as position from ledger.operation
+    where binding_id = $1 and position > (select min(position) from failures) and outcome = 'applied'
+      and operation_id in (select operation_id from failures)
+    group by operation_id
+), latest as (
+    select distinct on (f.operation_id) f.*, count(*) over (partition by f.operation_id) as attempts
+    from failures f left join successes s using (operation_id)
+    where f.position > coalesce(s.position, 0)
+    order by f.operation_id, f.position desc
+)
+select p.line, f.error, f.message, f.is_denied, f.attempts, f.position,
+       convert_from(a.manifest, 'UTF8')::json ->> 'created_at' as planned_at,
+       exists (select from ledger.schedule s where (s.source, s.url, s.branch) = ($2, f.url, f.branch)
+               and s.retry_requested_at > f.recorded_at) as is_retry_requested
+from latest f
+join ledger.artifact a on (a.binding_id, a.run_id) = ($1, f.run_id)
+join ledger.plan_operation p on (p.plan_checksum, p.ordinal) = (a.plan_checksum, f.ordinal)
+order by f.position;
+
+-- name: repeated_writes_of_source
+-- The last writes of source $2 that were repeated at least $3 times. A later run or an idle pass has seen the value
+-- stay, unless it left the write out as a problem.
+select w.node_id, n.kind, w.field, w.new::text, w.repeats as attempts, w.position,
+       convert_from(a.manifest, 'UTF8')::json ->> 'created_at' as planned_at,
+       exists (select from ledger.schedule s where (s.source, s.url, s.branch) = ($2, b.url, b.branch)
+               and s.retry_requested_at > w.recorded_at) as is_retry_requested,
+       exists (select from ledger.run r where (r.binding_id, r.source) = ($1, $2) and r.state = 'applied'
+               and r.started_position > w.position)
+       or exists (select from ledger.last_pass p where (p.source, p.url, p.branch) = ($2, b.url, b.branch)
+                  and p.succeeded_at > w.recorded_at) as has_later_pass
+from ledger.field_write w
+join ledger.binding b on b.id = w.binding_id
+join ledger.node n using (binding_id, node_id)
+join ledger.artifact a using (binding_id, run_id)
+where (w.binding_id, w.source) = ($1, $2) and w.repeats > 1 and w.repeats >= $3
+  and not exists (
+      select from ledger.field_write later
+      where (later.binding_id, later.node_id, later.field) = (w.binding_id, w.node_id, w.field)
+        and later.position > w.position and later.confirmed);
 
 -- name: final_runs
 -- Whether each committed run among $1 has ended for good on all its destinations. The inbox says what is committed,
--- because the projections may be behind.
-select i.run_id, bool_and((r.state in ('applied', 'rejected', 'superseded')) is true)
+-- because the projections may be behind. Nobody needs to resume a scheduled run, because the next pass replaces it.
+select i.run_id, bool_and((r.state in ('applied', 'rejected', 'superseded')
+                           or r.actor = 'scheduler' and r.state in ('refused', 'failed', 'interrupted')
+                              and not r.running) is true)
 from ledger.binding b
 join ledger.inbox i on i.binding_id = b.id and i.kind = 'commit' and i.run_id = any($1::text[])
 left join ledger.run r on r.binding_id = b.id and r.run_id = i.run_id

@@ -1,0 +1,96 @@
+"""Writes that have failed or did not stay, and when a pass tries them again (ADR 0033).
+
+The ledger's projections have everything that this needs, so nothing is stored for it.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Any
+
+from ledger.plan.model import PlannedOperation
+
+MIN_REPEATS = 3
+"""The number of equal writes after which a value does not stay. Two are normal: the second undoes a manual edit."""
+
+MIN_BACKOFF = timedelta(minutes=5)
+MAX_BACKOFF = timedelta(hours=6)
+_MAX_DOUBLINGS = 10
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Attempts:
+    """The unsuccessful attempts at one write.
+
+    Attributes:
+        count: The number of runs that tried it.
+        position: The position of the last attempt in the log.
+        planned_at: When the last attempt was planned. Unlike the log's times, this is from the planner's clock.
+        is_retry_requested: Whether an operator has triggered or unpaused the sync since.
+    """
+
+    count: int
+    position: int
+    planned_at: datetime
+    is_retry_requested: bool
+
+    @property
+    def backoff(self) -> timedelta:
+        """The time until the next attempt. The first retry is not delayed, and each later delay is twice as long."""
+        if self.count < 2 or self.is_retry_requested:
+            return timedelta()
+        doublings = min(self.count - 2, _MAX_DOUBLINGS)
+        return min(MIN_BACKOFF * (1 << doublings), MAX_BACKOFF)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FailedWrite:
+    """An operation that ended a run and has not been applied since.
+
+    Attributes:
+        error: The code of the failure.
+        message: The failure, with the object and Infrahub's reason.
+        is_denied: Whether the token lacks a permission. Infrahub grants those for all objects of a kind.
+    """
+
+    operation: PlannedOperation
+    error: str
+    message: str
+    is_denied: bool
+    attempts: Attempts
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RepeatedWrite:
+    """A value that at least ``MIN_REPEATS`` runs in a row have written to a field."""
+
+    node_id: str
+    field: str
+    value: Any
+    attempts: Attempts
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RetryPolicy:
+    """Which of those writes a plan leaves out. By default, it tries them all again.
+
+    Attributes:
+        skip_after: Leave out what was attempted after this position in the log.
+        backs_off: Leave out what is not due yet.
+    """
+
+    skip_after: int | None = None
+    backs_off: bool = False
+
+    def leaves_out(self, attempts: Attempts, now: datetime) -> bool:
+        """Return whether a plan that is made at ``now`` must not try a write again."""
+        if self.skip_after is not None and attempts.position > self.skip_after:
+            return True
+        # A plan that claims to be from the future must not keep a write out.
+        return self.backs_off and timedelta() <= now - attempts.planned_at < attempts.backoff
+
+
+def build_repeat_key(kind: str, field: str) -> str:
+    """Return the ``Problem.key`` of a field whose values do not stay."""
+    return f"not_staying:{kind}.{field}"
