@@ -92,7 +92,7 @@ async def forget_sync(context: Context, name: str) -> None:
         raise ConflictError(
             f"Sync '{name}' is still in the settings.", next_action="remove its [[sync]] and restart the workers"
         )
-    await _get_status(context, name)
+    await get_sync(context, name)
     ledger = await context.get_ledger()
     await ledger.control_schedule(name, "forget")
 
@@ -100,12 +100,12 @@ async def forget_sync(context: Context, name: str) -> None:
 async def declare_sync(context: Context, entry: SyncSettings) -> SyncStatus:
     """Store a ``[[sync]]`` entry. An unreadable configuration makes it fail without affecting the others."""
     await _declare(context, entry)
-    return await _get_status(context, entry.name)
+    return await get_sync(context, entry.name)
 
 
 async def record_sync_error(context: Context, name: str, message: str) -> None:
     """Record that a scheduled pass failed."""
-    status = await _get_status(context, name)
+    status = await get_sync(context, name)
     await record_failure(context, SyncTarget(status.source, status.url, status.branch), message)
 
 
@@ -133,7 +133,7 @@ async def _control(context: Context, name: str, action: SyncAction, actor: str =
     entry = context.settings.find_sync(name)
     if entry is not None and await ledger.read_schedule_clock(name) is None:
         await _declare(context, entry)
-    status = await _get_status(context, name)
+    status = await get_sync(context, name)
     if status.schedule is None:
         raise ConflictError(
             f"Sync '{name}' is not scheduled.", next_action="add a [[sync]] to the settings of `apply-ledger work`"
@@ -141,14 +141,18 @@ async def _control(context: Context, name: str, action: SyncAction, actor: str =
     if status.paused and action in ("trigger", "retry"):
         raise ConflictError(f"Sync '{name}' is paused.", next_action=f"run `apply-ledger syncs unpause {name}`")
     await ledger.control_schedule(name, action, actor, reason)
-    return await _get_status(context, name)
+    return await get_sync(context, name)
 
 
-async def _get_status(context: Context, name: str) -> SyncStatus:
+async def get_sync(context: Context, name: str) -> SyncStatus:
+    """Return the status of one sync."""
     ledger = await context.get_ledger()
     if matches := await ledger.list_syncs(name):
         return matches[0]
     statuses = await list_syncs(context)
+    for status in statuses:
+        if status.name == name:  # No worker has declared this entry yet.
+            return status
     similar = [status.name for status in statuses if status.source == name]
     similar += difflib.get_close_matches(name, [status.name for status in statuses])
     advice = f"try '{similar[0]}', or list" if similar else "list"
@@ -171,7 +175,7 @@ async def run_pass(context: Context, entry: SyncSettings, wait: WaitOptions = Wa
 
     async def may_commit() -> bool:
         # A revert pauses the sync before its first write. One that starts after this check makes the plan stale.
-        status = await _get_status(context, entry.name)
+        status = await get_sync(context, entry.name)
         return not (status.paused or status.applying)
 
     scheduled = Pass(
@@ -180,9 +184,8 @@ async def run_pass(context: Context, entry: SyncSettings, wait: WaitOptions = Wa
         PlanOptions(prune=entry.prune, continue_on_error=entry.continue_on_error),
         committer=context.on_behalf_of(ACTOR, authenticated=True),
         reason=f"Scheduled sync '{entry.name}'",
-        policy=Policy(on_unknown="converge"),
+        policy=Policy(on_unknown="converge", require_approval="deletes" if entry.approve_deletes else None),
         wait=wait,
-        backs_off=True,
         may_commit=may_commit,
     )
     try:
@@ -251,7 +254,7 @@ class Scheduler:
             async with asyncio.timeout(entry.timeout):
                 code = await self._run_process(entry, holder, claimed_at, stop)
         except TimeoutError:
-            status = await _get_status(self._context, entry.name)
+            status = await get_sync(self._context, entry.name)
             if status.applying:  # A long run is no failure. The pass is repeated when it has ended.
                 return False
             error = f"The pass did not end within {entry.timeout:g} s. Check the source, or raise the sync's timeout."

@@ -1,9 +1,13 @@
-"""One pass of a sync: plan, confirm, commit and wait."""
+"""One pass of a sync, for the ``sync`` command and the scheduler alike.
+
+A pass plans, applies the safe plan, and commits the held plan. It plans again if that can get it past a failure.
+"""
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from dataclasses import KW_ONLY, dataclass, field
 from typing import Literal
 
 from pydantic import BaseModel, ConfigDict
@@ -12,43 +16,56 @@ from consumers.writer.history import read_history
 from ledger.app.context import Context, ledger_exists
 from ledger.app.destinations import Target
 from ledger.app.inputs import ResolvedSource, Source, resolve_source
-from ledger.app.passes import describe_error, get_sync_target, mark_disposable, record_failure, record_pass
+from ledger.app.passes import (
+    describe_error,
+    get_sync_target,
+    mark_disposable,
+    record_commit,
+    record_failure,
+    record_pass,
+)
 from ledger.app.planning import plan_source
 from ledger.app.plans import Plan, Review, review_plan
 from ledger.app.policy import has_unrecorded_policy
 from ledger.app.runs import WaitOptions, get_run, wait_for_run
-from ledger.app.submit import commit_plan, validate_reason
-from ledger.approvals import Approval, fingerprint_plan
+from ledger.app.submit import commit_plan, decide_plan, validate_reason
 from ledger.core.errors import ApplyLedgerError, UsageError
+from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan import SavedPlan
-from ledger.plan.errors import DeletesNotAllowedError
 from ledger.plan.manifest import decode_manifest, parse_manifest
-from ledger.plan.read import load_plan_artifact
 from ledger.projections.run import Run
+from ledger.retries import RetryPolicy
 from ledger.store.errors import StoreError
-from producers.errors import PlanRefusedError, SyncBusyError
-from producers.planner.fingerprints import find_changed_fingerprints
+from producers.errors import SyncBusyError
 from producers.planner.request import PlanOptions
-from producers.planner.row_counts import count_snapshot_rows, require_no_rowcount_drop
-from producers.run_directory import write_rowcounts
+
+MAX_REPLANS = 10
+
+Outcome = Literal["unchanged", "declined", "duplicate", "committed"]
 
 
 class SyncResult(BaseModel):
     """The result of one pass, as ``sync --output json`` prints it.
 
     Attributes:
-        outcome: ``unchanged`` if there was nothing new to write or record, ``declined`` if the plan was not
-            confirmed, ``duplicate`` if approval of the same changes was already requested, and otherwise ``committed``.
-        plan: The saved plan.
-        run: The committed run, or the one with that request. Check its ``state``: a failed run raises no error.
+        outcome: ``unchanged`` if there was nothing new to write or record, ``declined`` if a plan was not confirmed,
+            ``duplicate`` if the only changes already wait for a decision, and otherwise ``committed``.
+        plan: The last plan of the pass. Its ``findings`` are the open problems.
+        run: The run of the safe changes, or else of the held ones, or else the last of ``earlier_runs``.
+        held_run: The run of the held changes, which may be from an earlier pass.
+        earlier_runs: The runs after which the pass planned again.
+        exit_code: The exit status of ``sync``. Check it, because a failed run raises no error.
     """
 
     model_config = ConfigDict(frozen=True)
 
-    outcome: Literal["unchanged", "declined", "duplicate", "committed"]
+    outcome: Outcome
     plan: Plan
     run: Run | None = None
+    held_run: Run | None = None
+    earlier_runs: tuple[Run, ...] = ()
+    exit_code: ExitCode = ExitCode.DONE
 
 
 async def run_sync(
@@ -56,117 +73,226 @@ async def run_sync(
     source: Source,
     options: PlanOptions = PlanOptions(),
     *,
+    preview: Callable[[Review], None] | None = None,
     confirm: Callable[[Review], bool] | None = None,
+    release: Callable[[Review], bool] | None = None,
     reason: str = "",
     policy: Policy = Policy(),
     wait: WaitOptions = WaitOptions(),
 ) -> SyncResult:
-    """Plan and apply. A pass with nothing new sends no mutation and appends no event.
+    """Apply the safe changes and commit the held ones. A pass with nothing new sends no mutation and appends no event.
 
-    If there is something to apply, ``confirm`` receives the review and decides. Without it, the plan is applied. The
-    other arguments and the errors are those of ``create_plan``, ``commit_plan`` and ``wait_for_run``.
-    """
-    validate_reason(context, reason)  # Planning can take minutes, so report a missing reason first.
-    resolved = resolve_source(context.settings, source)
-    status_key = get_sync_target(resolved)
-    try:
-        plan = await plan_source(context, resolved, options, apply_here=True)
-        review = await review_plan(context, plan.run)
-        duplicate = await _find_duplicate(context, resolved, plan, policy)
-        if not await needs_commit(context, resolved, plan, review.plan, policy):
-            mark_disposable(plan)
-            await record_pass(context, status_key, plan, succeeded=True)
-            if duplicate is None:
-                return SyncResult(outcome="unchanged", plan=plan)
-            return SyncResult(outcome="duplicate", plan=plan, run=await _follow_request(context, duplicate, wait))
-        if confirm is not None and not confirm(review):
-            return SyncResult(outcome="declined", plan=plan)
-        receipt = await commit_plan(
-            context,
-            plan.run,
-            expected_checksum=plan.plan_checksum,
-            reason=reason,
-            policy=policy,
-            target=Target(status_key.url, status_key.branch),
-        )
-        await record_pass(context, status_key, plan, succeeded=False)
-    except (UsageError, SyncBusyError, StoreError):
-        raise  # These say nothing about the health of the sync.
-    except ApplyLedgerError as error:
-        if ledger_exists(context.settings):
-            await record_failure(context, status_key, describe_error(error))
-        raise
-    return SyncResult(outcome="committed", plan=plan, run=await wait_for_run(context, receipt, wait))
-
-
-async def needs_commit(context: Context, source: ResolvedSource, plan: Plan, saved: SavedPlan, policy: Policy) -> bool:
-    """Return whether the plan of a pass has anything new to write or record, or supersedes a waiting plan.
-
-    If the source is in sync, its row counts are also saved as the local baseline for the next plan.
+    Args:
+        context: The installation and the caller.
+        source: The configuration or document.
+        options: How to plan. Deletes are held without ``prune``, and ``continue_on_error`` also covers rejected writes.
+        preview: Receives each plan before it is committed.
+        confirm: Decides whether a safe plan is applied. Without it, the pass is unattended and applies it.
+        release: Decides whether to approve held changes that need no approver. Without it, they wait.
+        reason: Why the plans are applied.
+        policy: How the writer handles unknown outcomes and crashes. ``allow_deletes`` follows from ``options``.
+        wait: When to give up waiting for a run.
 
     Raises:
-        DeletesNotAllowedError: The plan executes deletes, and the policy does not allow that.
+        ApplyLedgerError: See ``create_plan``, ``commit_plan`` and ``wait_for_run``.
     """
-    if await _find_duplicate(context, source, plan, policy):
-        return False
-    pending = await _list_pending(context, source)
-    superseded = [request for request in pending if request.yields_to(has_changes=plan.has_changes)]
-    if not plan.needs_apply and not superseded and await _is_recorded(context, source, saved):
-        write_rowcounts(plan.run_dir.parent, count_snapshot_rows(saved.manifest.source_snapshot))
-        return False
-    if plan.deletes_count and not policy.allow_deletes:
-        raise DeletesNotAllowedError(plan.run, plan.deletes_count)
-    for request in superseded:
-        context.reporter.info(f"This plan supersedes the request for approval of run {request.run_id}.")
-    return True
+    validate_reason(context, reason)  # Planning can take minutes, so report a missing reason first.
+    return await Pass(
+        context,
+        resolve_source(context.settings, source),
+        options,
+        committer=context,
+        reason=reason,
+        policy=policy,
+        wait=wait,
+        preview=preview,
+        confirm=confirm,
+        release=release,
+    ).run()
 
 
-async def _list_pending(context: Context, source: ResolvedSource) -> list[Approval]:
-    ledger = await context.get_ledger()
-    row = await ledger.get_binding(source.destination.binding)
-    return await ledger.list_pending_approvals(row.id, source.name) if row else []
+@dataclass
+class Pass:
+    """One pass. :func:`run_sync` describes most attributes.
+
+    Attributes:
+        committer: The context in whose name plans are committed.
+        may_commit: Is asked just before each commit. If it says no, the pass ends as ``declined``.
+    """
+
+    context: Context
+    source: ResolvedSource
+    options: PlanOptions
+    _: KW_ONLY
+    committer: Context
+    reason: str
+    policy: Policy
+    wait: WaitOptions
+    preview: Callable[[Review], None] | None = None
+    confirm: Callable[[Review], bool] | None = None
+    release: Callable[[Review], bool] | None = None
+    may_commit: Callable[[], Awaitable[bool]] | None = None
+    _earlier_runs: list[Run] = field(default_factory=list, init=False)
+
+    async def run(self) -> SyncResult:
+        """Run the pass and record it as the status of the sync."""
+        while True:
+            plan = await self._plan()
+            run = None
+            if not plan.holds:
+                review = await review_plan(self.context, plan.run)
+                if not await _has_news(self.context, self.source, plan, review.plan):
+                    mark_disposable(plan)
+                elif await self._is_confirmed(review):
+                    run = await self._commit(plan)
+                else:
+                    return self._decline(plan)
+            if run is None or not self._should_plan_again(plan, run):
+                return await self._finish(plan, run)
+            self._earlier_runs.append(run)
+            if plan.held is not None:
+                mark_disposable(plan.held)
+            self.context.reporter.info(f"Run {run.run_id} ended as {run.state}, so the pass plans again.")
+
+    @property
+    def _is_unattended(self) -> bool:
+        return self.confirm is None
+
+    async def _plan(self) -> Plan:
+        async with self._recording_failure():
+            return await plan_source(
+                self.context, self.source, self.options, apply_here=True, retry_policy=self._get_retry_policy()
+            )
+
+    def _get_retry_policy(self) -> RetryPolicy:
+        if not self.options.continue_on_error:
+            return RetryPolicy()
+        backs_off = self._is_unattended  # Somebody at a terminal has probably just corrected the cause.
+        if not self._earlier_runs:
+            return RetryPolicy(backs_off=backs_off)
+        if len(self._earlier_runs) == MAX_REPLANS:  # The last plan risks no retry, so that the pass can end well.
+            return RetryPolicy(skip_after=0)
+        return RetryPolicy(skip_after=self._earlier_runs[0].committed_position, backs_off=backs_off)
+
+    def _should_plan_again(self, plan: Plan, run: Run) -> bool:
+        if run.is_pending or len(self._earlier_runs) == MAX_REPLANS:
+            return False
+        if run.applied and not plan.is_repeatable:
+            return False
+        if run.state == "refused":
+            return self._is_unattended and run.exit_code is ExitCode.STALE
+        is_rejected = run.state in ("failed", "interrupted") and run.failure is not None and run.failure.is_about_write
+        return is_rejected and self.options.continue_on_error
+
+    async def _is_confirmed(self, review: Review) -> bool:
+        if self.preview is not None:
+            self.preview(review)
+        if self.confirm is not None and not self.confirm(review):
+            return False
+        return self.may_commit is None or await self.may_commit()
+
+    def _decline(self, plan: Plan) -> SyncResult:
+        if self._is_unattended:  # A person may still want to look at a plan that they have declined.
+            mark_disposable(plan)
+        if plan.held is not None:
+            mark_disposable(plan.held)
+        earlier_runs = tuple(self._earlier_runs)
+        return SyncResult(outcome="declined", plan=plan, earlier_runs=earlier_runs, exit_code=ExitCode.REFUSED)
+
+    async def _commit(self, plan: Plan) -> Run:
+        """Commit a plan and wait until its run has ended or waits for a decision."""
+        target = get_sync_target(self.source)
+        # The planner holds the deletes that nobody has asked for. This makes the writer check that as well.
+        allow_deletes = bool(self.options.prune_mode or plan.holds)
+        async with self._recording_failure():
+            receipt = await commit_plan(
+                self.committer,
+                plan.run,
+                expected_checksum=plan.plan_checksum,
+                reason=self.reason,
+                policy=self.policy.model_copy(update={"allow_deletes": allow_deletes}),
+                target=Target(target.url, target.branch),
+            )
+        await record_commit(self.context, target, plan)
+        return await wait_for_run(self.context, receipt, self.wait)
+
+    async def _finish(self, plan: Plan, safe_run: Run | None) -> SyncResult:
+        """Deal with the held changes of the last plan, and record the pass."""
+        held = plan if plan.holds else plan.held
+        if held is not None and safe_run is not None and safe_run.state != "applied":
+            mark_disposable(held)  # Its changes may need the safe ones.
+            held = None
+        is_new_request = held is not None and held.duplicate_of is None
+        if held is not None and is_new_request and self.may_commit is not None and not await self.may_commit():
+            return self._decline(plan)
+        held_run = None if held is None else await self._request_decision(held)
+
+        has_committed = safe_run is not None or is_new_request
+        await record_pass(self.context, get_sync_target(self.source), plan, succeeded=not has_committed)
+
+        outcome: Outcome = "unchanged"
+        if has_committed or self._earlier_runs:
+            outcome = "committed"
+        elif held_run is not None:
+            outcome = "duplicate"
+        last_run = held_run or safe_run
+        return SyncResult(
+            outcome=outcome,
+            plan=plan,
+            run=safe_run or held_run or next(reversed(self._earlier_runs), None),
+            held_run=held_run,
+            earlier_runs=tuple(self._earlier_runs),
+            exit_code=ExitCode.DONE if last_run is None else last_run.exit_code,
+        )
+
+    async def _request_decision(self, held: Plan) -> Run:
+        """Commit a held plan unless its changes already wait, and return the run that has them."""
+        review = await review_plan(self.context, held.run)
+        # A request that has waited for days is shown again only to somebody who can answer.
+        if self.preview is not None and (held.duplicate_of is None or self.release is not None):
+            self.preview(review)
+        if held.duplicate_of is None:
+            run = await self._commit(held)
+        else:
+            mark_disposable(held)
+            run = await get_run(self.context, held.duplicate_of)
+            if run.is_pending:  # It has been approved, and may need this process as its writer.
+                run = await wait_for_run(self.context, run.run_id, self.wait)
+
+        if run.state != "waiting" or run.approval is None or run.approval.request.needs_approver:
+            return run
+        if self.release is None or not self.release(review):
+            return run
+        reason = self.reason or "Confirmed during sync"
+        await decide_plan(self.committer, "approve", run.run_id, reason=reason, expected_checksum=run.plan_checksum)
+        return await wait_for_run(self.context, run.run_id, self.wait)
+
+    @asynccontextmanager
+    async def _recording_failure(self) -> AsyncIterator[None]:
+        try:
+            yield
+        except (UsageError, SyncBusyError, StoreError):
+            raise  # These say nothing about the health of the sync.
+        except ApplyLedgerError as error:
+            if ledger_exists(self.context.settings):
+                await record_failure(self.context, get_sync_target(self.source), describe_error(error))
+            raise
 
 
-async def _find_duplicate(context: Context, source: ResolvedSource, plan: Plan, policy: Policy) -> Approval | None:
-    """Return the pending request for approval that this plan would repeat."""
-    if not plan.needs_approval(policy):
-        return None
-    pending = await _list_pending(context, source)
-    if not pending:
-        return None
-    fingerprint = await asyncio.to_thread(lambda: fingerprint_plan(load_plan_artifact(plan.run_dir)))
-    return next((request for request in pending if request.covers(fingerprint)), None)
-
-
-async def _follow_request(context: Context, request: Approval, wait: WaitOptions) -> Run:
-    if request.state == "waiting":
-        return await get_run(context, request.run_id)
-    # It has been approved, and may need this process as its writer.
-    return await wait_for_run(context, request.run_id, wait)
-
-
-async def _is_recorded(context: Context, source: ResolvedSource, plan: SavedPlan) -> bool:
-    """Return whether a plan without writes adds nothing to the last applied run of its source."""
-    if await has_unrecorded_policy(context, source.destination):
-        return False
+async def _has_news(context: Context, source: ResolvedSource, plan: Plan, saved: SavedPlan) -> bool:
+    """Return whether a safe plan has anything to write, or to add to the last applied run of its source."""
+    if plan.needs_apply or saved.manifest.withdraws or await has_unrecorded_policy(context, source.destination):
+        return True
     ledger = await context.get_ledger()
     row = await ledger.get_binding(source.destination.binding)
     stored = await ledger.get_baseline_manifest(row.id, source.name) if row else None
     if row is None or stored is None:
-        return not plan.operations
-    if plan.manifest.prune:  # A confirmation must be recorded, or the next pass would ask again.
-        history = await ledger.list_manifests(row.id, source.name)
-        if find_changed_fingerprints(plan.manifest.source_fingerprints or {}, history):
-            return False
+        return bool(saved.operations)
     previous = parse_manifest(decode_manifest(stored))
-    try:
-        require_no_rowcount_drop(
-            count_snapshot_rows(plan.manifest.source_snapshot), count_snapshot_rows(previous.source_snapshot)
-        )
-    except PlanRefusedError:  # An allowed drop must become the baseline, or the next pass would be refused.
-        return False
-    if not plan.operations:
+    if saved.manifest.source_fingerprints != previous.source_fingerprints:  # The pass has confirmed new ones.
         return True
+    if not saved.operations:
+        return False
     # Recorded deletes are not executed, so every later plan repeats them under the same operation ids.
     outcomes = await read_history(previous.run_id, ledger.iter_events(row.id, run_id=previous.run_id))
-    return all(outcomes.has_success(operation.operation_id) for operation in plan.operations)
+    return not all(outcomes.has_success(operation.operation_id) for operation in saved.operations)

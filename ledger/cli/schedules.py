@@ -2,22 +2,49 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import datetime
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
+from typer.core import TyperGroup
 
 from ledger.app import schedules
 from ledger.app.context import require_ledger
 from ledger.app.settings import Settings
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import ActorOption, OutputOption
-from ledger.cli.output import OutputFormat, print_line, print_warning, write_rows
+from ledger.cli.output import (
+    OutputFormat,
+    get_stdout_console,
+    print_line,
+    print_problem,
+    print_warning,
+    write_result,
+    write_rows,
+)
+from ledger.core.text import format_count
+
+if TYPE_CHECKING:
+    from typer._click import Command, Context
 
 COLUMNS = ("name", "state", "url", "branch", "schedule", "last_check", "last_change", "next_pass")
 NameArgument = Annotated[str, typer.Argument(metavar="NAME", help="The name of the sync.")]
 
-syncs = typer.Typer(help="Show the state of each sync, or control its schedule.", invoke_without_command=True)
+
+class SyncsGroup(TyperGroup):
+    """The ``syncs`` command, for which ``syncs NAME`` is short for ``syncs show NAME``."""
+
+    def resolve_command(self, ctx: Context, args: list[str]) -> tuple[str | None, Command | None, list[str]]:
+        """Return the subcommand and its arguments."""
+        return super().resolve_command(ctx, args if args[0] in self.commands else ["show", *args])
+
+
+syncs = typer.Typer(
+    cls=SyncsGroup,
+    help="Show the state of each sync, or control its schedule. `syncs NAME` lists the problems of one.",
+    invoke_without_command=True,
+)
 
 
 def register(app: typer.Typer) -> None:
@@ -38,11 +65,38 @@ def list_syncs(context: typer.Context, output: OutputOption = OutputFormat.TABLE
     if output is not OutputFormat.TABLE:
         write_rows([status.model_dump(mode="json") for status in statuses], form=output, stream="syncs", columns=())
         return
-    rows = [{key: _format_value(value) for key, value in status} for status in statuses]
-    write_rows(rows, form=output, stream="syncs", columns=COLUMNS, spare=("url", "schedule", "branch", "next_pass"))
+    _print_table(statuses)
     for status in statuses:
-        for note in _list_notes(settings, status):
+        notes = _list_notes(settings, status)
+        if status.problems:
+            notes.append(
+                f"{format_count(len(status.problems), 'open problem')}. See `apply-ledger syncs {status.name}`."
+            )
+        for note in notes:
             print_line(f"{status.name}: {note}")
+
+
+@syncs.command()
+def show(context: typer.Context, name: NameArgument, output: OutputOption = OutputFormat.TABLE) -> None:
+    """Show one sync with its open problems, and since when each is open."""
+    settings = get_settings(context)
+    if not settings.sync:
+        require_ledger(settings)
+    status = call_app(context, lambda app: schedules.get_sync(app, name))
+    write_result(status.model_dump(mode="json"), output, stream="syncs")
+    if output is not OutputFormat.TABLE:
+        return
+    _print_table([status])
+    for note in _list_notes(settings, status):
+        print_line(note)
+    for problem in status.problems:
+        print_problem(problem, label=f"problem since {_format_value(problem.since)}", console=get_stdout_console())
+
+
+def _print_table(statuses: Sequence[schedules.SyncStatus]) -> None:
+    rows = [{column: _format_value(getattr(status, column)) for column in COLUMNS} for status in statuses]
+    spare = ("url", "schedule", "branch", "next_pass")
+    write_rows(rows, form=OutputFormat.TABLE, stream="syncs", columns=COLUMNS, spare=spare)
 
 
 def _format_value(value: object) -> object:
@@ -57,8 +111,6 @@ def _list_notes(settings: Settings, status: schedules.SyncStatus) -> list[str]:
         notes.append(status.error)
     if status.binding_id and status.waiting_run:
         notes.append(f"Review {settings.build_review_url(status.binding_id, status.waiting_run)}")
-    if status.skipped:
-        notes.append(f"The last pass skipped {status.skipped:,} of its objects.")
     notes += [f"Warning: {warning}" for warning in status.warnings]
     if status.schedule and not status.served:
         notes.append(_describe_unserved(status.name))

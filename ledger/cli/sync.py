@@ -12,7 +12,8 @@ from ledger.app.context import Context, describe_ledger
 from ledger.app.lookup import get_replan_command
 from ledger.app.plans import Plan, Review
 from ledger.app.runs import WaitOptions
-from ledger.cli.apply import AllowDeletesOption, FreshnessOption, OnCrashOption, OnUnknownOption
+from ledger.app.settings import Settings
+from ledger.cli.apply import FreshnessOption, OnCrashOption, OnUnknownOption
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import (
     ActorOption,
@@ -24,11 +25,19 @@ from ledger.cli.options import (
     require_terminal,
     with_option_groups,
 )
-from ledger.cli.output import OutputFormat, get_stdout_console, print_line, print_next, stderr, write_result
+from ledger.cli.output import (
+    OutputFormat,
+    get_stdout_console,
+    print_line,
+    print_next,
+    print_problem,
+    stderr,
+    write_result,
+)
 from ledger.cli.plan import DetailOption, PlanningOptions, SourceOptions, print_summary
-from ledger.cli.runs import show_result
-from ledger.core.exit_codes import ExitCode
+from ledger.cli.runs import print_run, show_result
 from ledger.events.commit import Policy
+from ledger.projections.run import Run
 
 if TYPE_CHECKING:
     from ledger.app.sync import SyncResult
@@ -54,72 +63,107 @@ def sync(
     on_unknown: OnUnknownOption = "stop",
     on_crash: OnCrashOption = "resume",
     freshness: FreshnessOption = None,
-    allow_deletes: AllowDeletesOption = False,
     wait_timeout: WaitTimeoutOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
-    """Plan, show the summary, ask for confirmation, and apply. If nothing is new, nothing is written or recorded."""
+    """Plan, show the summary, ask for confirmation, and apply. If nothing is new, nothing is written or recorded.
+
+    A second question releases held changes that need no approver. With --yes they wait, and the exit code is 7.
+    """
     from ledger.app.sync import run_sync  # The planner is slow to import, and the help does not need it.
 
     if not yes:
         require_terminal("the plan", "add --yes to apply without asking, or review first with `apply-ledger plan`")
     source = selection.to_source()
-    policy = Policy(on_unknown=on_unknown, on_crash=on_crash, freshness=freshness, allow_deletes=allow_deletes)
-    stop, detach = asyncio.Event(), asyncio.Event()
-
-    def confirm(review: Review) -> bool:
-        if output is OutputFormat.TABLE or detail or not yes:
-            _print_plan(review, output, detail=detail)
-        if not yes and not ask(f"Apply this plan to {review.plan.manifest.destination_binding}?"):
-            return False
-        stderr.print(f"Using {describe_ledger(get_settings(context))}", style="dim")
-        # From here on, signals act as they do for `apply`.
-        asyncio.get_running_loop().add_signal_handler(signal.SIGINT, stop.set)
-        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, detach.set)
-        return True
+    policy = Policy(on_unknown=on_unknown, on_crash=on_crash, freshness=freshness)
+    dialogue = _Dialogue(get_settings(context), output, detail=detail, is_attended=not yes)
 
     async def run(app: Context) -> int:
-        wait = WaitOptions(wait_timeout, stop, detach)
         result = await run_sync(
-            app, source, flags.to_options(), confirm=confirm, reason=reason, policy=policy, wait=wait
+            app,
+            source,
+            flags.to_options(),
+            preview=dialogue.preview,
+            confirm=None if yes else dialogue.confirm,
+            release=None if yes else dialogue.release,
+            reason=reason,
+            policy=policy,
+            wait=WaitOptions(wait_timeout, dialogue.stop, dialogue.detach),
         )
-        return _print_result(app, result, output)
+        dialogue.print_result(result)
+        return result.exit_code
 
     return call_app(context, run, actor=actor, traced=True)
 
 
-def _print_plan(review: Review, output: OutputFormat, *, detail: bool) -> None:
-    console = get_stdout_console() if output is OutputFormat.TABLE else stderr
-    counts = review.plan.summary.counts
-    print_summary(review, console, detail=detail, listed=counts["create"] + counts["update"] <= MAX_LISTED)
+class _Dialogue:
+    """What ``sync`` prints and asks in the course of a pass."""
 
+    def __init__(self, settings: Settings, output: OutputFormat, *, detail: bool, is_attended: bool) -> None:
+        self.stop, self.detach = asyncio.Event(), asyncio.Event()
+        self._settings = settings
+        self._output = output
+        self._detail = detail
+        self._is_attended = is_attended
+        self._previewed: set[str] = set()
 
-def _print_result(app: Context, result: SyncResult, output: OutputFormat) -> int:
-    """Print the result of a pass and return its exit code."""
-    plan, table = result.plan, output is OutputFormat.TABLE
-    write_result(result.model_dump(mode="json"), output, stream="sync")
-    if result.run is not None:
-        name = plan.run.removesuffix(plan.run_id) + result.run.run_id  # For a duplicate, this is the earlier run.
-        if result.outcome == "duplicate":
-            stderr.print(f"Run {result.run.run_id} has the same changes, so this plan was not committed.")
-        show_result(result.run, name, table=table, plan_command=get_replan_command(app.settings.cache_dir, plan.run))
-        return result.run.exit_code
-    if result.outcome == "declined":
-        stderr.print("Nothing was applied. The plan is saved.")
-        print_next(f"apply-ledger show {plan.run} --detail")
-        return ExitCode.REFUSED
-    if table:
-        _print_unchanged(plan)
-    return ExitCode.DONE
+    def preview(self, review: Review) -> None:
+        """Print a plan that is about to be committed."""
+        is_table = self._output is OutputFormat.TABLE
+        if is_table or self._detail or self._is_attended:
+            counts = review.plan.summary.counts
+            listed = counts["create"] + counts["update"] <= MAX_LISTED
+            print_summary(review, get_stdout_console() if is_table else stderr, detail=self._detail, listed=listed)
+        if not self._previewed:
+            stderr.print(f"Using {describe_ledger(self._settings)}", style="dim")
+            # From here on, signals act as they do for `apply`.
+            asyncio.get_running_loop().add_signal_handler(signal.SIGINT, self.stop.set)
+            asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, self.detach.set)
+        self._previewed.add(review.run)
+
+    def confirm(self, review: Review) -> bool:
+        """Ask whether to apply the safe changes."""
+        return ask(f"Apply this plan to {review.plan.manifest.destination_binding}?")
+
+    def release(self, review: Review) -> bool:
+        """Ask whether to apply the held changes."""
+        return ask(f"Apply these held changes to {review.plan.manifest.destination_binding}?")
+
+    def print_result(self, result: SyncResult) -> None:
+        """Print the runs of a pass, its problems and what to do next."""
+        plan, is_table = result.plan, self._output is OutputFormat.TABLE
+        write_result(result.model_dump(mode="json"), self._output, stream="sync")
+        runs = {run.run_id: run for run in (*result.earlier_runs, result.run, result.held_run) if run is not None}
+        if is_table:
+            for run in runs.values():
+                print_run(run)
+            if result.outcome == "unchanged":
+                _print_unchanged(plan)
+        if plan.run not in self._previewed:  # The summary of a plan includes them.
+            for problem in plan.findings:
+                print_problem(problem, label="problem")
+
+        last_run = result.held_run or result.run
+        if result.outcome == "declined":
+            stderr.print("This plan was not applied. It is saved.")
+            print_next(f"apply-ledger show {plan.run} --detail")
+        elif last_run is not None and last_run not in result.earlier_runs:
+            self._suggest_next_step(result, last_run)
+
+    def _suggest_next_step(self, result: SyncResult, run: Run) -> None:
+        plan = result.plan
+        if (plan.held or plan).duplicate_of == run.run_id:
+            stderr.print(f"Run {run.run_id} already has the held changes, so they were not committed again.")
+        name = plan.run.removesuffix(plan.run_id) + run.run_id
+        show_result(run, name, table=False, plan_command=get_replan_command(self._settings.cache_dir, plan.run))
+        if run.failure is not None and run.failure.is_about_write and plan.is_repeatable:
+            stderr.print("With --continue-on-error, `sync` leaves out such a write and applies the rest.")
 
 
 def _print_unchanged(plan: Plan) -> None:
     labels = {"none": "unchanged", "skip": "skipped", "remove": "already recorded for deletion"}
     counts = [f"{plan.counts[action]:,} {label}" for action, label in labels.items() if plan.counts.get(action)]
     print_line(f"Nothing to apply: {', '.join(counts) or 'no objects match'}.")
-    if count := plan.conflicts.get("open"):
-        subject = "conflict is" if count == 1 else "conflicts are"
-        print_line(f"{count:,} {subject} still open.")
     if count := plan.conflicts.get("overruled"):
         subject = "value is" if count == 1 else "values are"
         print_line(f"{count:,} {subject} overruled by a source with precedence.")

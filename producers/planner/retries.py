@@ -11,15 +11,13 @@ from dataclasses import dataclass, replace
 from itertools import chain
 from typing import TypeVar
 
-from ledger.plan.split import PlanContent, find_dependants, skip_changes
-
-from ledger.core.text import format_count
 from ledger.plan.canonical import same_bytes
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
 from ledger.plan.model import PlannedOperation
 from ledger.plan.problems import MAX_EXAMPLES, Problem
-from ledger.retries import MIN_REPEATS, Attempts, FailedWrite, RepeatedWrite, build_repeat_key
+from ledger.plan.split import PlanContent, find_dependants, skip_changes
+from ledger.retries import Attempts, FailedWrite, RepeatedWrite, build_repeat_key
 from producers.errors import NotConvergingError
 from producers.planner.request import PlanRequest
 
@@ -33,69 +31,54 @@ _RETRY_ADVICE = "Later passes try again with a growing delay; `syncs trigger`, o
 
 @dataclass(frozen=True, slots=True)
 class _Retry:
-    """A change of the plan that was tried before. ``description`` is its example in a problem."""
+    """A change that was tried before. ``problem`` describes this one object."""
 
     target: str
-    kind: str
-    description: str
+    problem: Problem
     attempts: Attempts
 
 
 def plan_retries(content: PlanContent, request: PlanRequest) -> tuple[PlanContent, list[Problem]]:
     """Return a plan that skips or postpones the writes that have failed or did not stay, and their problems."""
     now, policy = request.clock(), request.retry_policy
+    due, reported = [], []
     reasons: dict[str, str] = {}
-
-    due: list[_Retry] = []
-    failed_by_cause: dict[tuple[str, str], list[_Retry]] = defaultdict(list)
-    for retry, write in _match_failed_writes(content, request.ledger.failed_writes):
+    for retry in _match_failed_writes(content, request.ledger.failed_writes):
         if policy.leaves_out(retry.attempts, now):
-            reasons[retry.target] = f"an earlier attempt failed: {write.message}"
-            failed_by_cause[write.error, retry.kind].append(retry)
+            reported.append(retry)
+            reasons[retry.target] = retry.problem.message
         else:
             due.append(retry)
-
-    repeated_by_field: dict[tuple[str, str], list[_Retry]] = defaultdict(list)
-    for retry, field, is_whole_change in _match_repeated_writes(content, request.ledger.repeated_writes):
-        repeated_by_field[retry.kind, field].append(retry)
-        # A value that does not stay must not keep the object's other changes out.
+    for retry, is_whole_change in _match_repeated_writes(content, request.ledger.repeated_writes):
+        reported.append(retry)
+        # A value that does not stay must not keep the object's other values out.
         if is_whole_change and policy.leaves_out(retry.attempts, now):
-            reasons.setdefault(retry.target, f"the value of {field} does not stay")
+            reasons.setdefault(retry.target, retry.problem.message)
 
-    dependants = find_dependants(content, reasons) if reasons else {}
-    held_back = Counter(dependants.values())
-    problems = []
-    for (error, kind), retries in sorted(failed_by_cause.items()):
-        problems.append(_add_objects(_build_failure_problem(error, kind, len(retries)), retries, held_back))
-    for (kind, field), retries in sorted(repeated_by_field.items()):
-        problems.append(_add_objects(_build_repeat_problem(kind, field), retries, held_back))
-
-    for dependant, needed in dependants.items():
-        reasons[dependant] = f"it needs a change that is left out, because {reasons[needed]}"
+    dependants: dict[str, str] = {}
     if reasons:
+        dependants = find_dependants(content, reasons)
+        for dependant, needed in dependants.items():
+            reasons[dependant] = f"it needs a change that is left out. {reasons[needed]}"
         content = skip_changes(content, reasons)
-    return _postpone(content, [retry for retry in due if retry.target not in reasons]), problems
+    content = _postpone(content, [retry for retry in due if retry.target not in reasons])
+    return content, _merge_problems(reported, Counter(dependants.values()))
 
 
-def _match_failed_writes(content: PlanContent, writes: Sequence[FailedWrite]) -> Iterable[tuple[_Retry, FailedWrite]]:
-    """Return the changes that repeat a failed write, each with the latest one. ``writes`` are oldest first."""
+def _match_failed_writes(content: PlanContent, writes: Sequence[FailedWrite]) -> list[_Retry]:
+    """Return the changes that repeat a failed write. ``writes`` are oldest first, and the latest one counts."""
     if not writes:
-        return ()
+        return []
     by_id = {write.operation.operation_id: write for write in writes}
     denied = {(write.operation.kind, write.operation.action): write for write in writes if write.is_denied}
-    matches = {}
+    retries = {}
     for operation in content.operations:
-        if operation.is_recorded_delete:
-            continue
         write = by_id.get(operation.operation_id)
-        if write is not None and _is_same_write(operation, write.operation):
-            description = write.message
-        else:
+        if write is None or write.is_denied or not _is_same_write(operation, write.operation):
             write = denied.get((operation.kind, operation.action))
-            description = format_object(operation.kind, operation.identity)
-        if write is not None:
-            matches[operation.target] = _Retry(operation.target, operation.kind, description, write.attempts), write
-    return matches.values()
+        if write is not None and not operation.is_recorded_delete:
+            retries[operation.target] = _Retry(operation.target, _describe_failure(operation, write), write.attempts)
+    return list(retries.values())
 
 
 def _is_same_write(operation: PlannedOperation, earlier: PlannedOperation) -> bool:
@@ -103,8 +86,8 @@ def _is_same_write(operation: PlannedOperation, earlier: PlannedOperation) -> bo
     return operation.target == earlier.target and same_bytes(operation.field_values, earlier.field_values)
 
 
-def _match_repeated_writes(content: PlanContent, writes: Sequence[RepeatedWrite]) -> Iterator[tuple[_Retry, str, bool]]:
-    """Yield each value that is to be written yet again, with its field and whether its change has only such values."""
+def _match_repeated_writes(content: PlanContent, writes: Sequence[RepeatedWrite]) -> Iterator[tuple[_Retry, bool]]:
+    """Yield each value that is to be written yet again, and whether its change has only such values."""
     if not writes:
         return
     by_field = {(write.node_id, write.field): write for write in writes}
@@ -117,35 +100,48 @@ def _match_repeated_writes(content: PlanContent, writes: Sequence[RepeatedWrite]
             if write is not None and same_bytes(difference.desired, write.value):
                 repeated.append(write)
         for write in repeated:
-            retry = _Retry(write.node_id, line.kind, format_object(line.kind, line.identity), write.attempts)
-            yield retry, write.field, len(repeated) == len(line.differences)
+            retry = _Retry(write.node_id, _describe_repeats(line, write), write.attempts)
+            yield retry, len(repeated) == len(line.differences)
 
 
-def _build_failure_problem(error: str, kind: str, count: int) -> Problem:
+def _describe_failure(operation: PlannedOperation, write: FailedWrite) -> Problem:
+    # Infrahub gives its reason only as text. Writes of the same fields that fail alike probably have one cause.
+    fields = ",".join(sorted(write.operation.field_values))
     return Problem(
-        key=f"failed_write:{kind}:{error}",
-        code=error,
-        message=f"{format_count(count, f'{kind} object')} could not be written.",
+        key=f"failed_write:{operation.action}:{operation.kind}:{fields}:{write.error}",
+        code=write.error,
+        message=write.message,
         next_action=f"correct the cause in the source or in Infrahub. {_RETRY_ADVICE}",
+        examples=[format_object(operation.kind, operation.identity)],
     )
 
 
-def _build_repeat_problem(kind: str, field: str) -> Problem:
+def _describe_repeats(line: CoverageLine, write: RepeatedWrite) -> Problem:
+    name = format_object(line.kind, line.identity)
     return Problem(
-        key=build_repeat_key(kind, field),
+        key=build_repeat_key(line.kind, write.field),
         code=NotConvergingError.code,
-        message=f"{kind}.{field} does not stay: {MIN_REPEATS} or more passes in a row have written the same value.",
-        next_action="compare the values with `apply-ledger drift`, and stop whatever changes them back, or map them in "
+        message=f"The {write.field} of {name} does not stay, although {write.attempts.count:,} passes have written it.",
+        next_action="compare the values with `apply-ledger drift`. Then stop what changes the value back, or map it in "
         f"the form that Infrahub stores. {_RETRY_ADVICE}",
+        examples=[name],
     )
 
 
-def _add_objects(problem: Problem, retries: Sequence[_Retry], held_back: Counter[str]) -> Problem:
-    values = dict(problem)
-    values["count"] = len(retries)
-    values["examples"] = [retry.description for retry in retries[:MAX_EXAMPLES]]
-    values["held_back"] = sum(held_back[retry.target] for retry in retries)
-    return Problem(**values)
+def _merge_problems(retries: Iterable[_Retry], held_back: Counter[str]) -> list[Problem]:
+    """Return one problem per key. ``held_back`` has the number of dependants by target."""
+    groups: dict[str, list[_Retry]] = defaultdict(list)
+    for retry in retries:
+        groups[retry.problem.key].append(retry)
+    problems = []
+    for group in groups.values():
+        extent = {
+            "count": len(group),
+            "examples": [retry.problem.examples[0] for retry in group[:MAX_EXAMPLES]],
+            "held_back": sum(held_back[retry.target] for retry in group),
+        }
+        problems.append(group[0].problem.model_copy(update=extent))
+    return problems
 
 
 def _postpone(content: PlanContent, retries: Sequence[_Retry]) -> PlanContent:

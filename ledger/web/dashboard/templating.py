@@ -44,7 +44,8 @@ STATES: Mapping[str, State] = {
     # Syncs
     "in_sync": State("good", "in sync", "The last pass left nothing to apply"),
     "syncing": State("busy", "syncing", "A run is queued or in progress"),
-    "conflicts": State("warn", "conflicts", "Another source owns a field and has a different value"),
+    "problems": State("warn", "problems", "The last pass found differences that it cannot apply"),
+    "problem": State("warn", "problem", "A difference that cannot be applied until something changes"),
     "failing": State("bad", "failing", "The last pass or run did not succeed"),
     "pending": State("quiet", "not synced yet", "No pass has succeeded yet, or since a plan was rejected or reopened"),
     "warning": State("warn", "warning", "The last pass succeeded in planning, but had warnings"),
