@@ -6,7 +6,7 @@ import asyncio
 import os
 from collections.abc import Collection
 from contextlib import suppress
-from dataclasses import fields
+from dataclasses import fields, replace
 from functools import partial
 from pathlib import Path
 
@@ -18,10 +18,10 @@ from ledger.app.destinations import (
     read_destination,
     select_destination,
 )
-from ledger.app.drift import check_convergence
 from ledger.app.inputs import ResolvedSource, Source, resolve_source
 from ledger.app.lookup import get_run_name, require_kind
 from ledger.app.ownership import read_ownership, warn_about_misspelt_source
+from ledger.app.passes import get_sync_target
 from ledger.app.plans import Plan
 from ledger.app.policy import predict_policy
 from ledger.approvals import list_approval_reasons, validate_approval_kinds
@@ -32,6 +32,7 @@ from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.plan.files import write_durably
 from ledger.plan.manifest import SourceRevision, decode_manifest, parse_manifest
 from ledger.plan.read import load_plan_artifact
+from ledger.retries import RetryPolicy
 from ledger.store.errors import LedgerUnavailableError
 from producers.config.loader import LoadedConfiguration
 from producers.documents.parser import parse_document
@@ -45,7 +46,15 @@ from producers.planner.sync import make_plan
 from producers.run_directory import STDIN_COPY, read_run_record, write_run_record
 from producers.sources import require_source
 
-_DOCUMENT_OPTIONS = ("on_conflict", "force_conflicts", "concurrent_load", "full_extract", "use_cache")
+_DOCUMENT_OPTIONS = (
+    "continue_on_error",
+    "prune",
+    "on_conflict",
+    "force_conflicts",
+    "concurrent_load",
+    "full_extract",
+    "use_cache",
+)
 """The options that apply to a document. The others are about rows and mappings."""
 
 
@@ -60,7 +69,12 @@ async def create_plan(context: Context, source: Source, options: PlanOptions = P
 
 
 async def plan_source(
-    context: Context, source: ResolvedSource, options: PlanOptions, *, apply_here: bool = False
+    context: Context,
+    source: ResolvedSource,
+    options: PlanOptions,
+    *,
+    apply_here: bool = False,
+    retry_policy: RetryPolicy = RetryPolicy(),
 ) -> Plan:
     """Save a plan as :func:`create_plan` does. ``apply_here`` says that this process will apply it."""
     if isinstance(source.content, LoadedConfiguration):
@@ -80,6 +94,8 @@ async def plan_source(
                 context.settings.cache_dir,
                 options,
                 state,
+                clock=context.clock,
+                retry_policy=retry_policy,
                 progress=lambda step: report(step.phase, step.done, step.total),
                 explain=partial(_explain_incomplete_read, context, binding, state.position),
             )
@@ -88,8 +104,6 @@ async def plan_source(
         for warning in planned.warnings:
             if warning not in already_reported:
                 context.reporter.warning(warning)
-        if planned.counts.get("update") and state.position:
-            await _warn_about_rewrites(context, binding, planned.run_dir)
         return await describe_plan(context, planned, reader)
 
 
@@ -115,6 +129,8 @@ async def read_ledger_state(
         rejections = await ledger.read_rejected_operations(row.id, source.name)
         return LedgerState(
             position=row.head_position,
+            failed_writes=await ledger.list_failed_writes(row.id, source.name),
+            repeated_writes=await ledger.list_unstable_writes(row.id, get_sync_target(source)),
             revision=revision,
             baseline=baseline,
             ownership=ownership,
@@ -144,7 +160,8 @@ async def run_planner(context: Context, source: ResolvedSource, request: PlanReq
     _record_document(planned.run_dir, source.content, files[0].content)
     if planned.held is not None:
         _record_document(planned.held.run_dir, source.content, files[0].content)
-    return planned
+    is_repeatable = not any(operation.action in ("create", "destroy") for operation in document.operations)
+    return replace(planned, is_repeatable=is_repeatable)
 
 
 async def describe_plan(context: Context, planned: PlannedRun, reader: InfrahubReader) -> Plan:
@@ -154,6 +171,7 @@ async def describe_plan(context: Context, planned: PlannedRun, reader: InfrahubR
         run=get_run_name(planned.run_dir),
         run_id=planned.run_id,
         run_dir=planned.run_dir,
+        is_repeatable=planned.is_repeatable,
         plan_checksum=manifest.plan_checksum,
         counts=dict(planned.counts),
         operations_count=manifest.operations_count,
@@ -242,14 +260,6 @@ def _record_document(run_dir: Path, path: Path, content: bytes) -> None:
         write_durably(run_dir / STDIN_COPY, content)
     location = "-" if is_stream else str(path.resolve())
     write_run_record(run_dir, read_run_record(run_dir).model_copy(update={"document": location}))
-
-
-async def _warn_about_rewrites(context: Context, binding: DestinationBinding, run_dir: Path) -> None:
-    with suppress(LedgerUnavailableError):  # The plan is complete without this advice.
-        ledger = await context.get_ledger()
-        if row := await ledger.get_binding(binding):
-            for warning in await check_convergence(ledger, row.id, run_dir):
-                context.reporter.warning(warning)
 
 
 async def _explain_incomplete_read(

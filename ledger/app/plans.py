@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Literal
 
-from pydantic import BaseModel, ConfigDict
+from pydantic import BaseModel, ConfigDict, Field
 
 from consumers.writer.staleness import check_staleness
 from ledger.app.context import Context, Reporter, get_embedded_server, is_occupied, ledger_exists
@@ -54,6 +54,7 @@ class Plan(BaseModel):
         holds: Why this plan will wait for a person's decision. Empty for a safe plan.
         held: A second plan with the changes that wait, to be committed after this one. If no change is safe, there
             is no second plan, and this one has the ``holds``.
+        is_repeatable: False if planning again would repeat what has been applied, such as the creates of a document.
     """
 
     model_config = ConfigDict(frozen=True)
@@ -74,6 +75,7 @@ class Plan(BaseModel):
     approval_reasons: tuple[str, ...] = ()
     skipped_count: int = 0
     warnings: tuple[SafeText, ...] = ()
+    is_repeatable: bool = Field(default=True, exclude=True)
     holds: tuple[Hold, ...] = ()
     held: Plan | None = None
 

@@ -177,6 +177,8 @@ class Pass:
     def _should_plan_again(self, plan: Plan, run: Run) -> bool:
         if run.is_pending or len(self._earlier_runs) == MAX_REPLANS:
             return False
+        if any(earlier.plan_checksum == run.plan_checksum for earlier in self._earlier_runs):  # It has not helped.
+            return False
         if run.applied and not plan.is_repeatable:
             return False
         if run.state == "refused":

@@ -13,6 +13,7 @@ from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership import Ownership
 from ledger.plan.coverage import OnConflict
 from ledger.plan.manifest import PlanManifest, PruneMode, SourceRevision
+from ledger.retries import FailedWrite, RepeatedWrite, RetryPolicy
 from producers.planner.progress import PlanProgress
 
 
@@ -66,6 +67,8 @@ class LedgerState:
 
     Attributes:
         position: The position of the destination's last event.
+        failed_writes: The operations that have ended a run of the source and were not applied since, oldest first.
+        repeated_writes: The values that the source keeps writing, because they do not stay.
         revision: How far the source has got. The writer refuses the plan as stale if this changes.
         baseline: Rows per kind in the source's last applied plan. None reads them from the sync's directory.
         ownership: The claims of all sources. None plans as if this were the only source, and claims nothing.
@@ -76,6 +79,8 @@ class LedgerState:
     """
 
     position: int | None = None
+    failed_writes: Sequence[FailedWrite] = ()
+    repeated_writes: Sequence[RepeatedWrite] = ()
     revision: SourceRevision | None = None
     baseline: Mapping[str, int] | None = None
     ownership: Ownership | None = None
@@ -103,6 +108,7 @@ class PlanRequest:
         clock: Returns the current time, with a time zone.
         progress: Called in the event loop's thread.
         explain: Adds context to an incomplete read of the destination, such as the run that was writing to it.
+        retry_policy: Which of the failed and repeated writes to leave out.
     """
 
     reader: InfrahubReader
@@ -112,3 +118,4 @@ class PlanRequest:
     clock: Callable[[], datetime] = _now
     progress: Callable[[PlanProgress], None] | None = None
     explain: Explainer | None = None
+    retry_policy: RetryPolicy = field(default_factory=RetryPolicy)

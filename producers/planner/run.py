@@ -80,6 +80,7 @@ class PlannedRun:
         destination_read: Whether the destination was read in full.
         held: The second plan of the pass, with the changes that wait for a person. If no change is safe, there is no
             second plan, and the manifest of this one has the holds.
+        is_repeatable: False if planning again would repeat what has been applied, such as the creates of a document.
     """
 
     run_dir: Path
@@ -95,6 +96,7 @@ class PlannedRun:
     source_rows: Mapping[str, EndpointRows]
     destination_read: Literal["full", "incremental"]
     held: PlannedRun | None = None
+    is_repeatable: bool = True
 
 
 class Run:
