@@ -39,6 +39,14 @@ groups:
           summary: The sync {{ $labels.sync }} to {{ $labels.url }} [{{ $labels.branch }}] has no recent success.
           description: "`apply-ledger syncs` shows its last error. If there is none, check that a worker schedules it."
 
+      - alert: ApplyLedgerSyncProblems
+        expr: max by (url, branch, sync) (apply_ledger_sync_problems) > 0
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: The sync {{ $labels.sync }} to {{ $labels.url }} [{{ $labels.branch }}] has had problems for a day.
+          description: "`apply-ledger syncs NAME` lists them, with what to do."
+
       - alert: ApplyLedgerCommandsWaiting
         expr: max by (url, branch) (apply_ledger_oldest_open_command_age_seconds) > 1800
         labels: {severity: warning}

@@ -189,7 +189,8 @@ class Pass:
     async def _is_confirmed(self, review: Review) -> bool:
         if self.preview is not None:
             self.preview(review)
-        if self.confirm is not None and not self.confirm(review):
+        is_interrupted = any(event is not None and event.is_set() for event in (self.wait.stop, self.wait.detach))
+        if is_interrupted or (self.confirm is not None and not self.confirm(review)):
             return False
         return self.may_commit is None or await self.may_commit()
 

@@ -10,7 +10,7 @@ from tests.support.harness.cli import (
     reviewed,
 )
 
-PRUNE = ("--prune", "--allow-deletes")
+PRUNE = ("--prune",)
 
 
 @pytest.fixture

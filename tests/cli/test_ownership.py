@@ -39,10 +39,9 @@ def test_effects_of_precedence_are_explained(cli: CommandLine) -> None:
 def test_field_that_is_changed_back_is_not_converging(cli: CommandLine) -> None:
     node = cli.sandbox.store.create("BuiltinTag", {"name": "a"}, branch=cli.branch)
     sync_as(cli, "tags", "lukewarm")
-    for is_third_write in (False, True):
+    for is_fourth_write in (False, False, True):
         cli.sandbox.store.update(node, {"description": "edited"}, branch=cli.branch)
-        assert [item["status"] for item in cli.read(0, "drift", "--branch", cli.branch)] == ["changed"]
-        assert ("BuiltinTag.description is not converging" in sync_as(cli, "tags", "lukewarm")) is is_third_write
+        assert ("does not stay" in sync_as(cli, "tags", "lukewarm")) is is_fourth_write
     assert "not converging" in cli.expect(0, "drift", "--branch", cli.branch)
 
 

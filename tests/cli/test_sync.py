@@ -56,13 +56,12 @@ def test_allowed_row_count_drop_becomes_the_baseline(cli: CommandLine) -> None:
     assert cli.sync()["outcome"] == "unchanged"
 
 
-def test_deletes_need_the_flag_and_room_in_the_limit(cli: CommandLine) -> None:
+def test_deletes_need_room_in_the_limit(cli: CommandLine) -> None:
     cli.source(*make_tags("abc"))
     cli.sync()
     cli.source(*make_tags("ab"))
-    assert "--allow-deletes" in cli.expect(3, *SYNC, "--prune")
     cli.declare("max_deletes = 0")
-    refused = cli.run(*SYNC, "--prune", "--allow-deletes", "--output", "json")
+    refused = cli.run(*SYNC, "--prune", "--output", "json")
     assert "than max_deletes allows (0)" in refused.stderr
     run = cli.summary(refused, 3)["run"]["run_id"]
     cli.declare("max_deletes = 1")
@@ -105,7 +104,7 @@ def test_revert_needs_only_the_ledger_and_restores_the_baseline(cli: CommandLine
     cli.source(*make_tags("abc"))
     cli.sync()
     cli.source(*make_tags("a", "new"))
-    run = cli.sync("--prune", "--allow-deletes", "--allow-rowcount-drop")["plan"]
+    run = cli.sync("--prune", "--allow-rowcount-drop")["plan"]
     shutil.rmtree(run["run_dir"])
     (cli.folder / "config.yml").unlink()
 

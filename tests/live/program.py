@@ -54,9 +54,9 @@ class LiveProgram:
         planned: dict[str, Any] = json.loads(self._run("plan", "--config-file", str(configuration), *options))
         return planned
 
-    def sync(self, configuration: Path) -> dict[str, Any]:
+    def sync(self, configuration: Path, *options: str) -> dict[str, Any]:
         """Plan and apply, and return the command's JSON output."""
-        synced: dict[str, Any] = json.loads(self._run("sync", "--config-file", str(configuration), "--yes"))
+        synced: dict[str, Any] = json.loads(self._run("sync", "--config-file", str(configuration), "--yes", *options))
         return synced
 
     def sync_document(self, document: Path, name: str, *options: str) -> dict[str, Any]:

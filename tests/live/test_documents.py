@@ -37,7 +37,7 @@ def test_scoped_reconcile_leaves_other_tenant_untouched(live_program: LiveProgra
 
     edited = live_program.folder / "retail.yml"
     edited.write_text((EXAMPLE / "retail.yml").read_text().replace("kiosks", "guests"))
-    live_program.sync_document(edited, "retail", "--allow-deletes")
+    live_program.sync_document(edited, "retail", "--prune")
 
     assert read_vrfs("Retail").keys() == {"tills", "guests"}
     assert read_vrfs("Retail")["tills"] == retail["tills"]
@@ -66,7 +66,7 @@ def test_revert_restores_earlier_snapshot(live_program: LiveProgram) -> None:
     live_program.sync_document(ROOT / "examples/documents/network", "network")
     before = live_program.snapshot()
     (path := live_program.folder / "change.yml").write_text(CHANGE)
-    run = live_program.sync_document(path, "network", "--allow-deletes")["plan"]
+    run = live_program.sync_document(path, "network", "--prune")["plan"]
 
     revert = live_program.revert(run["run"])
 

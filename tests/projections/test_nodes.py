@@ -116,10 +116,12 @@ async def test_repeats_count_consecutive_runs_that_changed_the_field(tags: Tags)
     async def rewrite(color: Any) -> None:
         await tags.run("a", changed_tag("red", color=color), observed={"red": {"color": "0"}})
 
+    await rewrite(1e22)
+    await tags.run("a", tag("green"))
     for color in (1e22, 1e22, 1e22):
         await rewrite(color)
-    await tags.run("a", tag("blue"))
+    await tags.run("a", tag("blue"))  # By now, a pass may have left the write out.
     for color in (1e22, 1, True):
         await rewrite(color)
-    assert await list_writes(tags, "color", "repeats") == [(1,), (2,), (3,), (1,), (1,), (1,)]
+    assert await list_writes(tags, "color", "repeats") == [(1,), (1,), (2,), (3,), (4,), (1,), (1,)]
     assert set(await list_writes(tags, "name", "repeats")) == {(1,)}

@@ -9,6 +9,7 @@ from unittest import mock
 import pytest
 
 from ledger.app import Application, load_settings
+from tests.schedules.installation import Installation
 from tests.support.harness.cli import CommandLine, accept_test_cluster
 
 NAME = "hourly"
@@ -33,3 +34,11 @@ async def app(
     with mock.patch.dict(os.environ, cli.environment, clear=True):
         async with Application.open(load_settings()) as opened:
             yield opened
+
+
+@pytest.fixture
+def site(app: Application, cli: CommandLine) -> Installation:
+    """Return the installation, whose source has three tags."""
+    installation = Installation(app, cli)
+    installation.write()
+    return installation

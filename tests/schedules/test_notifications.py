@@ -15,6 +15,7 @@ from ledger.app import Application
 from ledger.app.notifications import Notifier
 from ledger.app.settings import DestinationSettings, NotificationSettings, load_settings
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
+from tests.schedules.installation import Installation
 from tests.support.harness.cli import CONFIGURATION
 from tests.support.servers.webhook import SECRET, Webhook
 
@@ -113,6 +114,20 @@ async def test_only_new_conflicts_are_reported_without_values(app: Application, 
         ["2 new, 2 open.", f"{text} (2)", f"{DASHBOARD}/conflicts"],
         ["1 new, 3 open.", f"{text} (1)", f"{DASHBOARD}/conflicts"],
     ]
+
+
+async def test_problem_is_reported_once_while_it_is_open(site: Installation, webhook: Webhook) -> None:
+    await poll(site.app)
+    for _occurrence in range(2):
+        site.cli.source({"name": "a"}, {"description": "private"})
+        for _pass in range(2):
+            await site.sync()
+            await poll(site.app)
+        [sent] = webhook.drain()
+        assert (sent["title"], "private" in sent["message"]) == ("New problem: hourly", False)
+        site.write("a")
+        await site.sync()
+        await poll(site.app)
 
 
 async def test_failing_sync_is_reported_once_per_outage(app: Application, webhook: Webhook) -> None:

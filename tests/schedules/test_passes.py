@@ -29,51 +29,16 @@ from ledger.app.schedules import (
     unpause_sync,
 )
 from ledger.app.settings import DestinationSettings
-from ledger.app.submit import decide_plan
+from ledger.app.submit import Receipt, commit_plan, decide_plan
 from ledger.app.tokens import Role, create_token
 from ledger.core.exit_codes import ExitCode
 from ledger.events.policy import ApprovalRules
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.schedules.conftest import NAME
+from tests.schedules.installation import Installation
 from tests.support.harness.cli import CommandLine
 from tests.support.web.api import BASE, served
 from tests.support.web.visitors import visitor
-
-
-@dataclass
-class Installation:
-    app: Application
-    cli: CommandLine
-
-    def write(self, names: str = "abc", description: str = "old") -> None:
-        self.cli.source(*({"name": name, "description": description} for name in names))
-
-    def read(self) -> dict[str, str]:
-        nodes = self.cli.sandbox.store.branches[self.cli.branch].nodes.values()
-        return {node.values["name"]: node.values["description"] for node in nodes if len(node.values["name"]) == 1}
-
-    def list_directories(self) -> list[Path]:
-        return list(self.cli.folder.glob("runs/tags/2*"))
-
-    async def get_status(self) -> SyncStatus:
-        return (await list_syncs(self.app))[0]
-
-    async def plan(self, **changes: Any) -> SyncStatus:
-        await run_pass(self.app, self.app.settings.sync[0].model_copy(update=changes))
-        return await self.get_status()
-
-    async def sync(self, **changes: Any) -> SyncStatus:
-        """Run a pass, and a writer for its plan."""
-        if (status := await self.plan(**changes)).applying:
-            await self.app.wait(str(status.last_run))
-        return await self.get_status()
-
-
-@pytest.fixture
-def site(app: Application, cli: CommandLine) -> Installation:
-    installation = Installation(app, cli)
-    installation.write()
-    return installation
 
 
 async def test_idle_passes_grow_neither_log_nor_cache(site: Installation) -> None:
@@ -116,7 +81,7 @@ async def test_schedule_makes_the_deletes_of_a_manual_sync_wait(site: Installati
     await site.sync()
     site.write("ab")
 
-    result = site.cli.run("sync", "--config-file", "config.yml", "--yes", "--prune", "--allow-deletes")
+    result = site.cli.run("sync", "--config-file", "config.yml", "--yes", "--prune")
 
     assert (result.returncode, len(site.read())) == (ExitCode.APPROVAL_MISSING, 3), result.stderr
     _, policy = await (await site.app.get_ledger()).get_last_policy(1)
@@ -127,26 +92,32 @@ async def test_schedule_makes_the_deletes_of_a_manual_sync_wait(site: Installati
 async def test_status_says_why_run_was_refused(site: Installation) -> None:
     await site.sync()
     site.write(description="new")
-    queued = await site.plan()
+    queued = await site.queue()
     (site.cli.folder / f"runs/tags/{queued.last_run}/plan/operations.jsonl").write_text("")
     run = await site.app.wait(str(queued.last_run))
     assert f"was refused. {run.findings[0].message}" in str((await site.get_status()).error)
 
 
-async def test_rejected_or_reopened_plan_is_pending_until_next_pass(site: Installation) -> None:
+async def test_rejected_plan_is_pending_until_next_pass(site: Installation) -> None:
     await site.sync()
     site.write("ab")
     run = str((await site.sync()).waiting_run)
     token = SecretStr((await create_token(site.app, "grace", Role.APPROVER)).text)
     await decide_plan(site.app, "reject", run, reason="in use", token=token)
     assert (await site.get_status()).state == "pending"
-    status = await site.sync()
-    assert (status.state, status.skipped) == ("in_sync", 1)
+    assert (await site.sync()).state == "in_sync"
+
+
+async def test_invalid_row_is_an_open_problem_until_it_is_corrected(site: Installation) -> None:
+    site.cli.source({"name": "a"}, {"name": "b"}, {"description": "has no name"})
+    first = await site.sync()
+    assert (first.state, len(first.problems), sorted(site.read())) == ("problems", 1, ["a", "b"])
     await record_sync_error(site.app, NAME, "The source is down.")
-    assert (await site.get_status()).skipped == 1
-    await site.sync()
-    await decide_plan(site.app, "approve", run, reason="retired", token=token)
-    assert (await site.get_status()).state == "pending"
+    assert (await site.get_status()).problems == first.problems
+    assert (await site.sync()).problems == first.problems
+    assert (await site.sync(continue_on_error=False)).state == "failing"
+    site.write()
+    assert (await site.sync()).state == "in_sync"
 
 
 @pytest.mark.parametrize("file", ["config.yml", "data/tags.jsonl"])
@@ -162,20 +133,6 @@ async def test_broken_input_fails_until_it_is_fixed(site: Installation, file: st
     assert [status.state for status in await list_syncs(site.app)] == ["in_sync"]
 
 
-async def test_failing_plan_backs_off(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
-    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAUTHORISED_401, count=None))
-    for _ in range(3):
-        await trigger_sync(site.app, NAME, retry=False)
-        status = await site.sync()
-    assert (status.state, status.last_success, len(await site.app.list_runs())) == ("failing", None, 2)
-    monkeypatch.setattr(service, "MAX_BACKOFF", 0)
-    assert (await site.sync()).last_run != status.last_run
-    monkeypatch.setattr(service, "MAX_BACKOFF", 3600)
-    site.cli.sandbox.faults.clear()
-    await trigger_sync(site.app, NAME)
-    assert (await site.sync()).state == "in_sync"
-
-
 async def test_next_pass_heals_interrupted_run(site: Installation) -> None:
     site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.DROP, nth=2, count=None))
     assert "interrupted" in str((await site.sync()).error)
@@ -185,7 +142,7 @@ async def test_next_pass_heals_interrupted_run(site: Installation) -> None:
 
 
 async def test_pass_waits_for_queued_run_and_stop_pauses(site: Installation) -> None:
-    queued = await site.plan()
+    queued = await site.queue()
     assert queued.state == "syncing"
     await trigger_sync(site.app, NAME)
     ledger = await site.app.get_ledger()
@@ -200,7 +157,7 @@ async def test_stop_that_is_not_stored_does_not_pause(site: Installation, monkey
     async def refuse(*_arguments: object, **_options: object) -> None:
         raise ApplyLedgerError("Simulated refusal.", next_action="try again")
 
-    queued = await site.plan()
+    queued = await site.queue()
     monkeypatch.setattr("ledger.store.ledger.Ledger.submit_stop", refuse)
     with pytest.raises(ApplyLedgerError, match="Simulated"):
         await site.app.stop(str(queued.last_run))
@@ -215,7 +172,7 @@ async def test_revert_pauses_sync(site: Installation, caplog: pytest.LogCaptureF
     assert f"pauses the sync '{NAME}'" in caplog.text
     receipt = await site.app.acting_as("ada").commit(revert.run, expected_checksum=None)
     site.write(description="newer")
-    assert (await site.plan()).last_run == revert.run_id
+    assert (await site.sync()).last_run == revert.run_id
     await site.app.wait(receipt)
     status = await site.sync()  # A pass that was claimed before the revert.
     assert (status.state, status.paused_by, site.read()["a"]) == ("paused", "ada", "old")
@@ -226,14 +183,15 @@ async def test_revert_pauses_sync(site: Installation, caplog: pytest.LogCaptureF
 async def test_pass_that_commits_after_revert_is_stale(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
     revert = await site.app.revert(str((await site.sync(approve_deletes=False)).last_run))
 
-    async def revert_first(*_: object) -> bool:
+    async def revert_first(*arguments: Any, **options: Any) -> Receipt:
         await site.app.apply(revert.run, expected_checksum=None, policy=Policy(allow_deletes=True))
-        return False
+        return await commit_plan(*arguments, **options)
 
     site.write("abcd")
     with monkeypatch.context() as patched:
-        patched.setattr("ledger.app.schedules._is_backing_off", revert_first)
-        assert "refused" in str((await site.sync(approve_deletes=False)).error)
+        patched.setattr("ledger.app.sync.commit_plan", revert_first)
+        status = await site.sync(approve_deletes=False)
+    assert (status.state, "refused" in str(status.error)) == ("paused", True)
     assert site.read() == {}
     await unpause_sync(site.app, NAME)
     assert (await site.sync()).state == "in_sync"
@@ -248,19 +206,6 @@ async def test_renamed_sync_stays_paused(site: Installation) -> None:
     assert [status.last_check is not None for status in await list_syncs(site.app)] == [True]
 
 
-async def test_guard_names_the_command_that_passes_it(site: Installation) -> None:
-    await site.sync()
-    site.write("a")
-    assert "config.yml --prune --allow-deletes`" in str((await site.sync()).error)
-
-
-async def test_guard_names_misspelt_filter(site: Installation) -> None:
-    await site.sync()
-    config = site.cli.folder / "config.yml"
-    config.write_text(config.read_text() + '    filters: [{field: nmae, operation: "==", value: a}]\n')
-    assert "Its filter uses 'nmae', which no row of tags has." in str((await site.sync(prune=False)).error)
-
-
 async def test_status_counts_the_warnings_that_it_omits(site: Installation) -> None:
     config = site.cli.folder / "config.yml"
     config.write_text(config.read_text() + "".join(f"key{number}: 1\n" for number in range(25)))
@@ -268,13 +213,13 @@ async def test_status_counts_the_warnings_that_it_omits(site: Installation) -> N
     assert (len(warnings), warnings[-1].split(".")[0]) == (20, "6 more warnings")
 
 
-async def test_conflict_is_not_counted_as_skipped(site: Installation) -> None:
+async def test_conflict_is_a_problem(site: Installation) -> None:
     other = site.cli.folder / "other.yml"
     other.write_text((site.cli.folder / "config.yml").read_text().replace("name: tags", "name: other"))
     await site.app.sync(other)
     site.write(description="new")
     status = await site.sync()
-    assert (status.state, status.conflicts, status.skipped) == ("conflicts", 3, 0)
+    assert (status.state, [problem.count for problem in status.problems]) == ("problems", [3])
 
 
 async def test_sync_without_url_uses_the_only_destination(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -290,19 +235,20 @@ async def test_misspelt_approval_kind_fails_the_pass(site: Installation) -> None
     rules = ApprovalRules(kinds=["BuiltinTags"])
     destination = DestinationSettings(url=site.cli.sandbox.url, branch=site.cli.branch, require_approval=rules)
     async with Application.open(site.app.settings.model_copy(update={"destination": (destination,)})) as app:
-        status = await Installation(app, site.cli).plan()
+        status = await Installation(app, site.cli).sync()
     assert (status.state, status.last_run) == ("failing", None)
     assert "did you mean BuiltinTag?" in str(status.error)
 
 
-async def test_home_links_to_the_plan_that_skipped_objects(site: Installation, private_dsns: dict[str, str]) -> None:
-    site.cli.source({"name": "a"}, {"name": "b"}, {"description": "has no name"})
-    async with served(private_dsns) as server, visitor(server, Role.READER) as user:
-        committed = await site.sync(continue_on_error=True)
-        assert f'/runs/{committed.last_run}/review?category=skip"' in (await user.get("/")).text
-        await site.sync(continue_on_error=True)
-        attention = (await user.get("/")).text.partition('id="attention-title"')[2]
-    assert ('href="/plans"' in attention, "category=skip" in attention) == (True, False)
+async def test_only_an_operator_sees_the_text_of_a_problem(site: Installation, private_dsns: dict[str, str]) -> None:
+    site.cli.source({"name": "a"}, {"description": "has no name"})
+    [problem] = (await site.sync()).problems
+    async with served(private_dsns) as api:
+        for role in (Role.OPERATOR, Role.READER):
+            async with api.client(role) as client:
+                [shown] = (await client.get(f"{BASE}/syncs")).json()[0]["problems"]
+            assert datetime.fromisoformat(shown["since"]) == problem.since
+            assert (shown["message"] == problem.message) is (role is Role.OPERATOR)
 
 
 async def test_operator_sees_warnings_until_they_are_fixed(site: Installation, private_dsns: dict[str, str]) -> None:
@@ -339,10 +285,11 @@ async def test_manual_sync_has_status(site: Installation) -> None:
 
 async def test_retention_keeps_what_can_be_applied(site: Installation) -> None:
     site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAUTHORISED_401, count=None))
-    failed = await site.sync()
+    await site.sync()  # The next pass replaces the failed run of a schedule.
+    failed = (await site.app.sync("config.yml")).plan
     site.cli.sandbox.faults.clear()
     applied = await site.sync()
-    site.write("ab", "new")
+    site.write("ab")
     waiting = await site.sync()
     saved = await site.app.plan(site.cli.folder / "config.yml")
     (saved.run_dir.parent / "20200101T0000-00000000").mkdir()
@@ -350,7 +297,7 @@ async def test_retention_keeps_what_can_be_applied(site: Installation) -> None:
     for path in old:
         os.utime(path, (0, 0))
     await site.sync()
-    assert {path.name for path in old if path.exists()} == {failed.last_run, waiting.last_run, saved.run_id}
+    assert {path.name for path in old if path.exists()} == {failed.run_id, waiting.last_run, saved.run_id}
     assert (await site.app.revert(str(applied.last_run))).deletes_count == 3
 
 

@@ -39,6 +39,8 @@ class FaultAnswer(StrEnum):
     UNAUTHORISED_401 = "unauthorised-401"
     MERGE_IN_PROGRESS = "merge-in-progress"
     MERGE_RECOVERY_REQUIRED = "merge-recovery-required"
+    INVALID_VALUE = "invalid-value"
+    PERMISSION_DENIED = "permission-denied"
 
 
 _UNWRITTEN = frozenset(
@@ -48,6 +50,8 @@ _UNWRITTEN = frozenset(
         FaultAnswer.UNAUTHORISED_401,
         FaultAnswer.MERGE_IN_PROGRESS,
         FaultAnswer.MERGE_RECOVERY_REQUIRED,
+        FaultAnswer.INVALID_VALUE,
+        FaultAnswer.PERMISSION_DENIED,
     }
 )
 

@@ -188,6 +188,10 @@ def build_fault_response(
             return _fail_all(mutations, _MERGING, code="MERGE_IN_PROGRESS", http_status=423)
         case FaultAnswer.MERGE_RECOVERY_REQUIRED:
             return _fail_all(mutations, _MERGE_FAILED, code="MERGE_RECOVERY_REQUIRED", http_status=423)
+        case FaultAnswer.INVALID_VALUE:
+            return _fail_all(mutations, "The value is not valid", http_status=422)
+        case FaultAnswer.PERMISSION_DENIED:
+            return _fail_all(mutations, "You do not have the permission", code="PERMISSION_DENIED", http_status=403)
         case _:
             data = {key: _corrupt(fault, payload) for key, payload in (result.get("data") or {}).items()}
             return build_json_response({**result, "data": data})

@@ -1,0 +1,28 @@
+"""A pass that gets past a write which a real Infrahub rejects."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.live.program import LiveProgram
+from tests.support.ports import ADDRESS, write_ports
+
+pytestmark = [pytest.mark.live, pytest.mark.timeout(900)]
+
+_FIND_ADDRESS = "query ($text: String) { IpamIPAddress(address__value: $text) { edges { node { id } } } }"
+_CREATE_LOOPBACK = """mutation ($address: String) { InterfaceVirtualCreate(
+  data: {name: {value: "lo0"}, device: {hfid: ["sw1"]}, ip_addresses: [{id: $address}]}) { ok } }"""
+_LIST_OLD_PORTS = '{ InterfacePhysical(description__value: "old") { edges { node { name { value } } } } }'
+
+
+def test_address_in_use_does_not_block_the_other_ports(live_program: LiveProgram) -> None:
+    branch = live_program.branch
+    live_program.sync(write_ports(live_program.folder, "old", with_address=False))
+    [address] = branch.query(_FIND_ADDRESS, {"text": ADDRESS})["IpamIPAddress"]["edges"]
+    branch.query(_CREATE_LOOPBACK, {"address": address["node"]["id"]})
+
+    result = live_program.sync(write_ports(live_program.folder, "new", with_address=True), "--continue-on-error")
+
+    [problem] = result["plan"]["findings"]
+    assert "name=e3" in problem["message"]
+    assert branch.query(_LIST_OLD_PORTS)["InterfacePhysical"]["edges"] == [{"node": {"name": {"value": "e3"}}}]

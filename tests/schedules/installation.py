@@ -1,0 +1,52 @@
+"""An installation with one scheduled source of tags, whose passes run in the test's process."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from ledger.app import Application
+from ledger.app.schedules import SyncStatus, declare_sync, list_syncs, run_pass
+from tests.support.harness.cli import CommandLine
+
+
+@dataclass
+class Installation:
+    app: Application
+    cli: CommandLine
+
+    def write(self, names: str = "abc", description: str = "old") -> None:
+        """Give the source a tag for each letter."""
+        self.cli.source(*({"name": name, "description": description} for name in names))
+
+    def read(self) -> dict[str, str]:
+        """Return the descriptions at the destination, by name."""
+        nodes = self.cli.sandbox.store.branches[self.cli.branch].nodes.values()
+        return {node.values["name"]: node.values["description"] for node in nodes if len(node.values["name"]) == 1}
+
+    def edit(self, name: str, description: str) -> None:
+        """Change a tag by hand."""
+        store = self.cli.sandbox.store
+        [node_id] = [key for key, node in store.branches[self.cli.branch].nodes.items() if node.values["name"] == name]
+        store.update(node_id, {"description": description}, branch=self.cli.branch)
+
+    def list_directories(self) -> list[Path]:
+        """Return the run directories of the source."""
+        return list(self.cli.folder.glob("runs/tags/2*"))
+
+    async def get_status(self) -> SyncStatus:
+        """Return the status of the scheduled sync."""
+        return (await list_syncs(self.app))[0]
+
+    async def sync(self, **changes: Any) -> SyncStatus:
+        """Run a pass, with some changes to its ``[[sync]]`` entry. This process is the writer."""
+        await run_pass(self.app, self.app.settings.sync[0].model_copy(update=changes))
+        return await self.get_status()
+
+    async def queue(self) -> SyncStatus:
+        """Commit a plan of the source, and leave its run in the queue."""
+        await declare_sync(self.app, self.app.settings.sync[0])
+        plan = await self.app.plan(self.cli.folder / "config.yml")
+        await self.app.commit(plan.run, expected_checksum=plan.plan_checksum)
+        return await self.get_status()

@@ -1,0 +1,44 @@
+"""The problems of a sync on the home page, in Chromium."""
+
+from __future__ import annotations
+
+import pytest
+from playwright.async_api import expect
+
+from ledger.app.tokens import Role
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
+from tests.schedules.installation import Installation
+from tests.support.web.api import listening, served
+from tests.web.browser import NARROW, TIMEOUT, chromium, open_window
+
+pytestmark = pytest.mark.browser
+
+
+async def test_problem_appears_and_disappears(site: Installation, private_dsns: dict[str, str]) -> None:
+    await site.sync()
+    async with (
+        served(private_dsns, commands=site.app) as server,
+        listening(server) as origin,
+        chromium() as browser,
+        open_window(browser, origin) as window,
+    ):
+        await window.log_in(server.tokens[Role.OPERATOR], "/")
+        page, state = window.page, window.page.locator("#syncs .chip")
+        problem = page.locator("#attention li", has_text="has had a problem since")
+        await expect(state).to_have_text("in sync", timeout=TIMEOUT)
+
+        site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, contains="poison", count=None))
+        site.write(description="poison")
+        await site.sync()
+        await expect(problem).to_contain_text("The value is not valid", timeout=TIMEOUT)  # The page refreshes itself.
+        await expect(problem).to_contain_text("3 objects have this problem")
+        await expect(state).to_have_text("problems")
+        await window.require_accessible()
+        await page.set_viewport_size({"width": NARROW[0], "height": NARROW[1]})
+        await window.require_no_sideways_scroll()
+
+        site.write(description="corrected")
+        await site.sync()
+        await expect(state).to_have_text("in sync", timeout=TIMEOUT)
+        await expect(problem).to_have_count(0)
+        await window.require_clean()
