@@ -160,8 +160,8 @@ async def run_planner(context: Context, source: ResolvedSource, request: PlanReq
     _record_document(planned.run_dir, source.content, files[0].content)
     if planned.held is not None:
         _record_document(planned.held.run_dir, source.content, files[0].content)
-    is_repeatable = not any(operation.action in ("create", "destroy") for operation in document.operations)
-    return replace(planned, is_repeatable=is_repeatable)
+    is_idempotent = not any(operation.action in ("create", "destroy") for operation in document.operations)
+    return replace(planned, is_repeatable=is_idempotent and not _is_stream(source.content))
 
 
 async def describe_plan(context: Context, planned: PlannedRun, reader: InfrahubReader) -> Plan:
@@ -253,9 +253,13 @@ def _check_document_options(options: PlanOptions) -> None:
             raise UsageError(f"{flag} does not apply to a document.", next_action=f"omit {flag}")
 
 
+def _is_stream(path: Path) -> bool:
+    return path == Path("-") or not (path.is_file() or path.is_dir())
+
+
 def _record_document(run_dir: Path, path: Path, content: bytes) -> None:
     """Record where a commit can find the document again. One that came from a stream is copied."""
-    is_stream = path == Path("-") or not (path.is_file() or path.is_dir())
+    is_stream = _is_stream(path)
     if is_stream:
         write_durably(run_dir / STDIN_COPY, content)
     location = "-" if is_stream else str(path.resolve())

@@ -54,7 +54,7 @@ class Plan(BaseModel):
         holds: Why this plan will wait for a person's decision. Empty for a safe plan.
         held: A second plan with the changes that wait, to be committed after this one. If no change is safe, there
             is no second plan, and this one has the ``holds``.
-        is_repeatable: False if planning again would repeat what has been applied, such as the creates of a document.
+        is_repeatable: False for a document that must not be planned twice: it creates or destroys, or is a stream.
     """
 
     model_config = ConfigDict(frozen=True)

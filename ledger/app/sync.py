@@ -175,11 +175,9 @@ class Pass:
         return RetryPolicy(skip_after=self._earlier_runs[0].committed_position, backs_off=backs_off)
 
     def _should_plan_again(self, plan: Plan, run: Run) -> bool:
-        if run.is_pending or len(self._earlier_runs) == MAX_REPLANS:
+        if run.is_pending or not plan.is_repeatable or len(self._earlier_runs) == MAX_REPLANS:
             return False
         if any(earlier.plan_checksum == run.plan_checksum for earlier in self._earlier_runs):  # It has not helped.
-            return False
-        if run.applied and not plan.is_repeatable:
             return False
         if run.state == "refused":
             return self._is_unattended and run.exit_code is ExitCode.STALE

@@ -6,7 +6,7 @@ A run stops at its first failure, so this is what keeps one bad write from block
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
 from typing import TypeVar
@@ -16,7 +16,7 @@ from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
 from ledger.plan.model import PlannedOperation
 from ledger.plan.problems import MAX_EXAMPLES, Problem
-from ledger.plan.split import PlanContent, find_dependants, skip_changes
+from ledger.plan.split import PlanContent, find_dependants
 from ledger.retries import Attempts, FailedWrite, RepeatedWrite, build_repeat_key
 from producers.errors import NotConvergingError
 from producers.planner.request import PlanRequest
@@ -30,7 +30,7 @@ _RETRY_ADVICE = "Later passes try again with a growing delay; `syncs trigger`, o
 
 
 @dataclass(frozen=True, slots=True)
-class _Retry:
+class Retry:
     """A change that was tried before. ``problem`` describes this one object."""
 
     target: str
@@ -38,8 +38,22 @@ class _Retry:
     attempts: Attempts
 
 
-def plan_retries(content: PlanContent, request: PlanRequest) -> tuple[PlanContent, list[Problem]]:
-    """Return a plan that skips or postpones the writes that have failed or did not stay, and their problems."""
+@dataclass(frozen=True, slots=True)
+class Retries:
+    """What becomes of the changes that were tried before.
+
+    Attributes:
+        left_out: Why each of some changes is not tried now, by target.
+        due: The failed writes that are tried again. Pass them to :func:`postpone_retries`.
+    """
+
+    left_out: Mapping[str, str]
+    due: Sequence[Retry]
+    problems: Sequence[Problem]
+
+
+def find_retries(content: PlanContent, request: PlanRequest) -> Retries:
+    """Find the changes of a plan that have failed or did not stay, and apply the request's retry policy to them."""
     now, policy = request.clock(), request.retry_policy
     due, reported = [], []
     reasons: dict[str, str] = {}
@@ -55,17 +69,12 @@ def plan_retries(content: PlanContent, request: PlanRequest) -> tuple[PlanConten
         if is_whole_change and policy.leaves_out(retry.attempts, now):
             reasons.setdefault(retry.target, retry.problem.message)
 
-    dependants: dict[str, str] = {}
-    if reasons:
-        dependants = find_dependants(content, reasons)
-        for dependant, needed in dependants.items():
-            reasons[dependant] = f"it needs a change that is left out. {reasons[needed]}"
-        content = skip_changes(content, reasons)
-    content = _postpone(content, [retry for retry in due if retry.target not in reasons])
-    return content, _merge_problems(reported, Counter(dependants.values()))
+    dependants = find_dependants(content, reasons) if reasons else {}
+    due = [retry for retry in due if retry.target not in reasons and retry.target not in dependants]
+    return Retries(reasons, due, _merge_problems(reported, Counter(dependants.values())))
 
 
-def _match_failed_writes(content: PlanContent, writes: Sequence[FailedWrite]) -> list[_Retry]:
+def _match_failed_writes(content: PlanContent, writes: Sequence[FailedWrite]) -> list[Retry]:
     """Return the changes that repeat a failed write. ``writes`` are oldest first, and the latest one counts."""
     if not writes:
         return []
@@ -77,7 +86,7 @@ def _match_failed_writes(content: PlanContent, writes: Sequence[FailedWrite]) ->
         if write is None or write.is_denied or not _is_same_write(operation, write.operation):
             write = denied.get((operation.kind, operation.action))
         if write is not None and not operation.is_recorded_delete:
-            retries[operation.target] = _Retry(operation.target, _describe_failure(operation, write), write.attempts)
+            retries[operation.target] = Retry(operation.target, _describe_failure(operation, write), write.attempts)
     return list(retries.values())
 
 
@@ -86,7 +95,7 @@ def _is_same_write(operation: PlannedOperation, earlier: PlannedOperation) -> bo
     return operation.target == earlier.target and same_bytes(operation.field_values, earlier.field_values)
 
 
-def _match_repeated_writes(content: PlanContent, writes: Sequence[RepeatedWrite]) -> Iterator[tuple[_Retry, bool]]:
+def _match_repeated_writes(content: PlanContent, writes: Sequence[RepeatedWrite]) -> Iterator[tuple[Retry, bool]]:
     """Yield each value that is to be written yet again, and whether its change has only such values."""
     if not writes:
         return
@@ -100,7 +109,7 @@ def _match_repeated_writes(content: PlanContent, writes: Sequence[RepeatedWrite]
             if write is not None and same_bytes(difference.desired, write.value):
                 repeated.append(write)
         for write in repeated:
-            retry = _Retry(write.node_id, _describe_repeats(line, write), write.attempts)
+            retry = Retry(write.node_id, _describe_repeats(line, write), write.attempts)
             yield retry, len(repeated) == len(line.differences)
 
 
@@ -128,9 +137,9 @@ def _describe_repeats(line: CoverageLine, write: RepeatedWrite) -> Problem:
     )
 
 
-def _merge_problems(retries: Iterable[_Retry], held_back: Counter[str]) -> list[Problem]:
+def _merge_problems(retries: Iterable[Retry], held_back: Counter[str]) -> list[Problem]:
     """Return one problem per key. ``held_back`` has the number of dependants by target."""
-    groups: dict[str, list[_Retry]] = defaultdict(list)
+    groups: dict[str, list[Retry]] = defaultdict(list)
     for retry in retries:
         groups[retry.problem.key].append(retry)
     problems = []
@@ -144,7 +153,7 @@ def _merge_problems(retries: Iterable[_Retry], held_back: Counter[str]) -> list[
     return problems
 
 
-def _postpone(content: PlanContent, retries: Sequence[_Retry]) -> PlanContent:
+def postpone_retries(content: PlanContent, retries: Sequence[Retry]) -> PlanContent:
     """Move retries to the end of the plan, the longest untried first, so that each gets its turn."""
     targets_by_attempt: dict[int, list[str]] = defaultdict(list)  # One denied write stands for a whole kind.
     for retry in retries:

@@ -80,7 +80,7 @@ class PlannedRun:
         destination_read: Whether the destination was read in full.
         held: The second plan of the pass, with the changes that wait for a person. If no change is safe, there is no
             second plan, and the manifest of this one has the holds.
-        is_repeatable: False if planning again would repeat what has been applied, such as the creates of a document.
+        is_repeatable: False for a document that must not be planned twice: it creates or destroys, or is a stream.
     """
 
     run_dir: Path
@@ -212,11 +212,11 @@ class Run:
         wanted = record_needs(context, computed)
         parts = [PlanPart(wanted)]
         if not header.reverts:  # Half a revert is of no use, so it waits as a whole if a rule applies.
-            parts = triage_changes(context, computed, wanted, self.request.ledger)
+            parts = triage_changes(context, computed, wanted, self.request)
         self.warnings += computed.warnings
         self._write_sidecars(context.mapping)
         created_at = self.request.clock()  # The same for both plans, so that neither makes the other stale.
-        problems = list_problems(self.name, computed)
+        problems = [*list_problems(self.name, computed), *parts[0].problems]
         _log_problems(problems)
         first = self._write_plan(self.directory, header, parts[0], created_at, problems)
         if len(parts) == 1:

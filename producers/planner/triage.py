@@ -12,10 +12,12 @@ from dataclasses import dataclass, replace
 from ledger.approvals import match_approval_rules
 from ledger.plan.describe import format_object
 from ledger.plan.holds import Hold
+from ledger.plan.problems import Problem
 from ledger.plan.split import PlanContent, find_dependants, skip_changes, split_plan
 from producers.planner.decisions import find_rejected
 from producers.planner.model import ComputedPlan, Context
-from producers.planner.request import LedgerState
+from producers.planner.request import LedgerState, PlanRequest
+from producers.planner.retries import find_retries, postpone_retries
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,21 +26,26 @@ class PlanPart:
 
     content: PlanContent
     holds: Sequence[Hold] = ()
+    problems: Sequence[Problem] = ()
 
 
 def triage_changes(
-    context: Context, computed: ComputedPlan, wanted: PlanContent, ledger: LedgerState
+    context: Context, computed: ComputedPlan, wanted: PlanContent, request: PlanRequest
 ) -> list[PlanPart]:
     """Return the plans of a pass in the order in which to commit them: a safe one, a held one, or both.
 
     The first also lists the objects that do not change.
     """
+    ledger = request.ledger
     content = leave_out(wanted, find_rejected(wanted, ledger.rejected))
+    retries = find_retries(content, request)
+    content = postpone_retries(leave_out(content, retries.left_out), retries.due)
 
     holds: dict[str, Hold] = {}  # By target. A change shows the last hold that covers it.
     holds.update(_collect_stage_holds(computed))
     holds.update(_find_rule_holds(context, content, ledger))
-    return _divide(content, holds)
+    first, *others = _divide(content, holds)
+    return [replace(first, problems=retries.problems), *others]
 
 
 def leave_out(content: PlanContent, reasons: Mapping[str, str]) -> PlanContent:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -14,17 +13,14 @@ import pytest
 from pydantic import SecretStr
 
 from ledger.app import Application, ApplyLedgerError, Policy
-from ledger.app import schedules as service
 from ledger.app.reviews import Reviews
 from ledger.app.schedules import (
     Scheduler,
-    SyncStatus,
     declare_sync,
     forget_sync,
     list_syncs,
     pause_sync,
     record_sync_error,
-    run_pass,
     trigger_sync,
     unpause_sync,
 )
@@ -36,7 +32,6 @@ from ledger.events.policy import ApprovalRules
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.schedules.conftest import NAME
 from tests.schedules.installation import Installation
-from tests.support.harness.cli import CommandLine
 from tests.support.web.api import BASE, served
 from tests.support.web.visitors import visitor
 

@@ -146,7 +146,7 @@ async def test_value_that_does_not_stay_is_a_problem(site: Installation, clock: 
 
 async def test_document_that_creates_is_not_planned_again_after_a_write(site: Installation) -> None:
     objects = "\n".join(f"    {name}: {{name: {name}}}" for name in "abc")
-    (site.cli.folder / "tags.yml").write_text(f"- action: create\n  kind: BuiltinTag\n  objects:\n{objects}\n")
+    (site.cli.folder / "tags.yml").write_text(f'- "@type": create\n  object: BuiltinTag\n  value:\n{objects}\n')
     site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, nth=2, branch=site.cli.branch))
     result = site.cli.read(5, "sync", "--document", "tags.yml", "--name", "tags", "--yes", "--continue-on-error")
     assert result["earlier_runs"] == []
