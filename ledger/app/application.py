@@ -11,7 +11,7 @@ from ledger.app.inputs import ConfigSource, DocumentSource
 from ledger.app.revert import plan_revert
 from ledger.app.runs import WaitOptions
 from ledger.app.settings import Settings, load_settings
-from ledger.app.sync import run_sync
+from ledger.app.sync import Prompts, run_sync
 from ledger.approvals import Approval
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import Policy, PolicyChanges
@@ -25,6 +25,7 @@ __all__ = [
     "PlanOptions",
     "Policy",
     "PolicyChanges",
+    "Prompts",
     "Reporter",
     "Settings",
     "Target",

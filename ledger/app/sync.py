@@ -68,14 +68,27 @@ class SyncResult(BaseModel):
     exit_code: ExitCode = ExitCode.DONE
 
 
+@dataclass(frozen=True, slots=True)
+class Prompts:
+    """How a pass involves a person. By default it is unattended.
+
+    Attributes:
+        preview: Receives each plan before it is committed.
+        confirm: Decides whether a safe plan is applied. Without it, the plan is applied.
+        release: Decides whether to approve held changes that need no approver. Without it, they wait.
+    """
+
+    preview: Callable[[Review], None] | None = None
+    confirm: Callable[[Review], bool] | None = None
+    release: Callable[[Review], bool] | None = None
+
+
 async def run_sync(
     context: Context,
     source: Source,
     options: PlanOptions = PlanOptions(),
     *,
-    preview: Callable[[Review], None] | None = None,
-    confirm: Callable[[Review], bool] | None = None,
-    release: Callable[[Review], bool] | None = None,
+    prompts: Prompts = Prompts(),
     reason: str = "",
     policy: Policy = Policy(),
     wait: WaitOptions = WaitOptions(),
@@ -86,9 +99,7 @@ async def run_sync(
         context: The installation and the caller.
         source: The configuration or document.
         options: How to plan. Deletes are held without ``prune``, and ``continue_on_error`` also covers rejected writes.
-        preview: Receives each plan before it is committed.
-        confirm: Decides whether a safe plan is applied. Without it, the pass is unattended and applies it.
-        release: Decides whether to approve held changes that need no approver. Without it, they wait.
+        prompts: Whom to show the plans and ask.
         reason: Why the plans are applied.
         policy: How the writer handles unknown outcomes and crashes. ``allow_deletes`` follows from ``options``.
         wait: When to give up waiting for a run.
@@ -97,18 +108,9 @@ async def run_sync(
         ApplyLedgerError: See ``create_plan``, ``commit_plan`` and ``wait_for_run``.
     """
     validate_reason(context, reason)  # Planning can take minutes, so report a missing reason first.
-    return await Pass(
-        context,
-        resolve_source(context.settings, source),
-        options,
-        committer=context,
-        reason=reason,
-        policy=policy,
-        wait=wait,
-        preview=preview,
-        confirm=confirm,
-        release=release,
-    ).run()
+    resolved = resolve_source(context.settings, source)
+    sync = Pass(context, resolved, options, committer=context, prompts=prompts, reason=reason, policy=policy, wait=wait)
+    return await sync.run()
 
 
 @dataclass
@@ -128,9 +130,7 @@ class Pass:
     reason: str
     policy: Policy
     wait: WaitOptions
-    preview: Callable[[Review], None] | None = None
-    confirm: Callable[[Review], bool] | None = None
-    release: Callable[[Review], bool] | None = None
+    prompts: Prompts = Prompts()
     may_commit: Callable[[], Awaitable[bool]] | None = None
     _earlier_runs: list[Run] = field(default_factory=list, init=False)
 
@@ -156,7 +156,7 @@ class Pass:
 
     @property
     def _is_unattended(self) -> bool:
-        return self.confirm is None
+        return self.prompts.confirm is None
 
     async def _plan(self) -> Plan:
         async with self._recording_failure():
@@ -185,10 +185,10 @@ class Pass:
         return is_rejected and self.options.continue_on_error
 
     async def _is_confirmed(self, review: Review) -> bool:
-        if self.preview is not None:
-            self.preview(review)
+        if self.prompts.preview is not None:
+            self.prompts.preview(review)
         is_interrupted = any(event is not None and event.is_set() for event in (self.wait.stop, self.wait.detach))
-        if is_interrupted or (self.confirm is not None and not self.confirm(review)):
+        if is_interrupted or (self.prompts.confirm is not None and not self.prompts.confirm(review)):
             return False
         return self.may_commit is None or await self.may_commit()
 
@@ -250,8 +250,8 @@ class Pass:
         """Commit a held plan unless its changes already wait, and return the run that has them."""
         review = await review_plan(self.context, held.run)
         # A request that has waited for days is shown again only to somebody who can answer.
-        if self.preview is not None and (held.duplicate_of is None or self.release is not None):
-            self.preview(review)
+        if self.prompts.preview is not None and (held.duplicate_of is None or self.prompts.release is not None):
+            self.prompts.preview(review)
         if held.duplicate_of is None:
             run = await self._commit(held)
         else:
@@ -262,7 +262,7 @@ class Pass:
 
         if run.state != "waiting" or run.approval is None or run.approval.request.needs_approver:
             return run
-        if self.release is None or not self.release(review):
+        if self.prompts.release is None or not self.prompts.release(review):
             return run
         reason = self.reason or "Confirmed during sync"
         await decide_plan(self.committer, "approve", run.run_id, reason=reason, expected_checksum=run.plan_checksum)

@@ -70,25 +70,19 @@ def sync(
 
     A second question releases held changes that need no approver. With --yes they wait, and the exit code is 7.
     """
-    from ledger.app.sync import run_sync  # The planner is slow to import, and the help does not need it.
+    from ledger.app.sync import Prompts, run_sync  # The planner is slow to import, and the help does not need it.
 
     if not yes:
         require_terminal("the plan", "add --yes to apply without asking, or review first with `apply-ledger plan`")
     source = selection.to_source()
     policy = Policy(on_unknown=on_unknown, on_crash=on_crash, freshness=freshness)
     dialogue = _Dialogue(get_settings(context), output, detail=detail, is_attended=not yes)
+    prompts = Prompts(dialogue.preview) if yes else Prompts(dialogue.preview, dialogue.confirm, dialogue.release)
+    wait = WaitOptions(wait_timeout, dialogue.stop, dialogue.detach)
 
     async def run(app: Context) -> int:
         result = await run_sync(
-            app,
-            source,
-            flags.to_options(),
-            preview=dialogue.preview,
-            confirm=None if yes else dialogue.confirm,
-            release=None if yes else dialogue.release,
-            reason=reason,
-            policy=policy,
-            wait=WaitOptions(wait_timeout, dialogue.stop, dialogue.detach),
+            app, source, flags.to_options(), prompts=prompts, reason=reason, policy=policy, wait=wait
         )
         dialogue.print_result(result)
         return result.exit_code

@@ -157,7 +157,7 @@ def test_sync_gets_past_an_address_that_is_in_use(site: Installation) -> None:
     write_ports(cli.folder, "old", with_address=False)
     cli.sync()
     nodes = store.branches[cli.branch].nodes
-    ids = {node.kind: node_id for node_id, node in nodes.items()}
+    ids = {node.kind.kind: node_id for node_id, node in nodes.items()}
     loopback: dict[str, Any] = {"name": "lo0", "device": ids["DcimDevice"], "ip_addresses": [ids["IpamIPAddress"]]}
     store.create("InterfaceVirtual", loopback, branch=cli.branch)
     write_ports(cli.folder, "new", with_address=True)
@@ -165,7 +165,7 @@ def test_sync_gets_past_an_address_that_is_in_use(site: Installation) -> None:
     assert "With --continue-on-error" in cli.expect(5, *SYNC)
     assert "name=e3" in cli.expect(0, *SYNC, "--continue-on-error")
 
-    ports = [node.values for node in nodes.values() if node.kind == "InterfacePhysical"]
+    ports = [node.values for node in nodes.values() if node.kind.kind == "InterfacePhysical"]
     assert [port["name"] for port in ports if port["description"] == "old"] == ["e3"]
     assert "1 open problem. See `apply-ledger syncs ports`" in cli.expect(0, "syncs")
     shown = cli.expect(0, "syncs", "ports")
