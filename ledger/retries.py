@@ -63,10 +63,15 @@ class FailedWrite:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RepeatedWrite:
-    """A value that at least ``MIN_REPEATS`` runs in a row have written to a field."""
+    """A value or an object that the source has written at least ``MIN_REPEATS`` times, because it did not stay.
 
-    node_id: str
-    field: str
+    Attributes:
+        target: The node id, or the id of the create.
+        field: None for a create.
+    """
+
+    target: str
+    field: str | None
     value: Any
     attempts: Attempts
 
@@ -91,6 +96,6 @@ class RetryPolicy:
         return self.backs_off and timedelta() <= now - attempts.planned_at < attempts.backoff
 
 
-def build_repeat_key(kind: str, field: str) -> str:
-    """Return the ``Problem.key`` of a field whose values do not stay."""
-    return f"not_staying:{kind}.{field}"
+def build_repeat_key(kind: str, field: str | None) -> str:
+    """Return the ``Problem.key`` of a field whose values do not stay, or of a kind whose objects do not."""
+    return f"not_staying:{kind}:{field or ''}"

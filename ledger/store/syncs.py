@@ -220,15 +220,15 @@ class SyncQueries(RunQueries):
         ]
 
     async def list_unstable_writes(self, binding_id: int, target: SyncTarget) -> list[RepeatedWrite]:
-        """Return the values that a source has written again and again, and that no pass has seen stay."""
-        rows = await self._session.fetch_all("repeated_writes_of_source", binding_id, target.source, MIN_REPEATS)
+        """Return what a source has written again and again, unless a pass has seen it stay."""
+        rows = await self._session.fetch_all("unstable_writes", binding_id, target.source, MIN_REPEATS)
         open_keys = {problem.key for problem in await self.list_open_problems(target)} if rows else set()
         writes = []
         for row in rows:
             has_stayed = row["has_later_pass"] and build_repeat_key(row["kind"], row["field"]) not in open_keys
             if not has_stayed:
-                value, attempts = json.loads(row["new"]), _parse_attempts(row)
-                writes.append(RepeatedWrite(node_id=row["node_id"], field=row["field"], value=value, attempts=attempts))
+                value, attempts = json.loads(row["value"]), _parse_attempts(row)
+                writes.append(RepeatedWrite(target=row["target"], field=row["field"], value=value, attempts=attempts))
         return writes
 
     async def find_final_runs(self, run_ids: list[str]) -> dict[str, bool]:

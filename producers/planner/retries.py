@@ -9,12 +9,12 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from ledger.plan.canonical import same_bytes
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
-from ledger.plan.model import PlannedOperation
+from ledger.plan.model import PlannedOperation, is_placeholder
 from ledger.plan.problems import MAX_EXAMPLES, Problem
 from ledger.plan.split import PlanContent, find_dependants
 from ledger.retries import Attempts, FailedWrite, RepeatedWrite, build_repeat_key
@@ -96,21 +96,26 @@ def _is_same_write(operation: PlannedOperation, earlier: PlannedOperation) -> bo
 
 
 def _match_repeated_writes(content: PlanContent, writes: Sequence[RepeatedWrite]) -> Iterator[tuple[Retry, bool]]:
-    """Yield each value that is to be written yet again, and whether its change has only such values."""
+    """Yield each value or object that is to be written yet again, and whether its change has nothing else."""
     if not writes:
         return
-    by_field = {(write.node_id, write.field): write for write in writes}
+    by_field = {(write.target, write.field): write for write in writes}
     for line in content.coverage:
-        if line.action != "update":
+        values: dict[str | None, Any]
+        # A document may well create an object without a key every time.
+        if line.action == "create" and not is_placeholder(line.identity):
+            values = {None: None}
+        elif line.action == "update":
+            values = {field: difference.desired for field, difference in line.differences.items()}
+        else:
             continue
         repeated = []
-        for field, difference in line.differences.items():
-            write = by_field.get((str(line.destination_id), field))
-            if write is not None and same_bytes(difference.desired, write.value):
+        for field, value in values.items():
+            write = by_field.get((line.target or "", field))
+            if write is not None and same_bytes(value, write.value):
                 repeated.append(write)
         for write in repeated:
-            retry = Retry(write.node_id, _describe_repeats(line, write), write.attempts)
-            yield retry, len(repeated) == len(line.differences)
+            yield Retry(write.target, _describe_repeats(line, write), write.attempts), len(repeated) == len(values)
 
 
 def _describe_failure(operation: PlannedOperation, write: FailedWrite) -> Problem:
@@ -127,12 +132,13 @@ def _describe_failure(operation: PlannedOperation, write: FailedWrite) -> Proble
 
 def _describe_repeats(line: CoverageLine, write: RepeatedWrite) -> Problem:
     name = format_object(line.kind, line.identity)
+    subject = name if write.field is None else f"The {write.field} of {name}"
     return Problem(
         key=build_repeat_key(line.kind, write.field),
         code=NotConvergingError.code,
-        message=f"The {write.field} of {name} does not stay, although {write.attempts.count:,} passes have written it.",
-        next_action="compare the values with `apply-ledger drift`. Then stop what changes the value back, or map it in "
-        f"the form that Infrahub stores. {_RETRY_ADVICE}",
+        message=f"{subject} does not stay, although {write.attempts.count:,} passes have written it.",
+        next_action="stop whatever undoes the write, or map the value in the form that Infrahub stores; "
+        f"`apply-ledger drift` shows what it has now. {_RETRY_ADVICE}",
         examples=[name],
     )
 

@@ -84,7 +84,7 @@ with failures as (
              order by ordinal desc, position desc limit 1) o,
     lateral (select (r.details #>> '{failure,server_code}' = 'PERMISSION_DENIED'
                      or r.details #>> '{failure,http_status}' = '403') is true as is_denied) d
-    where (r.binding_id, r.source) = ($1, $2) and r.committed_at > clock_timestamp() - interval '7 days'
+    where (r.binding_id, r.source) = ($1, $2) and r.committed_at > now() - interval '7 days'
       and r.state in ('failed', 'interrupted') and o.outcome in ('failed', 'unknown')
       and (not o.rejected or d.is_denied or r.details #>> '{failure,remedy}' = 'replan')
 ), successes as (
@@ -107,26 +107,37 @@ join ledger.artifact a on (a.binding_id, a.run_id) = ($1, f.run_id)
 join ledger.plan_operation p on (p.plan_checksum, p.ordinal) = (a.plan_checksum, f.ordinal)
 order by f.position;
 
--- name: repeated_writes_of_source
--- The last writes of source $2 that were repeated at least $3 times. A later run or an idle pass has seen the value
--- stay, unless it left the write out as a problem.
-select w.node_id, n.kind, w.field, w.new::text, w.repeats as attempts, w.position,
-       convert_from(a.manifest, 'UTF8')::json ->> 'created_at' as planned_at,
+-- name: unstable_writes
+-- What source $2 has had to write at least $3 times: the last value of a field, or in the last week an object that
+-- the ledger did not delete. has_later_pass says that a run or an idle pass of the source has since done without it.
+with repeated as (
+    select w.node_id as target, n.kind, w.field, w.new::text as value, w.repeats as attempts, w.position
+    from ledger.field_write w join ledger.node n using (binding_id, node_id)
+    where (w.binding_id, w.source) = ($1, $2) and w.repeats > 1 and w.repeats >= $3
+      and not exists (
+          select from ledger.field_write later
+          where (later.binding_id, later.node_id, later.field) = (w.binding_id, w.node_id, w.field)
+            and later.position > w.position and later.confirmed)
+    union all
+    select c.operation_id, c.kind, null, 'null', count(*), max(n.created_position)
+    from (select operation_id, kind, array_agg(node_id) as node_ids from ledger.operation
+          where (binding_id, source, action, outcome) = ($1, $2, 'create', 'applied')
+            and recorded_at > now() - interval '7 days'
+          group by operation_id, kind having count(*) >= $3) c
+    join ledger.node n on n.binding_id = $1 and n.node_id = any(c.node_ids) and n.deleted_position is null
+    group by c.operation_id, c.kind having count(*) >= $3
+)
+select w.*, convert_from(a.manifest, 'UTF8')::json ->> 'created_at' as planned_at,
        exists (select from ledger.schedule s where (s.source, s.url, s.branch) = ($2, b.url, b.branch)
-               and s.retry_requested_at > w.recorded_at) as is_retry_requested,
+               and s.retry_requested_at > o.recorded_at) as is_retry_requested,
        exists (select from ledger.run r where (r.binding_id, r.source) = ($1, $2) and r.state = 'applied'
                and r.started_position > w.position)
        or exists (select from ledger.last_pass p where (p.source, p.url, p.branch) = ($2, b.url, b.branch)
-                  and p.succeeded_at > w.recorded_at) as has_later_pass
-from ledger.field_write w
-join ledger.binding b on b.id = w.binding_id
-join ledger.node n using (binding_id, node_id)
+                  and p.succeeded_at > o.recorded_at) as has_later_pass
+from repeated w
+join ledger.operation o on (o.binding_id, o.position) = ($1, w.position)
 join ledger.artifact a using (binding_id, run_id)
-where (w.binding_id, w.source) = ($1, $2) and w.repeats > 1 and w.repeats >= $3
-  and not exists (
-      select from ledger.field_write later
-      where (later.binding_id, later.node_id, later.field) = (w.binding_id, w.node_id, w.field)
-        and later.position > w.position and later.confirmed);
+join ledger.binding b on b.id = $1;
 
 -- name: final_runs
 -- Whether each committed run among $1 has ended for good on all its destinations. The inbox says what is committed,

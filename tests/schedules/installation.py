@@ -25,11 +25,14 @@ class Installation:
         nodes = self.cli.sandbox.store.branches[self.cli.branch].nodes.values()
         return {node.values["name"]: node.values["description"] for node in nodes if len(node.values["name"]) == 1}
 
+    def find(self, name: str) -> str:
+        """Return the node id of a tag."""
+        nodes = self.cli.sandbox.store.branches[self.cli.branch].nodes
+        return next(node_id for node_id, node in nodes.items() if node.values["name"] == name)
+
     def edit(self, name: str, description: str) -> None:
         """Change a tag by hand."""
-        store = self.cli.sandbox.store
-        [node_id] = [key for key, node in store.branches[self.cli.branch].nodes.items() if node.values["name"] == name]
-        store.update(node_id, {"description": description}, branch=self.cli.branch)
+        self.cli.sandbox.store.update(self.find(name), {"description": description}, branch=self.cli.branch)
 
     def list_directories(self) -> list[Path]:
         """Return the run directories of the source."""

@@ -144,6 +144,17 @@ async def test_value_that_does_not_stay_is_a_problem(site: Installation, clock: 
     assert await edit_and_sync() == ("in_sync", "old")
 
 
+@pytest.mark.usefixtures("clock")
+async def test_object_that_is_deleted_after_every_pass_is_a_problem(site: Installation) -> None:
+    states = []
+    for _ in range(5):
+        states.append((await site.sync()).state)
+        if "a" in site.read():
+            site.cli.sandbox.store.delete(site.find("a"), branch=site.cli.branch)
+    assert states == ["in_sync"] * 3 + ["problems"] * 2
+    assert len(await site.app.list_runs()) <= 4
+
+
 async def test_document_that_creates_is_not_planned_again_after_a_write(site: Installation) -> None:
     objects = "\n".join(f"    {name}: {{name: {name}}}" for name in "abc")
     (site.cli.folder / "tags.yml").write_text(f'- "@type": create\n  object: BuiltinTag\n  value:\n{objects}\n')
@@ -157,7 +168,7 @@ def test_sync_gets_past_an_address_that_is_in_use(site: Installation) -> None:
     write_ports(cli.folder, "old", with_address=False)
     cli.sync()
     nodes = store.branches[cli.branch].nodes
-    ids = {node.kind.kind: node_id for node_id, node in nodes.items()}
+    ids = {node.kind.name: node_id for node_id, node in nodes.items()}
     loopback: dict[str, Any] = {"name": "lo0", "device": ids["DcimDevice"], "ip_addresses": [ids["IpamIPAddress"]]}
     store.create("InterfaceVirtual", loopback, branch=cli.branch)
     write_ports(cli.folder, "new", with_address=True)
@@ -165,7 +176,7 @@ def test_sync_gets_past_an_address_that_is_in_use(site: Installation) -> None:
     assert "With --continue-on-error" in cli.expect(5, *SYNC)
     assert "name=e3" in cli.expect(0, *SYNC, "--continue-on-error")
 
-    ports = [node.values for node in nodes.values() if node.kind.kind == "InterfacePhysical"]
+    ports = [node.values for node in nodes.values() if node.kind.name == "InterfacePhysical"]
     assert [port["name"] for port in ports if port["description"] == "old"] == ["e3"]
     assert "1 open problem. See `apply-ledger syncs ports`" in cli.expect(0, "syncs")
     shown = cli.expect(0, "syncs", "ports")
