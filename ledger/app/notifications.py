@@ -22,6 +22,7 @@ from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.core.text import format_count
 from ledger.events.catalog import StoredEvent
+from ledger.events.refusals import OwnershipConflictError
 from ledger.projections.claims import OWNERSHIP_KINDS
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
@@ -147,7 +148,7 @@ class Outbox(BaseModel):
         return Message(subject="new_conflict", about=str(row.binding), text="\n".join(lines), path="/conflicts")
 
     def _check_syncs(self, syncs: Sequence[SyncStatus]) -> Iterator[Message]:
-        """Report a failing sync and its problems once, and again only after it has recovered from them."""
+        """Report a failing sync once, and again only after it has succeeded. Report its new problems too."""
         for sync in syncs:
             if sync.state in ("in_sync", "problems"):  # A source can recover without a run.
                 self.failures.pop(f"{sync.binding_id}/{sync.source}", None)
@@ -159,15 +160,19 @@ class Outbox(BaseModel):
                 last = f"{sync.last_success:%Y-%m-%d %H:%M %Z}" if sync.last_success else "never"
                 text = f"The sync {key} is failing. Last success: {last}."
                 yield Message(subject="sync_failing", about=sync.name, text=text, path="/")
-            reported = self.problems.get(key, set())
-            new = [problem for problem in sync.problems if problem.key not in reported]
             if is_active:
-                self.problems[key] = {problem.key for problem in sync.problems}
-            if is_active and new:
-                # The texts of a problem may quote the source, so only its code is sent.
-                codes = ", ".join(sorted({problem.code for problem in new}))
-                text = f"The sync {key} has {format_count(len(new), 'new problem')} ({codes})."
-                yield Message(subject="new_problem", about=sync.name, text=text, path="/")
+                yield from self._check_problems(key, sync)
+
+    def _check_problems(self, key: str, sync: SyncStatus) -> Iterator[Message]:
+        """Report the new problems of a sync in one message. Conflicts have a subject of their own."""
+        problems = [problem for problem in sync.problems if problem.code != OwnershipConflictError.code]
+        reported = self.problems.get(key, set())
+        self.problems[key] = {problem.key for problem in problems}
+        new = [problem for problem in problems if problem.key not in reported]
+        if new:
+            codes = ", ".join(sorted({problem.code for problem in new}))  # The texts may quote the source.
+            text = f"The sync {key} has {format_count(len(new), 'new problem')} ({codes})."
+            yield Message(subject="new_problem", about=sync.name, text=text, path="/")
 
 
 def _describe_failure(event: StoredEvent) -> str:

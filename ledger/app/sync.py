@@ -5,6 +5,7 @@ A pass plans, applies the safe plan, and commits the held plan. It plans again i
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import KW_ONLY, dataclass, field
@@ -29,11 +30,13 @@ from ledger.app.plans import Plan, Review, review_plan
 from ledger.app.policy import has_unrecorded_policy
 from ledger.app.runs import WaitOptions, get_run, wait_for_run
 from ledger.app.submit import commit_plan, decide_plan, validate_reason
+from ledger.approvals import fingerprint_plan
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan import SavedPlan
 from ledger.plan.manifest import decode_manifest, parse_manifest
+from ledger.plan.read import load_plan_artifact
 from ledger.projections.run import Run
 from ledger.retries import RetryPolicy
 from ledger.store.errors import StoreError
@@ -223,10 +226,11 @@ class Pass:
         if held is not None and safe_run is not None and safe_run.state != "applied":
             mark_disposable(held)  # Its changes may need the safe ones.
             held = None
-        is_new_request = held is not None and held.duplicate_of is None
+        duplicate_of = None if held is None else await _find_duplicate(self.context, self.source, held)
+        is_new_request = held is not None and duplicate_of is None
         if held is not None and is_new_request and self.may_commit is not None and not await self.may_commit():
             return self._decline(plan)
-        held_run = None if held is None else await self._request_decision(held)
+        held_run = None if held is None else await self._request_decision(held, duplicate_of)
 
         has_committed = safe_run is not None or is_new_request
         await record_pass(self.context, get_sync_target(self.source), plan, succeeded=not has_committed)
@@ -246,17 +250,17 @@ class Pass:
             exit_code=ExitCode.DONE if last_run is None else last_run.exit_code,
         )
 
-    async def _request_decision(self, held: Plan) -> Run:
+    async def _request_decision(self, held: Plan, duplicate_of: str | None) -> Run:
         """Commit a held plan unless its changes already wait, and return the run that has them."""
         review = await review_plan(self.context, held.run)
         # A request that has waited for days is shown again only to somebody who can answer.
-        if self.prompts.preview is not None and (held.duplicate_of is None or self.prompts.release is not None):
+        if self.prompts.preview is not None and (duplicate_of is None or self.prompts.release is not None):
             self.prompts.preview(review)
-        if held.duplicate_of is None:
+        if duplicate_of is None:
             run = await self._commit(held)
         else:
             mark_disposable(held)
-            run = await get_run(self.context, held.duplicate_of)
+            run = await get_run(self.context, duplicate_of)
             if run.is_pending:  # It has been approved, and may need this process as its writer.
                 run = await wait_for_run(self.context, run.run_id, self.wait)
 
@@ -278,6 +282,17 @@ class Pass:
             if ledger_exists(self.context.settings):
                 await record_failure(self.context, get_sync_target(self.source), describe_error(error))
             raise
+
+
+async def _find_duplicate(context: Context, source: ResolvedSource, held: Plan) -> str | None:
+    """Return the run whose pending request a held plan would only repeat."""
+    ledger = await context.get_ledger()
+    row = await ledger.get_binding(source.destination.binding)
+    pending = await ledger.list_pending_approvals(row.id, source.name) if row else []
+    if not pending:
+        return None
+    fingerprint = await asyncio.to_thread(lambda: fingerprint_plan(load_plan_artifact(held.run_dir)))
+    return next((request.run_id for request in pending if request.covers(fingerprint)), None)
 
 
 async def _has_news(context: Context, source: ResolvedSource, plan: Plan, saved: SavedPlan) -> bool:

@@ -146,7 +146,7 @@ class _Dialogue:
 
     def _suggest_next_step(self, result: SyncResult, run: Run) -> None:
         plan = result.plan
-        if (plan.held or plan).duplicate_of == run.run_id:
+        if run.run_id not in [part.run_id for part in plan.parts]:
             stderr.print(f"Run {run.run_id} already has the held changes, so they were not committed again.")
         name = plan.run.removesuffix(plan.run_id) + run.run_id
         show_result(run, name, table=False, plan_command=get_replan_command(self._settings.cache_dir, plan.run))

@@ -43,11 +43,11 @@ class Retries:
     """What becomes of the changes that were tried before.
 
     Attributes:
-        left_out: Why each of some changes is not tried now, by target.
+        left_out: The problem of each change that is not tried now, by target.
         due: The failed writes that are tried again. Pass them to :func:`postpone_retries`.
     """
 
-    left_out: Mapping[str, str]
+    left_out: Mapping[str, Problem]
     due: Sequence[Retry]
     problems: Sequence[Problem]
 
@@ -56,22 +56,22 @@ def find_retries(content: PlanContent, request: PlanRequest) -> Retries:
     """Find the changes of a plan that have failed or did not stay, and apply the request's retry policy to them."""
     now, policy = request.clock(), request.retry_policy
     due, reported = [], []
-    reasons: dict[str, str] = {}
+    left_out: dict[str, Problem] = {}
     for retry in _match_failed_writes(content, request.ledger.failed_writes):
         if policy.leaves_out(retry.attempts, now):
             reported.append(retry)
-            reasons[retry.target] = retry.problem.message
+            left_out[retry.target] = retry.problem
         else:
             due.append(retry)
     for retry, is_whole_change in _match_repeated_writes(content, request.ledger.repeated_writes):
         reported.append(retry)
         # A value that does not stay must not keep the object's other values out.
         if is_whole_change and policy.leaves_out(retry.attempts, now):
-            reasons.setdefault(retry.target, retry.problem.message)
+            left_out.setdefault(retry.target, retry.problem)
 
-    dependants = find_dependants(content, reasons) if reasons else {}
-    due = [retry for retry in due if retry.target not in reasons and retry.target not in dependants]
-    return Retries(reasons, due, _merge_problems(reported, Counter(dependants.values())))
+    dependants = find_dependants(content, left_out) if left_out else {}
+    due = [retry for retry in due if retry.target not in left_out and retry.target not in dependants]
+    return Retries(left_out, due, _merge_problems(reported, Counter(dependants.values())))
 
 
 def _match_failed_writes(content: PlanContent, writes: Sequence[FailedWrite]) -> list[Retry]:

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from ledger.core.errors import Finding
+from ledger.events.refusals import OwnershipConflictError
 from ledger.plan.coverage import CoverageLine, FieldConflict
 from ledger.plan.describe import format_object
 from ledger.plan.problems import MAX_EXAMPLES, Problem
@@ -90,7 +91,7 @@ def _describe_conflict(source: str, line: CoverageLine, conflict: FieldConflict)
     label = format_object(kind, identity)
     value, owner_value = conflict.format_values(kind)
     message = f"{conflict.owner} owns {conflict.field} of {label} with {owner_value}, but {source} has {value}."
-    finding = Finding(code=PlanningError.code, message=message, next_action=_CONFLICT_ADVICE)
+    finding = Finding(code=OwnershipConflictError.code, message=message, next_action=_CONFLICT_ADVICE)
     cause = Cause(PlanningError.code, kind, f"{conflict.field} owned by {conflict.owner}")
     return _Occurrence(label, Fault(cause, finding))
 

@@ -39,7 +39,7 @@ def triage_changes(
     ledger = request.ledger
     content = leave_out(wanted, find_rejected(wanted, ledger.rejected))
     retries = find_retries(content, request)
-    content = postpone_retries(leave_out(content, retries.left_out), retries.due)
+    content = postpone_retries(_leave_out_problems(content, retries.left_out), retries.due)
 
     holds: dict[str, Hold] = {}  # By target. A change shows the last hold that covers it.
     holds.update(_collect_stage_holds(computed))
@@ -59,6 +59,17 @@ def leave_out(content: PlanContent, reasons: Mapping[str, str]) -> PlanContent:
     for dependant, needed in find_dependants(content, reasons).items():
         all_reasons[dependant] = f"it needs the change to {names.get(needed, needed)}: {reasons[needed]}"
     return skip_changes(content, all_reasons)
+
+
+def _leave_out_problems(content: PlanContent, problems: Mapping[str, Problem]) -> PlanContent:
+    if not problems:
+        return content
+    coverage = []
+    for line in content.coverage:
+        problem = problems.get(line.target or "")
+        coverage.append(line if problem is None else line.model_copy(update={"problem": problem.key}))
+    reasons = {target: problem.message for target, problem in problems.items()}
+    return leave_out(replace(content, coverage=coverage), reasons)
 
 
 def _collect_stage_holds(computed: ComputedPlan) -> dict[str, Hold]:
