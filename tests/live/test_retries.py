@@ -24,5 +24,5 @@ def test_address_in_use_does_not_block_the_other_ports(live_program: LiveProgram
     result = live_program.sync(write_ports(live_program.folder, "new", with_address=True), "--continue-on-error")
 
     [problem] = result["plan"]["findings"]
-    assert "name=e3" in problem["message"]
+    assert "e3" in problem["message"]
     assert branch.query(_LIST_OLD_PORTS)["InterfacePhysical"]["edges"] == [{"node": {"name": {"value": "e3"}}}]

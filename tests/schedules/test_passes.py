@@ -54,7 +54,7 @@ async def test_idle_passes_grow_neither_log_nor_cache(site: Installation) -> Non
     assert last.last_success != first.last_success
 
 
-async def test_delete_waits_unless_sync_opts_out(site: Installation) -> None:
+async def test_delete_waits_in_one_request(site: Installation) -> None:
     await site.sync()
     site.write("ab")
     waiting = await site.sync()
@@ -68,6 +68,11 @@ async def test_delete_waits_unless_sync_opts_out(site: Installation) -> None:
     [copy] = await Reviews(await site.app.get_ledger(), site.app.settings).list_saved()
     await site.app.commit(copy, expected_checksum=None, policy=Policy(allow_deletes=True))
     assert (await site.app.wait(copy)).duplicate_of == waiting.waiting_run
+
+
+async def test_delete_is_applied_if_sync_opts_out(site: Installation) -> None:
+    await site.sync(approve_deletes=False)
+    site.write("ab")
     assert (await site.sync(approve_deletes=False)).state == "in_sync"
     assert len(site.read()) == 2
 

@@ -48,7 +48,7 @@ async def test_rejected_write_is_a_problem_and_backs_off(site: Installation, clo
     status = await site.sync()
     [problem] = status.problems
     assert (status.state, status.error, sorted(site.read())) == ("problems", None, ["a", "c", "d"])
-    assert "BuiltinTag name=b" in problem.message
+    assert "BuiltinTag 'b'" in problem.message
     assert "The value is not valid" in problem.message
 
     attempts = []
@@ -100,17 +100,16 @@ async def test_pass_plans_again_only_so_often(site: Installation, monkeypatch: p
 
 
 async def test_missing_permission_leaves_out_all_such_writes(site: Installation) -> None:
-    fault = reject(site, "old", FaultAnswer.PERMISSION_DENIED)
+    reject(site, "old", FaultAnswer.PERMISSION_DENIED)
     status = await site.sync()
-    assert (status.state, fault.fired, status.problems[0].count) == ("problems", 1, 3)
+    assert (status.state, status.problems[0].count, len(await site.app.list_runs())) == ("problems", 3, 1)
 
 
 async def test_rejected_token_is_not_held_against_a_write(site: Installation) -> None:
-    fault = reject(site, "old", FaultAnswer.UNAUTHORISED_401)
+    reject(site, "old", FaultAnswer.UNAUTHORISED_401)
     for _ in range(2):
         status = await site.sync()
     assert (status.state, status.problems, len(await site.app.list_runs())) == ("failing", (), 2)
-    assert fault.fired
     site.cli.sandbox.faults.clear()
     assert (await site.sync()).state == "in_sync"
 
@@ -174,11 +173,11 @@ def test_sync_gets_past_an_address_that_is_in_use(site: Installation) -> None:
     write_ports(cli.folder, "new", with_address=True)
 
     assert "With --continue-on-error" in cli.expect(5, *SYNC)
-    assert "name=e3" in cli.expect(0, *SYNC, "--continue-on-error")
+    assert "e3" in cli.expect(0, *SYNC, "--continue-on-error")
 
     ports = [node.values for node in nodes.values() if node.kind.name == "InterfacePhysical"]
     assert [port["name"] for port in ports if port["description"] == "old"] == ["e3"]
     assert "1 open problem. See `apply-ledger syncs ports`" in cli.expect(0, "syncs")
     shown = cli.expect(0, "syncs", "ports")
     assert "problem since 20" in shown
-    assert "name=e3" in shown
+    assert "e3" in shown

@@ -15,11 +15,19 @@ destination: {name: infrahub}
 schema_mapping:
   - {name: LocationSite, mapping: sites, identifiers: [name], fields: [{name: name, mapping: name}]}
   - {name: IpamIPAddress, mapping: addresses, identifiers: [address], fields: [{name: address, mapping: address}]}
+  - {name: OrganizationManufacturer, mapping: makers, identifiers: [name], fields: [{name: name, mapping: name}]}
+  - name: DcimDeviceType
+    mapping: types
+    identifiers: [manufacturer, name]
+    fields:
+      - {name: name, mapping: name}
+      - {name: manufacturer, mapping: manufacturer, reference: OrganizationManufacturer}
   - name: DcimDevice
     mapping: devices
     identifiers: [name]
     fields:
       - {name: name, mapping: name}
+      - {name: device_type, mapping: device_type, reference: DcimDeviceType}
       - {name: location, mapping: location, reference: LocationSite}
   - name: InterfacePhysical
     mapping: ports
@@ -43,7 +51,9 @@ def write_ports(folder: Path, description: str, *, with_address: bool) -> Path:
     endpoints: dict[str, list[dict[str, Any]]] = {
         "sites": [{"id": 1, "name": "lab"}],
         "addresses": [{"id": 1, "address": ADDRESS}],
-        "devices": [{"id": 1, "name": "sw1", "location": {"id": 1}}],
+        "makers": [{"id": 1, "name": "acme"}],
+        "types": [{"id": 1, "name": "switch", "manufacturer": {"id": 1}}],
+        "devices": [{"id": 1, "name": "sw1", "device_type": {"id": 1}, "location": {"id": 1}}],
         "ports": ports,
     }
     (folder / "ports").mkdir(exist_ok=True)
