@@ -43,7 +43,7 @@ class Conflict:
 
 
 @dataclass(frozen=True, slots=True)
-class Decision:
+class WriteVerdict:
     """Whether a source may write a value and, if that value is a conflict, what became of it."""
 
     may_write: bool
@@ -84,21 +84,21 @@ class ObjectOwnership(BaseModel):
 
     def decide_write(
         self, source: str, field: str, value: Any, precedence: Precedence, *, force: bool = False
-    ) -> Decision:
+    ) -> WriteVerdict:
         """Decide whether ``source`` may set a field to ``value``. The planner and the writer both ask this.
 
         ``force`` wins an open conflict, but does not go against the precedence.
         """
         if value is None:
             # A null is never a conflict, but it does not clear a value that another source has too.
-            return Decision(may_write=not self.list_other_holders(source, field))
+            return WriteVerdict(may_write=not self.list_other_holders(source, field))
         conflict = self._find_conflict(source, field, value)
         if conflict is None:
-            return Decision(may_write=True)
+            return WriteVerdict(may_write=True)
         status = conflict.get_status(self.kind, precedence)
         if status == "open" and force:
-            return Decision(may_write=True, conflict="forced")
-        return Decision(may_write=status == "prevails", conflict=status)
+            return WriteVerdict(may_write=True, conflict="forced")
+        return WriteVerdict(may_write=status == "prevails", conflict=status)
 
     def get_value(self, field: str) -> Any:
         """Return the owner's value of an owned field."""

@@ -17,7 +17,7 @@ from consumers.writer.control import TRANSIENT_READ_ERRORS, RunControl, Shutdown
 from consumers.writer.errors import LeaseExpiringError, LeaseLostError
 from consumers.writer.hooks import Failpoint, WriterProgress
 from consumers.writer.lease import LeaseGuard, read_clock
-from consumers.writer.log import Attempt, RunLog
+from consumers.writer.log import AttemptKey, RunLog
 from consumers.writer.outcomes import (
     Outcome,
     can_retry,
@@ -118,7 +118,7 @@ class ApplyLoop:
         """Attempt an operation as often as the policy allows, and return the last outcome, which is still queued."""
         operation_id = operation.operation_id
         while True:
-            attempt = Attempt(operation_id, ordinal, self._history.count_attempts(operation_id) + 1)
+            attempt = AttemptKey(operation_id, ordinal, self._history.count_attempts(operation_id) + 1)
             await self._begin(attempt, operation)  # One transaction: the last outcome and the new marker.
             outcome = await self._send(operation)
             self._log.add_outcome(attempt, outcome)
@@ -144,7 +144,7 @@ class ApplyLoop:
 
     # Before the request
 
-    async def _begin(self, attempt: Attempt, operation: PlannedOperation) -> None:
+    async def _begin(self, attempt: AttemptKey, operation: PlannedOperation) -> None:
         """Wait until the operation may be sent, and store its in-flight marker."""
         self._may_have_sent = False
         while True:

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 
 from ledger.events.catalog import CRASH_ERRORS, TERMINAL_KINDS, NewEvent, OperationApplied, StoredEvent
-from ledger.projections.page import Entry, parse_body
+from ledger.projections.page import LoadedEvent, parse_body
 from ledger.projections.run import Attempt, Run, RunStep
 from ledger.projections.run_fold import apply_event
 
@@ -76,7 +76,7 @@ class RunHistory:
     def add(self, event: StoredEvent) -> None:
         """Update the state with the run's next event."""
         body = parse_body(event)
-        self.run = apply_event(self.run, Entry(event, body))
+        self.run = apply_event(self.run, LoadedEvent(event, body))
         if event.operation_id is None:
             return
         self.last_ordinal = event.ordinal

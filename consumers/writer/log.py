@@ -33,7 +33,7 @@ _MAX_QUEUED = MAX_EVENTS_PER_APPEND - 2
 
 
 @dataclass(frozen=True, slots=True)
-class Attempt:
+class AttemptKey:
     """One attempt at an operation. Ordinals start at 0, and ``number`` at 1."""
 
     operation_id: str
@@ -54,11 +54,11 @@ class RunLog:
     def __init__(self, keeper: LeaseKeeper, history: RunHistory) -> None:
         self.keeper = keeper
         self.history = history
-        self.in_flight: Attempt | None = None
+        self.in_flight: AttemptKey | None = None
         self._queued: list[NewEvent] = []
         self._settle: float | None = None
 
-    async def begin(self, attempt: Attempt) -> None:
+    async def begin(self, attempt: AttemptKey) -> None:
         """Append the queued events and the marker of ``attempt`` in one transaction.
 
         Raises:
@@ -66,7 +66,7 @@ class RunLog:
         """
         await run_to_completion(self._append(attempt, ()))
 
-    def add_outcome(self, attempt: Attempt, outcome: Outcome | OperationSkipped) -> None:
+    def add_outcome(self, attempt: AttemptKey, outcome: Outcome | OperationSkipped) -> None:
         """Queue the outcome of an attempt. A request that may still be running starts a settle period."""
         lease = self.keeper.lease
         event = new_outcome(
@@ -85,7 +85,7 @@ class RunLog:
 
     async def skip(self, operation_id: str, ordinal: int) -> None:
         """Queue the outcome of a recorded delete, which is never sent. Consecutive ones share an append."""
-        self.add_outcome(Attempt(operation_id, ordinal, 1), OperationSkipped(reason="recorded delete"))
+        self.add_outcome(AttemptKey(operation_id, ordinal, 1), OperationSkipped(reason="recorded delete"))
         if len(self._queued) >= _MAX_QUEUED:
             await self.flush()
 
@@ -130,7 +130,7 @@ class RunLog:
         self._queued.append(event)
         self.history.add_queued(event)
 
-    async def _append(self, attempt: Attempt | None, close_commands: Sequence[tuple[int, CommandState]]) -> None:
+    async def _append(self, attempt: AttemptKey | None, close_commands: Sequence[tuple[int, CommandState]]) -> None:
         marker = None if attempt is None else InFlight(self.history.run_id, attempt.ordinal, attempt.number)
         await self.keeper.append(self._queued, in_flight=marker, settle=self._settle, close_commands=close_commands)
         self._queued = []

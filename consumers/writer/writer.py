@@ -18,7 +18,7 @@ from consumers.writer.commands import list_run_commands, load_commit, parse_poli
 from consumers.writer.control import Signals
 from consumers.writer.hooks import Failpoint, WriterHooks
 from consumers.writer.lease import LeaseGuard, LeaseKeeper, read_clock
-from consumers.writer.log import Attempt, RunLog
+from consumers.writer.log import AttemptKey, RunLog
 from consumers.writer.outcomes import classify_crash
 from consumers.writer.policy import needs_schema, record_policy
 from consumers.writer.run import RunOutcome, WriterSession, execute_command
@@ -175,7 +175,7 @@ async def _take_over(session: WriterSession, marker: InFlight) -> None:
     session.keeper.hooks.on_failpoint(Failpoint.AT_TAKEOVER)
     commit, operation_id = await _find_operation(session, marker)
     log = RunLog(session.keeper, await session.read_history(marker.run_id))
-    log.add_outcome(Attempt(operation_id, marker.ordinal, marker.attempt), classify_crash())
+    log.add_outcome(AttemptKey(operation_id, marker.ordinal, marker.attempt), classify_crash())
     log.add_ending("run.interrupted", operation_id)
 
     inbox_ids = []

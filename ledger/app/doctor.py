@@ -171,7 +171,8 @@ async def _check_permissions(context: Context, gateway: InfrahubGateway, kinds: 
     needed = ("view", "create", "update") if await _is_writer(context) else ("view",)
     problems = []
     for action in needed:
-        if affected := [kind for kind in kinds if action in denied[kind]]:
+        affected = [kind for kind in kinds if action in denied[kind]]
+        if affected:
             problems.append(f"{action} {', '.join(affected)}")
     if problems:
         return _fail(f"The account may not {'; '.join(problems)}.", "Grant that to its role for this branch.")
@@ -193,7 +194,8 @@ async def _check_endpoints(context: Context, resolved: ResolvedSource, loaded: L
             counts = {name: await asyncio.to_thread(source.count, name) for name in names}
         finally:
             close_source(source)
-    if empty := [name for name, count in counts.items() if count == 0]:
+    empty = [name for name, count in counts.items() if count == 0]
+    if empty:
         return _warn(f"The source has no rows in {', '.join(empty)}.", "Check that these endpoints should be empty.")
     return _ok(f"The source has {format_count(len(counts), 'mapped endpoint')}.")
 

@@ -241,7 +241,8 @@ class Settings(BaseSettings):
     @classmethod
     def _reject_duplicate_names(cls, entries: tuple[Any, ...]) -> tuple[Any, ...]:
         names = [entry.name for entry in entries]
-        if duplicates := [name for name in names if names.count(name) > 1]:
+        duplicates = [name for name in names if names.count(name) > 1]
+        if duplicates:
             raise ValueError(f"the name '{duplicates[0]}' is used twice; give each entry its own")
         return entries
 

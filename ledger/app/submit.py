@@ -273,7 +273,7 @@ async def select_run_binding(context: Context, run_id: str, target: Target) -> B
     raise UsageError(f"{message}.", next_action="name the run's destination with --url and --branch")
 
 
-async def build_receipt(ledger: Ledger, row: BindingRow, run_id: str, stored: inbox.Receipt | None) -> Receipt:
+async def build_receipt(ledger: Ledger, row: BindingRow, run_id: str, stored: inbox.StoredCommand | None) -> Receipt:
     """Return the receipt of a command in the inbox. Without ``stored``, it only identifies the run."""
     commit = await ledger.get_run_commit(row.id, run_id)
     return Receipt(
@@ -378,7 +378,9 @@ async def _submit(context: Context, commit: PlanCommit, row: BindingRow | None) 
     return await build_receipt(ledger, row, commit.run_id, stored)
 
 
-async def _repeat_commit(context: Context, row: BindingRow, commit: PlanCommit, earlier: PlanCommit) -> inbox.Receipt:
+async def _repeat_commit(
+    context: Context, row: BindingRow, commit: PlanCommit, earlier: PlanCommit
+) -> inbox.StoredCommand:
     """Submit a commit again. This has no effect, unless it now allows the deletes for which the run was refused."""
     ledger = await context.get_ledger()
     # The first actor stays on record.
@@ -442,7 +444,7 @@ async def _get_binding(ledger: Ledger, binding_id: int) -> BindingRow:
 
 
 async def _check_repeat(
-    context: Context, row: BindingRow, stored: inbox.Receipt, command_id: UUID | None, body: Mapping[str, object]
+    context: Context, row: BindingRow, stored: inbox.StoredCommand, command_id: UUID | None, body: Mapping[str, object]
 ) -> None:
     """Report a command that was submitted before, and reject a reused idempotency key."""
     ledger = await context.get_ledger()

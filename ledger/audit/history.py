@@ -17,7 +17,7 @@ from ledger.audit.state import get_state, list_attempts_by_name
 from ledger.core.models import Position, View
 from ledger.ownership import ObjectOwnership
 from ledger.plan.records import asserted_fields, observed_values
-from ledger.store.history import END_OF_LOG, Action, Attempt, FieldWrite, Node, Outcome
+from ledger.store.history import END_OF_LOG, Action, FieldWrite, Node, Outcome, OutcomeRow
 from ledger.store.ledger import Ledger
 
 
@@ -46,7 +46,7 @@ class Cause(View):
     name: str
 
 
-class Entry(View):
+class HistoryEntry(View):
     """One attempt to write an object."""
 
     position: Position
@@ -74,7 +74,7 @@ class History(View):
 
     node: Node
     former_names: list[str] = Field(description="The other names that the object has had, oldest first.")
-    entries: list[Entry]
+    entries: list[HistoryEntry]
     has_more: bool = Field(description="Whether there are earlier entries. Pass the last position as `before`.")
 
 
@@ -85,8 +85,8 @@ class FieldBlame(View):
     value: Any = Field(description="The last confirmed value. It is null if there is no `last_change`.")
     peer_ids: list[str | None] | None = Field(description="The node ID of each peer in `value`, where known.")
     owner: str | None = Field(description="The source that owns the field. It need not be the last to write it.")
-    last_change: Entry | None = Field(description="Null if no write of the field is confirmed.")
-    in_doubt: list[Entry] = Field(description="The later attempts with an unknown outcome, newest first.")
+    last_change: HistoryEntry | None = Field(description="Null if no write of the field is confirmed.")
+    in_doubt: list[HistoryEntry] = Field(description="The later attempts with an unknown outcome, newest first.")
 
 
 class Blame(View):
@@ -95,8 +95,8 @@ class Blame(View):
     node: Node
     fields: list[FieldBlame]
     claimed_by: list[str] = Field(description="The sources that map the object.")
-    deletion: Entry | None = Field(description="The delete that removed the object or, if `unknown`, may have.")
-    recorded_delete: Entry | None = Field(description="The last delete that was recorded but not executed.")
+    deletion: HistoryEntry | None = Field(description="The delete that removed the object or, if `unknown`, may have.")
+    recorded_delete: HistoryEntry | None = Field(description="The last delete that was recorded but not executed.")
 
     def get_field(self, name: str) -> FieldBlame:
         """Return the blame of one field, or raise ``KeyError``."""
@@ -164,7 +164,7 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
     )
 
 
-async def _load_entries(ledger: Ledger, node: Node, positions: Collection[int]) -> dict[int, Entry]:
+async def _load_entries(ledger: Ledger, node: Node, positions: Collection[int]) -> dict[int, HistoryEntry]:
     """Return the entries at some positions, newest first."""
     writes: dict[int, list[FieldWrite]] = defaultdict(list)
     for write in await ledger.list_writes_at(node.binding_id, node.key, positions):
@@ -173,14 +173,14 @@ async def _load_entries(ledger: Ledger, node: Node, positions: Collection[int]) 
     return {attempt.position: _build_entry(node, attempt, writes[attempt.position]) for attempt in attempts}
 
 
-def _build_entry(node: Node, attempt: Attempt, writes: Sequence[FieldWrite]) -> Entry:
+def _build_entry(node: Node, attempt: OutcomeRow, writes: Sequence[FieldWrite]) -> HistoryEntry:
     approval = Signoff.model_validate(attempt.approval) if attempt.approval else None
     resumption = Signoff.model_validate(attempt.resumption) if attempt.resumption else None
     if approval and resumption and (approval.actor, approval.reason) == (resumption.actor, resumption.reason):
         resumption = None  # An approval queues its run with a resume command of its own.
 
     is_other_delete = attempt.action == "delete" and attempt.node_id not in (None, node.node_id)
-    return Entry(
+    return HistoryEntry(
         position=attempt.position,
         recorded_at=attempt.recorded_at,
         outcome=attempt.outcome,
@@ -202,7 +202,7 @@ def _build_entry(node: Node, attempt: Attempt, writes: Sequence[FieldWrite]) -> 
     )
 
 
-def _list_planned_changes(attempt: Attempt) -> dict[str, Change]:
+def _list_planned_changes(attempt: OutcomeRow) -> dict[str, Change]:
     """Return what the plan wanted to write, for an outcome that left no rows in ``field_write``."""
     observed = observed_values(attempt.coverage)
     planned = asserted_fields(attempt.line or {})

@@ -15,7 +15,7 @@ from ledger.app.context import Context
 from ledger.app.destinations import Target
 from ledger.app.drift import check_drift, find_conflicts
 from ledger.audit.bounds import parse_bound
-from ledger.audit.history import Blame, Change, Entry, FieldBlame, History
+from ledger.audit.history import Blame, Change, FieldBlame, History, HistoryEntry
 from ledger.audit.lookup import AmbiguousNameError
 from ledger.cli.invocation import call_app
 from ledger.cli.options import BranchOption, MovedConfigOption, OutputOption, UrlOption
@@ -209,7 +209,7 @@ def _print_table(rows: Sequence[Mapping[str, Any]], columns: Sequence[str]) -> N
     )
 
 
-def _print_deletion(delete: Entry) -> None:
+def _print_deletion(delete: HistoryEntry) -> None:
     verb = "was" if delete.outcome == "applied" else "may have been"
     cause = f" with {delete.cause.kind} '{delete.cause.name}'" if delete.cause else ""
     print_line(
@@ -219,13 +219,13 @@ def _print_deletion(delete: Entry) -> None:
     )
 
 
-def _print_approvals(entries: Sequence[Entry]) -> None:
+def _print_approvals(entries: Sequence[HistoryEntry]) -> None:
     approvals = {entry.run_id: entry.approval for entry in entries if entry.approval}
     for run_id, approval in approvals.items():
         print_line(f"Run {run_id} was approved by {approval.actor} at {_format_time(approval.at)}: {approval.reason}")
 
 
-def _describe_entry(entry: Entry) -> dict[str, Any]:
+def _describe_entry(entry: HistoryEntry) -> dict[str, Any]:
     return {
         **dict(entry),
         "recorded_at": _format_time(entry.recorded_at),
@@ -242,7 +242,7 @@ def _describe_field(field: FieldBlame) -> dict[str, Any]:
     return row
 
 
-def _format_changes(entry: Entry) -> str | None:
+def _format_changes(entry: HistoryEntry) -> str | None:
     return ", ".join(_format_change(name, change) for name, change in entry.changes.items()) or entry.error
 
 

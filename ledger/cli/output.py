@@ -135,7 +135,8 @@ def _print_table(
     for row in rows:
         table.add_row(*(Text(_format_cell(row.get(column))) for column in visible))
     console.print(table)
-    if hidden := [_get_heading(column) for column in columns if column not in visible]:
+    hidden = [_get_heading(column) for column in columns if column not in visible]
+    if hidden:
         stderr.print(f"too narrow for {', '.join(hidden)}; use a wider terminal or --output json", style="dim")
 
 

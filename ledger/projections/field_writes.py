@@ -21,7 +21,7 @@ from ledger.plan.canonical import canonical_json_text
 from ledger.plan.model import PlannedOperation, RemovedObject, get_node_id
 from ledger.plan.records import get_removed_fields, observed_values
 from ledger.projections.names import Name, NodeIndex, list_peer_names
-from ledger.projections.page import Entry, Transaction
+from ledger.projections.page import LoadedEvent, Transaction
 from ledger.projections.plan_lines import parse_operation
 from ledger.retries import MIN_REPEATS
 
@@ -130,7 +130,7 @@ class _Result:
         )
 
 
-async def fold_outcomes(tx: Transaction, entries: Sequence[Entry]) -> None:
+async def fold_outcomes(tx: Transaction, entries: Sequence[LoadedEvent]) -> None:
     """Record consecutive outcomes, with the nodes and names that they are about."""
     results = await asyncio.to_thread(_parse_results, tx.binding_id, entries)
     batches = groupby(results, lambda result: (result.event.run_id, result.operation.is_executed_delete))
@@ -142,7 +142,7 @@ async def fold_outcomes(tx: Transaction, entries: Sequence[Entry]) -> None:
             await _fold_writes(tx, list(batch))
 
 
-def _parse_results(binding_id: int, entries: Iterable[Entry]) -> list[_Result]:
+def _parse_results(binding_id: int, entries: Iterable[LoadedEvent]) -> list[_Result]:
     results = []
     for entry in entries:
         outcome = entry.outcome

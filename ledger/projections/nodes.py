@@ -15,7 +15,7 @@ from ledger.events.catalog import OUTCOME_KINDS, OwnershipTransferred, RunStarte
 from ledger.projections.claims import OWNERSHIP_KINDS, fold_run_end, fold_transfer
 from ledger.projections.field_writes import fold_outcomes
 from ledger.projections.names import Name, NodeIndex
-from ledger.projections.page import Entry, Page, Transaction
+from ledger.projections.page import LoadedEvent, Page, Transaction
 from ledger.projections.plan_lines import iter_claim_changes, iter_observed_updates
 from ledger.projections.progress import RUN_END_KINDS, is_operation_id
 
@@ -33,7 +33,7 @@ async def fold_nodes(tx: Transaction, page: Page) -> None:
                 await _fold_event(tx, entry)
 
 
-async def _fold_event(tx: Transaction, entry: Entry) -> None:
+async def _fold_event(tx: Transaction, entry: LoadedEvent) -> None:
     event, body = entry.event, entry.body
     if isinstance(body, RunStarted):
         if entry.manifest is not None:

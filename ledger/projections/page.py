@@ -35,7 +35,7 @@ class Outcome:
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class LoadedEvent:
     """An event with everything that a fold needs to know about it.
 
     Attributes:
@@ -51,7 +51,7 @@ class Entry:
     manifest: dict[str, Any] | None = None
 
 
-Page = Sequence[Entry]
+Page = Sequence[LoadedEvent]
 """Consecutive events of one binding. The rows that a fold writes must not depend on where a page ends (G9)."""
 
 
@@ -89,7 +89,7 @@ def parse_body(event: StoredEvent) -> Body | None:
         raise _malformed_error(event, "body") from exc
 
 
-def _parse_entry(row: Any) -> Entry:
+def _parse_entry(row: Any) -> LoadedEvent:
     event = parse_event(row[: len(StoredEvent._fields)])
     outcome = None
     if row["line"] is not None:
@@ -101,7 +101,7 @@ def _parse_entry(row: Any) -> Entry:
             coverage=_decode(event, row["coverage"]) if row["coverage"] else None,
         )
     manifest = _decode(event, row["manifest"]) if row["manifest"] else None
-    return Entry(event, parse_body(event), outcome, manifest)
+    return LoadedEvent(event, parse_body(event), outcome, manifest)
 
 
 def _decode(event: StoredEvent, text: str | bytes) -> dict[str, Any]:

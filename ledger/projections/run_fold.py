@@ -25,7 +25,7 @@ from ledger.events.catalog import (
     RunStopped,
     StoredEvent,
 )
-from ledger.projections.page import Entry
+from ledger.projections.page import LoadedEvent
 from ledger.projections.run import Attempt, Ending, Failure, OperationAttempts, Run, RunState, RunStep, format_policy
 
 OutcomeBody = OperationApplied | OperationSkipped | OperationFailed | OperationUnknown
@@ -45,7 +45,7 @@ _STATE_AFTER: dict[str, RunState] = {
 _MAX_PLANNED = 2**31 - 1
 
 
-def apply_event(run: Run, entry: Entry) -> Run:
+def apply_event(run: Run, entry: LoadedEvent) -> Run:
     """Return a run after its next event. An event that the run already includes has no effect (G9).
 
     Only ``created``, ``updated``, ``deleted`` and ``reverts`` need the entry's plan.
@@ -75,7 +75,7 @@ def apply_event(run: Run, entry: Entry) -> Run:
 # Outcomes
 
 
-def _count_success(run: Run, entry: Entry) -> Changes:
+def _count_success(run: Run, entry: LoadedEvent) -> Changes:
     if isinstance(entry.body, OperationSkipped):
         return {"skipped": run.skipped + 1}
     if not isinstance(entry.body, OperationApplied):
@@ -122,7 +122,7 @@ def _add_attempt(run: Run, event: StoredEvent, body: OutcomeBody) -> Changes:
 # The lifecycle
 
 
-def _read_facts(run: Run, entry: Entry) -> Changes:
+def _read_facts(run: Run, entry: LoadedEvent) -> Changes:
     event = entry.event
     match entry.body:
         case PlanCommitted(commit=commit):

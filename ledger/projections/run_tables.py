@@ -13,7 +13,7 @@ from pydantic import ValidationError
 from ledger.core.errors import TamperingError
 from ledger.events.catalog import OperationApplied, OperationFailed, OperationUnknown
 from ledger.plan.describe import format_name
-from ledger.projections.page import Entry, Outcome, Page, Transaction
+from ledger.projections.page import LoadedEvent, Outcome, Page, Transaction
 from ledger.projections.run import Run
 from ledger.projections.run_fold import apply_event
 from ledger.store.database import Session
@@ -100,7 +100,7 @@ def _build_operation_rows(binding_id: int, page: Page) -> list[_OperationRow]:
     return [_build_operation_row(binding_id, entry, entry.outcome) for entry in page if entry.body and entry.outcome]
 
 
-def _build_operation_row(binding_id: int, entry: Entry, outcome: Outcome) -> _OperationRow:
+def _build_operation_row(binding_id: int, entry: LoadedEvent, outcome: Outcome) -> _OperationRow:
     event, body, operation = entry.event, entry.body, outcome.operation
     failure = body if isinstance(body, OperationFailed | OperationUnknown) else None
     planned_node_id = operation.get("destination_id") or (outcome.coverage or {}).get("destination_id")

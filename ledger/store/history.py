@@ -98,7 +98,7 @@ class FieldWrite:
 
 
 @dataclass(frozen=True, slots=True)
-class Attempt:
+class OutcomeRow:
     """An outcome of an operation, with the people behind its run.
 
     Attributes:
@@ -227,12 +227,12 @@ class HistoryQueries:
         rows = await self._session.fetch_all("node_positions", binding_id, node_id, before, limit)
         return [row["position"] for row in rows]
 
-    async def list_attempts(self, binding_id: int, positions: Collection[int]) -> list[Attempt]:
+    async def list_attempts(self, binding_id: int, positions: Collection[int]) -> list[OutcomeRow]:
         """Return the outcomes at these positions, newest first."""
         attempts = []
         for row in await self._session.fetch_all("attempts", binding_id, list(positions)):
             decoded = {name: _decode(row[name]) for name in ("line", "coverage", "approval", "resumption")}
-            attempts.append(build_record(Attempt, row, **decoded))
+            attempts.append(build_record(OutcomeRow, row, **decoded))
         return attempts
 
     async def list_attempts_without_node(

@@ -25,7 +25,7 @@ CommandState = Literal["done", "refused"]
 
 
 @dataclass(frozen=True, slots=True)
-class Receipt:
+class StoredCommand:
     """Confirmation that a command is stored. ``first`` is False for a duplicate."""
 
     command_id: uuid.UUID
@@ -59,7 +59,7 @@ class InboxQueries(BindingQueries):
     is_committer = False
     """Whether the login has ``ledger_committer`` and cannot be a writer. The database then checks every field."""
 
-    async def submit_commit(self, binding_id: int, commit: PlanCommit) -> Receipt:
+    async def submit_commit(self, binding_id: int, commit: PlanCommit) -> StoredCommand:
         """Add a commit to the inbox and append ``plan.committed``, in one transaction.
 
         A duplicate gets the first receipt, even if its time, actor, reason or trace differs (G7).
@@ -83,7 +83,7 @@ class InboxQueries(BindingQueries):
             "plan.committed", url=row.url, branch=row.branch, key=commit.commit_id, run_id=commit.run_id
         )
         arguments = (binding_id, uuid.uuid4(), event_id, commit.canonical_bytes().decode())
-        return Receipt(
+        return StoredCommand(
             **await self._session.fetch_one("submit_commit", *arguments, action=f"commit run {commit.run_id}")
         )
 
@@ -96,7 +96,7 @@ class InboxQueries(BindingQueries):
         reason: str,
         policy: Policy,
         command_id: uuid.UUID | None = None,
-    ) -> Receipt:
+    ) -> StoredCommand:
         """Submit a command to resume a stopped, failed, interrupted or refused run.
 
         If the run already has an open resume command, return its receipt.
@@ -117,7 +117,7 @@ class InboxQueries(BindingQueries):
 
     async def submit_stop(
         self, binding_id: int, *, run_id: str, actor: str, reason: str, command_id: uuid.UUID | None = None
-    ) -> Receipt:
+    ) -> StoredCommand:
         """Submit a command to stop a run after its current operation, and pause the schedule of its source.
 
         Raises:
@@ -150,11 +150,11 @@ class InboxQueries(BindingQueries):
 
     async def _submit(
         self, binding_id: int, command_id: uuid.UUID | None, kind: CommandKind, run_id: str, body: dict[str, Any]
-    ) -> Receipt:
+    ) -> StoredCommand:
         _check_text_sizes(body["actor"], body["reason"])
         query = "submit_checked" if self.is_committer else "submit_command"
         arguments = (binding_id, command_id or uuid.uuid4(), kind, run_id, canonical_json_text(body))
-        return Receipt(**await self._session.fetch_one(query, *arguments, action=f"{kind} run {run_id}"))
+        return StoredCommand(**await self._session.fetch_one(query, *arguments, action=f"{kind} run {run_id}"))
 
 
 def _check_text_sizes(actor: str, reason: str) -> None:

@@ -60,7 +60,7 @@ _HTTP_ERRORS: Mapping[int, tuple[str, str]] = {
 """The message and next action for each status that is raised as an ``HTTPException``."""
 
 
-class Problem(BaseModel):
+class ProblemDetails(BaseModel):
     """An error response."""
 
     title: str = Field(description="The HTTP status phrase.")
@@ -83,7 +83,7 @@ def get_http_status(error: ApplyLedgerError) -> int:
     return 409
 
 
-def build_problem(exception: Exception) -> Problem:
+def build_problem(exception: Exception) -> ProblemDetails:
     """Describe any exception. Input values and the text of an unexpected one may be secret, so neither is quoted."""
     if isinstance(exception, RequestValidationError):
         exception = build_validation_error(exception.errors())
@@ -105,7 +105,9 @@ def build_problem(exception: Exception) -> Problem:
         message, next_action = "The server encountered an unexpected error.", "report it with the server's log"
 
     title = HTTPStatus(status).phrase
-    return Problem(title=title, status=status, code=code, message=message, next_action=next_action, findings=findings)
+    return ProblemDetails(
+        title=title, status=status, code=code, message=message, next_action=next_action, findings=findings
+    )
 
 
 def build_validation_error(errors: Iterable[Mapping[str, Any]]) -> UsageError:
@@ -118,7 +120,7 @@ def build_validation_error(errors: Iterable[Mapping[str, Any]]) -> UsageError:
     return UsageError(f"The request is invalid ({listed}).", next_action="correct these fields and send it again")
 
 
-def render_problem(problem: Problem) -> Response:
+def render_problem(problem: ProblemDetails) -> Response:
     """Return the JSON response, without any token that the client put in a path or a name (G12)."""
     content = redact_tokens(problem.model_dump_json())
     return Response(content, problem.status, headers=_HEADERS.get(problem.status), media_type=MEDIA_TYPE)

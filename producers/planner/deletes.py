@@ -236,7 +236,8 @@ def _find_next_tier(graph: DeleteGraph, roots: Collection[str]) -> list[Cascade]
     """Return the cascades that can be deleted now. There are none if mandatory references form a cycle."""
     cascades = [graph.get_cascade(root) for root in roots]
     unreferenced = _find_unreferenced(graph, _pick_disjoint(cascades))
-    if tier := [cascade for cascade in unreferenced if not _is_required(graph, cascade)]:
+    tier = [cascade for cascade in unreferenced if not _is_required(graph, cascade)]
+    if tier:
         return tier
     # Cascades that require each other may come apart if some of their members go first.
     parts = [graph.get_cascade(member) for member in set().union(*cascades)]

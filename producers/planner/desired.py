@@ -34,7 +34,8 @@ def _build_object(context: Context, matches: Matches, row: Row) -> DesiredObject
     record, node = row.record, matches.get_node(row)
     values, peers = record.values, row.peers
     # Extraction puts the default in place of a null, but only an identity needs an actual value.
-    if nulls := [name for name in record.defaulted if name not in row.ref.identity]:
+    nulls = [name for name in record.defaulted if name not in row.ref.identity]
+    if nulls:
         values = {**values, **dict.fromkeys(nulls)}
     # A null reference removes the peers. A new object has none, unless it copies them from a template.
     if record.null_references and (node is not None or peers.get(TEMPLATE_FIELD)):

@@ -232,7 +232,8 @@ def build_operation(
         "payload": {name: item.values[name] for name in names if name in item.values},
     }
     # The plan format omits absent keys, and refuses null ones.
-    if references := [_build_reference(item, name, schema) for name in names if name in item.peers]:
+    references = [_build_reference(item, name, schema) for name in names if name in item.peers]
+    if references:
         values["relationships"] = references
     if step is not None:
         values["step"] = step

@@ -146,6 +146,7 @@ def _list_constraints(schema: DestinationSchema, name: str) -> list[Constraint]:
             keys += [(scope, key) for key in schema.kinds[scope].uniqueness_constraints]
     constraints = set()
     for scope, key in keys:
-        if fields := sorted({path.field for path in key}):
+        fields = sorted({path.field for path in key})
+        if fields:
             constraints.add(Constraint(scope, tuple(fields)))
     return sorted(constraints)

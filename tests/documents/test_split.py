@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from datetime import UTC, datetime
 from random import Random
+from typing import Any
 
 import pytest
 
@@ -31,7 +32,7 @@ SEEDS = range(int(os.getenv("SPLIT_SEEDS", "2")))
 
 def read_content(run: PlannedRun) -> PlanContent:
     plan = read_saved_plan(run.run_dir)
-    return PlanContent(plan.operations, plan.coverage or (), plan.claims)
+    return PlanContent(plan.operations, plan.coverage or (), list(plan.claims or ()))
 
 
 def list_dependants(run: PlannedRun, action: str, name: str) -> list[str]:
@@ -111,7 +112,7 @@ async def test_any_changes_of_a_sync_can_be_applied_later(
 ) -> None:
     monkeypatch.setitem(REFERENCES, "site", "LabSite")
     random = Random(seed)
-    options = {"config": {"track_renames": True}, "prune": True, "allow_rowcount_drop": True}
+    options: dict[str, Any] = {"config": {"track_renames": True}, "prune": True, "allow_rowcount_drop": True}
     for _ in range(5):
         inventory = draw_inventory(random)
         await apply_in_two_parts(lab, await lab.plan("git", inventory, **options), random)

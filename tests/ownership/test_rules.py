@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from ledger.events.policy import Precedence
-from ledger.ownership import Conflict, Decision, ObjectOwnership
+from ledger.ownership import Conflict, ObjectOwnership, WriteVerdict
 from ledger.plan.claims import Claim, Restoration
 
 NO_PRECEDENCE = Precedence()
@@ -25,31 +25,31 @@ def build_device(**notes: str) -> ObjectOwnership:
 def test_first_source_owns_field_and_only_different_values_conflict() -> None:
     device = build_device(netbox="core", cmdb="edge", files="core")
     assert list(device.iter_conflicts()) == [Conflict("note", "netbox", "core", "cmdb", "edge")]
-    assert device.decide_write("cmdb", "note", "edge", NO_PRECEDENCE) == Decision(False, "open")
-    assert device.decide_write("files", "note", "core", NO_PRECEDENCE) == Decision(True)
+    assert device.decide_write("cmdb", "note", "edge", NO_PRECEDENCE) == WriteVerdict(False, "open")
+    assert device.decide_write("files", "note", "core", NO_PRECEDENCE) == WriteVerdict(True)
 
 
 def test_most_specific_precedence_decides() -> None:
     device = build_device(netbox="core")
     by_kind = Precedence(sources=["netbox"], kinds={"Device": ["cmdb"]})
     by_field = Precedence(kinds={"Device": ["cmdb"]}, fields={"Device.note": ["netbox"]})
-    assert device.decide_write("cmdb", "note", "edge", by_kind) == Decision(True, "prevails")
-    assert device.decide_write("cmdb", "note", "edge", by_field) == Decision(False, "overruled")
+    assert device.decide_write("cmdb", "note", "edge", by_kind) == WriteVerdict(True, "prevails")
+    assert device.decide_write("cmdb", "note", "edge", by_field) == WriteVerdict(False, "overruled")
 
 
 def test_null_clears_only_value_that_no_other_source_asserts() -> None:
-    assert build_device(netbox="core").decide_write("netbox", "note", None, NO_PRECEDENCE) == Decision(True)
-    assert build_device(netbox="core", cmdb="core").decide_write("netbox", "note", None, NO_PRECEDENCE) == Decision(
+    assert build_device(netbox="core").decide_write("netbox", "note", None, NO_PRECEDENCE) == WriteVerdict(True)
+    assert build_device(netbox="core", cmdb="core").decide_write("netbox", "note", None, NO_PRECEDENCE) == WriteVerdict(
         False
     )
-    assert build_device(netbox="core").decide_write("cmdb", "note", None, Precedence(sources=["cmdb"])) == Decision(
+    assert build_device(netbox="core").decide_write("cmdb", "note", None, Precedence(sources=["cmdb"])) == WriteVerdict(
         False
     )
 
 
 def test_force_wins_open_conflict_but_not_against_precedence() -> None:
     device = build_device(netbox="core")
-    assert device.decide_write("cmdb", "note", "edge", NO_PRECEDENCE, force=True) == Decision(True, "forced")
+    assert device.decide_write("cmdb", "note", "edge", NO_PRECEDENCE, force=True) == WriteVerdict(True, "forced")
     assert not device.decide_write("cmdb", "note", "edge", Precedence(sources=["netbox"]), force=True).may_write
 
 

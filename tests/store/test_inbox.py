@@ -15,7 +15,7 @@ from ledger.core.errors import ApplyLedgerError
 from ledger.events.catalog import PlanCommitted
 from ledger.events.commit import PlanCommit, Policy
 from ledger.store.errors import CommandRefusedError, StoreError
-from ledger.store.inbox import Receipt
+from ledger.store.inbox import StoredCommand
 from ledger.store.ledger import Ledger
 from ledger.store.log import Lease
 from ledger.store.notifications import CommandListener
@@ -43,16 +43,16 @@ def commit(binding: DestinationBinding) -> PlanCommit:
 
 
 @pytest.fixture
-async def receipt(ledger: Ledger, binding_id: int, commit: PlanCommit) -> Receipt:
+async def receipt(ledger: Ledger, binding_id: int, commit: PlanCommit) -> StoredCommand:
     return await ledger.submit_commit(binding_id, commit)
 
 
-async def resume(ledger: Ledger, binding_id: int, **changes: Any) -> Receipt:
+async def resume(ledger: Ledger, binding_id: int, **changes: Any) -> StoredCommand:
     arguments: dict[str, Any] = {"run_id": RUN, "actor": "ada", "reason": "", "policy": Policy()} | changes
     return await ledger.submit_resume(binding_id, **arguments)
 
 
-async def stop(ledger: Ledger, binding_id: int) -> Receipt:
+async def stop(ledger: Ledger, binding_id: int) -> StoredCommand:
     return await ledger.submit_stop(binding_id, run_id=RUN, actor="ada", reason="enough")
 
 
@@ -87,7 +87,7 @@ async def test_repeated_commit_must_not_differ(
     writer: WriterStore,
     lease: Lease,
     commit: PlanCommit,
-    receipt: Receipt,
+    receipt: StoredCommand,
     change: dict[str, Any],
     message: str,
     is_refused_after_the_end: bool,
@@ -144,7 +144,7 @@ async def test_only_a_committed_run_can_be_resumed_or_stopped(ledger: Ledger, bi
 
 
 async def test_run_is_stopped_while_open_and_resumed_after_it_ended(
-    ledger: Ledger, writer: WriterStore, lease: Lease, receipt: Receipt
+    ledger: Ledger, writer: WriterStore, lease: Lease, receipt: StoredCommand
 ) -> None:
     binding_id = lease.binding_id
     with pytest.raises(CommandRefusedError, match="still open"):
@@ -175,7 +175,7 @@ async def test_run_stays_open_after_a_crash(ledger: Ledger, writer: WriterStore,
     assert (await stop(ledger, lease.binding_id)).first
 
 
-async def test_closed_command_keeps_its_state(writer: WriterStore, lease: Lease, receipt: Receipt) -> None:
+async def test_closed_command_keeps_its_state(writer: WriterStore, lease: Lease, receipt: StoredCommand) -> None:
     for _ in range(2):
         await writer.append(lease, [], close_commands=[(receipt.inbox_id, "done")])
     with pytest.raises(StoreError, match="cannot change"):

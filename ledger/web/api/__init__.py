@@ -8,14 +8,14 @@ from fastapi import APIRouter, Depends, Request
 
 from ledger.web.api import audit, commands, health, objects, runs
 from ledger.web.auth import CAN_READ, authenticate_api
-from ledger.web.problems import MEDIA_TYPE, Problem
+from ledger.web.problems import MEDIA_TYPE, ProblemDetails
 
-_PROBLEM_CONTENT = {MEDIA_TYPE: {"schema": {"$ref": "#/components/schemas/Problem"}}}
+_PROBLEM_CONTENT = {MEDIA_TYPE: {"schema": {"$ref": "#/components/schemas/ProblemDetails"}}}
 
 _v1 = APIRouter(
     prefix="/api/v1",
     dependencies=[Depends(authenticate_api)],
-    responses={"default": {"model": Problem, "description": "An error", "content": _PROBLEM_CONTENT}},
+    responses={"default": {"model": ProblemDetails, "description": "An error", "content": _PROBLEM_CONTENT}},
 )
 
 

@@ -14,7 +14,7 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response
 
 from ledger.app.tokens import Caller, Permission, redact_tokens
 from ledger.web.dashboard.templating import ENVIRONMENT, href
-from ledger.web.problems import Problem
+from ledger.web.problems import ProblemDetails
 
 MAX_URL_LENGTH = 2048
 """Maximum length of the URL to return to after logging in."""
@@ -104,7 +104,7 @@ def render(
     return HTMLResponse(redact_tokens(html), status_code=status)
 
 
-def render_error_page(request: Request, problem: Problem) -> Response:
+def render_error_page(request: Request, problem: ProblemDetails) -> Response:
     """Return an error page, or a redirect to the login page if the user has no session."""
     if problem.status == 401:
         return _redirect_to_login(request)

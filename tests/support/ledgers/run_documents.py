@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from ledger.events.catalog import StoredEvent
-from ledger.projections.page import Entry, parse_body
+from ledger.projections.page import LoadedEvent, parse_body
 from ledger.projections.run import Run
 from ledger.projections.run_fold import apply_event
 
@@ -36,5 +36,5 @@ def fold_run(events: Iterable[StoredEvent], run_id: str) -> Run:
     run = Run(run_id=run_id)
     for event in events:
         if event.run_id == run_id:
-            run = apply_event(run, Entry(event, parse_body(event)))
+            run = apply_event(run, LoadedEvent(event, parse_body(event)))
     return run
