@@ -248,6 +248,7 @@ class Approval(BaseModel):
     decision: Decision | None = Field(default=None, description="The approval or rejection.")
     lifted: Decision | None = None
     superseded_by: str | None = None
+    is_narrowed: bool = Field(default=False, description="Whether some changes were taken out, leaving `remainder`.")
     remainder: str | None = Field(
         default=None, description="The run that waits with the changes that were neither rejected nor withdrawn."
     )
@@ -270,6 +271,11 @@ class Approval(BaseModel):
     def rejection(self) -> Decision | None:
         """The decision that rejected the plan or some of its changes, even if it no longer holds."""
         return self.decision if self.state in ("rejected", "lifted", "withdrawn") else None
+
+    @property
+    def needs_token(self) -> bool:
+        """Whether only an approver can decide: under an approval rule, or after an approver's rejection."""
+        return self.request.needs_approver or (self.rejection is not None and self.rejection.token_id is not None)
 
     def describe_rejection(self) -> str:
         """Return who rejected the plan, why, and how to lift the rejection."""
@@ -375,7 +381,7 @@ def _get_changes(approval: Approval, event: StoredEvent) -> dict[str, object]:
             state = "rejected" if withdrawal.remaining else "withdrawn"
             return {"state": state, "withdrawn_by": [*approval.withdrawn_by, withdrawal.withdrawn_by]}
         case _, "plan.narrowed":
-            return {"remainder": PlanNarrowed.model_validate_json(event.body).remainder}
+            return {"is_narrowed": True, "remainder": PlanNarrowed.model_validate_json(event.body).remainder}
         case "waiting" | "approved", "plan.superseded":
             successor = PlanSuperseded.model_validate_json(event.body).superseded_by
             return {"state": "superseded", "superseded_by": successor}

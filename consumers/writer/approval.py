@@ -110,6 +110,7 @@ async def _build_request(admission: Admission, artifact: PlanArtifact, holds: li
         warnings=warnings,
         fingerprint=await asyncio.to_thread(fingerprint_plan, artifact),
         policy=admission.policy.model_copy(update={"allow_deletes": True}),  # An approval is the consent to deletes.
+        created_at=artifact.manifest.created_at,
         reverts=artifact.manifest.reverts,
         narrows=admission.approved.narrows if admission.approved else None,
     )

@@ -22,7 +22,6 @@ from examples.demo.environment import (
 from ledger.app import Application, ApplyLedgerError, Policy
 from ledger.app.inputs import ConfigSource
 from ledger.app.plans import Plan
-from ledger.app.submit import decide_plan
 from ledger.app.tokens import Role, create_token
 from producers.planner.request import PlanOptions
 
@@ -96,7 +95,7 @@ async def apply_with_approval(app: Application, plan: Plan, sandbox: Sandbox) ->
     print_line("Committed by ada: waiting for approval, nothing written", "yellow")
 
     token = await create_token(app, "grace", Role.APPROVER)
-    await decide_plan(app, "approve", plan.run, reason="These AS numbers are retired", token=SecretStr(token.text))
+    await app.approve(plan.run, reason="These AS numbers are retired", token=SecretStr(token.text))
     run = await app.wait(plan.run)
     require(run.state == "applied", f"run {run.run_id} is {run.state}: {run.failure or run.findings}")
     deleted = asns_before - sandbox.count_objects("IpamASN")

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from pydantic import SecretStr
-
-from ledger.app import audit, drift, history, planning, plans, runs, submit
+from ledger.app import audit, decisions, drift, history, planning, plans, runs, submit
 from ledger.app.context import Context, Reporter
 from ledger.app.destinations import Target
 from ledger.app.inputs import ConfigSource, DocumentSource
@@ -12,7 +10,6 @@ from ledger.app.revert import plan_revert
 from ledger.app.runs import WaitOptions
 from ledger.app.settings import Settings, load_settings
 from ledger.app.sync import Prompts, run_sync
-from ledger.approvals import Approval
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import Policy, PolicyChanges
 from producers.planner.request import PlanOptions
@@ -48,6 +45,8 @@ class Application(Context):
     apply = runs.apply_plan
     sync = run_sync
 
+    approve = decisions.approve_plan
+    reject = decisions.reject_plan
     stop = submit.stop_run
     resume = submit.resume_run
     revert = plan_revert
@@ -59,15 +58,3 @@ class Application(Context):
     verify = audit.verify
     conflicts = drift.find_conflicts
     drift = drift.check_drift
-
-    async def approve(
-        self, run: str, *, reason: str, token: SecretStr | None = None, expected_checksum: str | None = None
-    ) -> Approval:
-        """Approve a waiting plan and queue its run. ``token`` defaults to the setting ``approver_token``."""
-        return await submit.decide_plan(
-            self, "approve", run, reason=reason, token=token, expected_checksum=expected_checksum
-        )
-
-    async def reject(self, run: str, *, reason: str, token: SecretStr | None = None) -> Approval:
-        """Reject a waiting plan. Later passes skip its changes."""
-        return await submit.decide_plan(self, "reject", run, reason=reason, token=token)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass, replace
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Literal
 
@@ -19,14 +20,16 @@ from ledger.app.lookup import (
     parse_run_id,
     read_plan_origin,
 )
+from ledger.approvals import Approval
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, Finding, NotFoundError, SafeText
-from ledger.core.text import format_count
+from ledger.core.text import format_count, format_duration
 from ledger.events.commit import Policy
 from ledger.plan import SavedPlan, read_saved_plan
 from ledger.plan.holds import Hold
 from ledger.plan.manifest import APPLICABLE_FORMATS, PlanManifest
 from ledger.plan.problems import Problem
+from ledger.plan.saved import verify_stored_plan
 from ledger.review.context import PlanOrigin, ReviewContext
 from ledger.store.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
@@ -141,7 +144,7 @@ async def review_plan(context: Context, run: str) -> Review:
     try:
         run_dir = find_run_directory(context.settings.cache_dir, run)
     except NotFoundError as error:
-        raise await _link_stored_plan(context, run, error) from None
+        return await _review_stored_plan(context, run, error)
     plan = await asyncio.to_thread(read_saved_plan, run_dir)
     if (run_dir / RUN_FILE).exists():  # A plan from another tool may have none.
         try:
@@ -151,18 +154,19 @@ async def review_plan(context: Context, run: str) -> Review:
     return Review(get_run_name(run_dir), plan, await _load_review_context(context, plan), read_plan_origin(run_dir))
 
 
-async def _link_stored_plan(context: Context, run: str, error: NotFoundError) -> NotFoundError:
-    """Return ``error``, or one with a link to the ledger's copy if the run was committed from somewhere else."""
+async def _review_stored_plan(context: Context, run: str, error: NotFoundError) -> Review:
+    """Return the review of the ledger's copy of a plan. Raise ``error`` if the ledger has none either."""
     try:
         run_id = parse_run_id(run)
-        row = await find_run_binding(await context.get_existing_ledger(), run_id)
+        ledger = await context.get_existing_ledger()
+        row = await find_run_binding(ledger, run_id)
+        artifact = await ledger.read_plan(row.id, run_id)
     except ApplyLedgerError:
-        return error
-    url = context.settings.build_review_url(row.id, run_id)
-    return NotFoundError(
-        f"Run {run_id} is committed, but its files are not in {context.settings.cache_dir}.",
-        next_action=f"review it at {url} or set INFRAHUB_SYNC_CACHE_DIR to the directory that has it",
-    )
+        raise error from None
+    if artifact.manifest.narrows is None:
+        context.reporter.info("This host lacks the plan's files. The ledger's copy does not list unchanged objects.")
+    plan = await asyncio.to_thread(verify_stored_plan, artifact)
+    return Review(run_id, plan, await _compare_with_ledger(ledger, row.binding, plan, context.reporter), PlanOrigin())
 
 
 async def _load_review_context(context: Context, plan: SavedPlan) -> ReviewContext:
@@ -190,11 +194,40 @@ async def _compare_with_ledger(
     committed = await ledger.get_run_commit(row.id, plan.manifest.run_id) is not None
     if not committed and position != row.head_position:
         await _warn_about_new_conflicts(ledger, row.id, plan, reporter)
-    return ReviewContext(
-        stale=await find_staleness(ledger, row.id, plan.manifest),
-        committed=committed,
-        approval=await ledger.get_approval(row.id, plan.manifest.run_id) if committed else None,
+    review = ReviewContext(stale=await find_staleness(ledger, row.id, plan.manifest), committed=committed)
+    approval = await ledger.get_approval(row.id, plan.manifest.run_id) if committed else None
+    if approval is None:
+        return review
+    return replace(
+        review,
+        approval=approval,
+        rejected=await find_rejected_targets(ledger, row.id, approval),
+        outdated=await describe_outdated_request(ledger, row.id, approval),
     )
+
+
+async def find_rejected_targets(ledger: Ledger, binding_id: int, approval: Approval) -> set[str]:
+    """Return the changes of a run whose rejection still holds."""
+    if approval.state != "rejected":
+        return set()
+    return {change.target for change in await ledger.list_changes(binding_id, approval)}
+
+
+async def describe_outdated_request(ledger: Ledger, binding_id: int, approval: Approval) -> str | None:
+    """Return a warning if a request is waiting and its source is failing. A pass that fails withdraws nothing."""
+    request = approval.request
+    if approval.state != "waiting" or request.reverts is not None:
+        return None
+    planned_at = datetime.fromisoformat(request.created_at)
+    for sync in await ledger.list_syncs():
+        is_same_source = (sync.binding_id, sync.source) == (binding_id, request.source)
+        if is_same_source and sync.error and sync.last_check is not None and sync.last_check > planned_at:
+            age = format_duration((datetime.now(UTC) - planned_at).total_seconds())
+            return (
+                f"This request is {age} old and may be out of date. The last pass of {sync.name} has failed since,"
+                " so the source may no longer ask for these changes."
+            )
+    return None
 
 
 async def _warn_about_new_conflicts(ledger: Ledger, binding_id: int, plan: SavedPlan, reporter: Reporter) -> None:

@@ -12,14 +12,16 @@ from typing import Any, Literal
 from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.app.lookup import get_run_name, read_plan_origin
-from ledger.app.plans import find_staleness
+from ledger.app.plans import describe_outdated_request, find_rejected_targets, find_staleness
 from ledger.app.settings import Settings
+from ledger.approvals import Approval
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConflictError, NotFoundError
 from ledger.core.models import View
 from ledger.plan import read_saved_plan
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.files import MANIFEST_FILE
+from ledger.plan.holds import Hold
 from ledger.plan.manifest import PlanManifest, decode_manifest, parse_manifest
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import raise_for_findings
@@ -56,6 +58,7 @@ class PlanReview(View):
     plan_checksum: str
     reverts: str | None
     run: Run | None = Field(default=None, description="The commit and approval. Null for a saved plan.")
+    holds: Sequence[Hold] = Field(default=(), description="Why the plan waits, or will wait, for a decision.")
     warnings: Sequence[str] = ()
     counts: dict[str, dict[Category, int]] = Field(description="Objects by kind and category, cascades included.")
     totals: dict[Category, int]
@@ -89,6 +92,8 @@ class Reviews:
             run=run,
             **await asyncio.to_thread(_select_page, changes, filters),
         )
+        if run.approval is not None:
+            await self._add_decisions(review, run.binding_id, run.approval)
         if run.started_at:
             await self._add_outcomes(run, [change for change in review.changes if change.ordinals])
         return review
@@ -112,6 +117,7 @@ class Reviews:
             destination=binding,
             plan_checksum=checksum,
             reverts=manifest.reverts,
+            holds=manifest.holds or (),
             warnings=[*warnings, *read_plan_origin(run_dir).warnings],
             **await asyncio.to_thread(_select_page, changes, filters),
         )
@@ -134,6 +140,14 @@ class Reviews:
         operations = [line async for line in self._ledger.iter_plan_lines(checksum)]
         coverage = [line async for line in self._ledger.iter_coverage_lines(checksum)]
         return await asyncio.to_thread(_parse_stored, operations, coverage)
+
+    async def _add_decisions(self, review: PlanReview, binding_id: int, approval: Approval) -> None:
+        review.holds = approval.request.holds
+        if outdated := await describe_outdated_request(self._ledger, binding_id, approval):
+            review.warnings = [outdated]
+        rejected = await find_rejected_targets(self._ledger, binding_id, approval)
+        for change in review.changes:
+            change.rejected = change.target in rejected
 
     async def _add_outcomes(self, run: Run, changes: list[Change]) -> None:
         ordinals = [ordinal for change in changes for ordinal in change.ordinals]

@@ -11,10 +11,9 @@ import re
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Literal
 from uuid import UUID
 
-from pydantic import Field, SecretStr
+from pydantic import Field
 from pydantic.json_schema import SkipJsonSchema
 
 from consumers.writer.aliases import require_single_binding
@@ -22,8 +21,7 @@ from ledger.app.context import Context, ledger_exists
 from ledger.app.destinations import Target, get_default_address, resolve_run_destination
 from ledger.app.lookup import find_run_bindings, find_run_directory, parse_run_id, parse_url_option
 from ledger.app.settings import DestinationSettings
-from ledger.app.tokens import TOKEN_PATTERN, parse_token_id
-from ledger.approvals import Approval
+from ledger.app.tokens import TOKEN_PATTERN
 from ledger.core import tracing
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, ConflictError, NotFoundError, RefusalError, UsageError
@@ -31,15 +29,11 @@ from ledger.core.models import View
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
 from ledger.plan.errors import DeletesNotAllowedError
 from ledger.store import inbox
-from ledger.store.errors import DecisionForbiddenError
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
 from producers.commit import build_commit, store_run
 from producers.config.binding import BRANCH_VARIABLE, DEFAULT_BRANCH
 
-Decision = Literal["approve", "reject"]
-
-MAX_DECISION_REASON = 4096
 _UNSTORABLE = re.compile("[\0\ud800-\udfff]")
 """NUL, and the surrogates that stand for bytes that are not UTF-8. PostgreSQL stores neither."""
 
@@ -164,57 +158,6 @@ async def stop_run(
     stored = await ledger.submit_stop(row.id, run_id=run_id, actor=context.actor, reason=reason, command_id=command_id)
     await _check_repeat(context, row, stored, command_id, {"actor": context.actor, "reason": reason})
     return await build_receipt(ledger, row, run_id, stored)
-
-
-async def decide_plan(
-    context: Context,
-    decision: Decision,
-    run: str,
-    *,
-    reason: str,
-    token: SecretStr | None = None,
-    expected_checksum: str | None = None,
-    target: Target = Target(),
-) -> Approval:
-    """Record a decision and return the run's approval.
-
-    Approving a waiting plan queues its run. Approving a rejected one lifts the rejection, so that the next pass can
-    propose its changes again. The database checks the token and the run, so no front end can skip the rules.
-
-    Args:
-        context: The installation and the caller, who is named if there is no token.
-        decision: What to do.
-        run: The name of a committed run.
-        reason: Why. It is recorded permanently.
-        token: An approver's token, which is needed if an approval rule applies. For a local caller, it defaults to the
-            setting ``approver_token``.
-        expected_checksum: The checksum of the reviewed plan. Defaults to that of the run's commit.
-        target: Selects the destination, if the run has several.
-
-    Raises:
-        UsageError: The reason is empty or too long.
-        ForbiddenError: The decision needs an approver's token, or the token's owner committed the plan to approve.
-        ConflictError: The run's state does not allow the decision, or it has another checksum.
-    """
-    secret = _read_approver_token(context, token)
-    if not reason.strip() or len(reason) > MAX_DECISION_REASON:
-        raise UsageError(
-            f"A decision needs a reason of 1 to {MAX_DECISION_REASON:,} characters.",
-            next_action="give one with --reason, or in the reason field",
-        )
-    validate_reason(context, reason)
-    run_id = parse_run_id(run)
-    row = await select_run_binding(context, run_id, target)
-    ledger = await context.get_ledger()
-    if commit := await ledger.get_run_commit(row.id, run_id):
-        checksum = commit.plan_checksum if expected_checksum is None else parse_checksum(expected_checksum)
-        kind = _select_event(decision, await ledger.get_approval(row.id, run_id))
-        await ledger.decide_plan(row.id, run_id, kind, checksum, reason=reason, by=secret or context.actor)
-    if approval := await ledger.get_approval(row.id, run_id):
-        return approval
-    raise NotFoundError(
-        f"There is no run {run_id} on {row.binding}.", next_action="list the runs with `apply-ledger runs`"
-    )
 
 
 def validate_reason(context: Context, reason: str) -> None:
@@ -460,21 +403,3 @@ async def _check_repeat(
         f"A {earlier.kind} of run {earlier.run_id} was already requested"
         f" ({earlier.describe()}). This request was not recorded."
     )
-
-
-def _select_event(decision: Decision, approval: Approval | None) -> str:
-    if decision == "reject":
-        return "plan.rejected"
-    return "rejection.lifted" if approval is not None and approval.rejection else "plan.approved"
-
-
-def _read_approver_token(context: Context, token: SecretStr | None) -> SecretStr | None:
-    if token is None and not context.remote:
-        token = context.settings.approver_token
-    text = token.get_secret_value().strip() if token else ""
-    if text and parse_token_id(text) is None:  # Another system's secret must not reach the database.
-        raise DecisionForbiddenError(
-            "The approver's token is not a token of apply-ledger.",
-            next_action="ask for one from `apply-ledger token create NAME --role approver`",
-        )
-    return SecretStr(text) if text else None

@@ -18,14 +18,12 @@ from typing import TYPE_CHECKING, Literal
 
 from pydantic import SecretStr
 
-from ledger.approvals import is_same_person
 from ledger.core.errors import NotFoundError, UsageError
 from ledger.store.errors import LedgerPermissionError
 from ledger.store.ledger import Ledger
 
 if TYPE_CHECKING:
     from ledger.app.context import Context
-    from ledger.events.commit import PlanCommit
     from ledger.store.tokens import StoredToken, TokenQueries
 
 PREFIX = "alt_"
@@ -51,7 +49,8 @@ class Permission(Enum):
     AUDIT = (Role.AUDITOR, Role.OPERATOR, Role.APPROVER)
     """Read events and history, which include the destination's error messages."""
     OPERATE = (Role.OPERATOR,)
-    APPROVE = (Role.APPROVER,)
+    DECIDE = (Role.OPERATOR, Role.APPROVER)
+    """Approve and reject. The database requires an approver if an approval rule applies."""
     TRIGGER = (Role.OPERATOR, Role.TRIGGER)
 
 
@@ -77,10 +76,6 @@ class Caller:
     def has(self, permission: Permission) -> bool:
         """Return whether the caller's role has a permission."""
         return self.role in permission.value
-
-    def can_decide(self, commit: PlanCommit) -> bool:
-        """Return whether to offer this caller the approval of a commit. The database enforces the rule."""
-        return self.role is Role.APPROVER and not is_same_person(commit.actor, self.name)
 
     @property
     def can_read_events(self) -> bool:

@@ -1,4 +1,4 @@
-"""The commands that start and control runs: ``commit``, ``apply``, ``resume``, ``stop`` and an approver's decisions."""
+"""The commands that start and control runs: ``commit``, ``apply``, ``resume``, ``stop`` and the decisions."""
 
 from __future__ import annotations
 
@@ -11,10 +11,12 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from ledger.app.context import Context, describe_ledger
+from ledger.app.decisions import approve_plan, reject_plan
 from ledger.app.destinations import Target
 from ledger.app.lookup import find_run_directory, get_replan_command, read_plan_origin
 from ledger.app.runs import WaitOptions, find_waitable_run, wait_for_run
-from ledger.app.submit import Receipt, commit_plan, decide_plan, resume_run, stop_run
+from ledger.app.submit import Receipt, commit_plan, resume_run, stop_run
+from ledger.approvals import Approval
 from ledger.cli.invocation import call_app, create_stop_event, get_settings
 from ledger.cli.options import (
     ActorOption,
@@ -32,6 +34,7 @@ from ledger.cli.output import OutputFormat, print_next, print_warning, stderr, w
 from ledger.cli.runs import format_apply_command, show_result
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
+from ledger.core.text import format_count
 from ledger.events.commit import FreshnessMode, Policy, PolicyChanges
 from producers.config.loader import find_configuration
 
@@ -39,7 +42,10 @@ if TYPE_CHECKING:
     from ledger.app.dry_run import DryRunResult
 
 _AS_COMMITTED = "See `apply`. Default: as committed."
-_APPROVER_EPILOG = "Needs an approver's token in APPLY_LEDGER_APPROVER_TOKEN or APPLY_LEDGER_APPROVER_TOKEN_FILE."
+_APPROVER_EPILOG = (
+    "If an approval rule holds the plan, set APPLY_LEDGER_APPROVER_TOKEN or APPLY_LEDGER_APPROVER_TOKEN_FILE to an"
+    " approver's token. Otherwise anyone who may commit can decide."
+)
 
 OnUnknown = Literal["stop", "converge"]
 OnCrash = Literal["resume", "stop"]
@@ -259,22 +265,27 @@ def stop(
 @with_option_groups
 def approve(
     context: typer.Context,
+    *,
     run: RunArgument,
     reason: ReasonOption,
+    actor: ActorOption = None,
     target: DestinationOptions,
     expected_checksum: ChecksumOption = None,
     wait: WaitOption = True,
     wait_timeout: WaitTimeoutOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
-    """Approve a waiting plan that someone else committed. Without a worker, this process applies it if it can."""
+    """Approve a waiting plan, or lift a rejection. Without a worker, this process applies the plan if it can."""
     if wait_timeout is not None and not wait:
         raise build_unused_option_error("--wait-timeout", "with --no-wait")
 
     async def submit(app: Context) -> int:
-        approval = await decide_plan(
-            app, "approve", run, reason=reason, expected_checksum=expected_checksum, target=target
-        )
+        approval = await approve_plan(app, run, reason=reason, expected_checksum=expected_checksum, target=target)
+        if approval.lifted:
+            write_result(approval.model_dump(mode="json"), output, stream="approval")
+            stderr.print(f"The rejection of run {approval.run_id} is lifted. Nothing has been written.")
+            stderr.print(f"The next pass of {approval.request.source} proposes the changes that it still asks for.")
+            return ExitCode.DONE
         stderr.print(f"Run {approval.run_id} is {approval.state}.")
         receipt = await find_waitable_run(app, run, target) if wait else None
         if receipt is not None:
@@ -284,25 +295,55 @@ def approve(
         print_next(f"apply-ledger runs show {approval.run_id}")
         return ExitCode.DONE
 
-    return call_app(context, submit, traced=True)
+    return call_app(context, submit, actor=actor, traced=True)
 
 
 @with_option_groups
 def reject(
     context: typer.Context,
+    *,
     run: RunArgument,
     reason: ReasonOption,
+    only: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--only",
+            metavar="OBJECT",
+            help="Reject only the change to this object, given as 'NAME', 'KIND NAME' or its id. Repeatable.",
+        ),
+    ] = None,
+    actor: ActorOption = None,
     target: DestinationOptions,
     expected_checksum: ChecksumOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
-    """Reject a waiting plan. Later passes skip its changes."""
-    approval = call_app(
-        context,
-        lambda app: decide_plan(app, "reject", run, reason=reason, expected_checksum=expected_checksum, target=target),
-    )
+    """Reject a waiting plan, or some of its changes. Later passes skip them while the source asks for them."""
+
+    async def submit(app: Context) -> Approval:
+        names = only or ()
+        return await reject_plan(
+            app, run, reason=reason, only=names, expected_checksum=expected_checksum, target=target
+        )
+
+    approval = call_app(context, submit, actor=actor)
     write_result(approval.model_dump(mode="json"), output, stream="approval")
-    stderr.print(f"Run {approval.run_id} is rejected. Later passes of {approval.request.source} skip its changes.")
+    _print_rejection(approval)
+
+
+def _print_rejection(approval: Approval) -> None:
+    targets = approval.decision.targets if approval.decision else []
+    changes = format_count(len(targets), "change") if targets else "all changes"
+    stderr.print(f"Rejected {changes} of run {approval.run_id}.")
+    stderr.print(f"Later passes of {approval.request.source} skip what is rejected, until `approve` lifts that.")
+    if approval.remainder:
+        stderr.print(f"The changes that do not depend on it are waiting as run {approval.remainder}.")
+        print_next(f"apply-ledger show {approval.remainder}")
+        print_next(f"apply-ledger approve {approval.remainder} --reason TEXT")
+    elif approval.is_narrowed:
+        stderr.print("No other change of the plan can be applied without it, so nothing is left waiting.")
+    elif targets:
+        stderr.print("The destination's writer will store the other changes as a new waiting run.")
+        print_next(f"apply-ledger runs show {approval.run_id}")
 
 
 def _resolve_checksum(checksum: str | None) -> str | None:

@@ -243,7 +243,9 @@ def _save_plan(
         if not detail:
             print_next(f"apply-ledger show {part.run} --detail")
         if part.needs_apply:
-            print_next(format_apply_command(part.run, part.plan_checksum, deletes=part.deletes_count > 0))
+            print_next(
+                format_apply_command(part.run, part.plan_checksum, deletes=part.deletes_count > 0 and not part.holds)
+            )
     return saved
 
 
@@ -283,7 +285,7 @@ def _suggest_next_step(review: Review) -> None:
     elif review.needs_replan:
         print_next(review.replan_command)
     elif saved.claims or not saved.summary.in_sync:
-        deletes = any(operation.is_executed_delete for operation in saved.operations)
+        deletes = saved.summary.deletes > 0 and not saved.manifest.holds
         print_next(format_apply_command(review.run, saved.manifest.plan_checksum, deletes=deletes))
 
 

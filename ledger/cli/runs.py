@@ -239,12 +239,17 @@ def format_apply_command(run: str, checksum: str | None, *, deletes: bool) -> st
 
 
 def suggest_decision(approval: Approval | None, name: str) -> str | None:
-    """Return the command with which an approver moves a waiting or rejected plan on, or None in other states."""
+    """Return the command that moves a waiting, narrowed or rejected plan on, or None in other states."""
+    if approval is None:
+        return None
+    if approval.remainder:
+        return f"apply-ledger show {approval.remainder}   (the rest of this plan)"
+    role = "as an approver; " if approval.needs_token else ""
     commands = {
-        "waiting": f"apply-ledger approve {name} --reason TEXT   (as an approver; `reject` declines it)",
-        "rejected": f"apply-ledger reopen {name} --reason TEXT   (as an approver; until then, plans skip its changes)",
+        "waiting": f"apply-ledger approve {name} --reason TEXT   ({role}`reject` declines all or some of it)",
+        "rejected": f"apply-ledger approve {name} --reason TEXT   ({role}lifts the rejection)",
     }
-    return commands.get(approval.state) if approval else None
+    return commands.get(approval.state)
 
 
 def suggest_commands(run: Run, name: str, plan_command: str) -> list[str]:

@@ -132,3 +132,23 @@ def format_count(count: int, noun: str) -> str:
 def format_rate(per_second: float) -> str:
     """Format a rate, with decimals only if it is low."""
     return f"{per_second:,.0f}" if per_second >= 10 else f"{round(per_second, 2):.2g}"
+
+
+_UNITS = ((86400, "d"), (3600, "h"), (60, "min"), (1, "s"))
+
+
+def format_duration(seconds: float) -> str:
+    """Format a duration with at most two units: ``3 h 12 min``, ``4.2 s``, ``870 ms``."""
+    if seconds < 1:
+        return f"{seconds * 1000:.0f} ms"
+    if seconds < 10:
+        return f"{seconds:.1f} s"
+    rest = round(seconds)
+    parts: list[str] = []
+    for size, unit in _UNITS:
+        count, rest = divmod(rest, size)
+        if count or parts:
+            parts.append(f"{count:,} {unit}" if count else "")
+        if len(parts) == 2:
+            break
+    return " ".join(part for part in parts if part)

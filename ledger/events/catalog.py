@@ -223,7 +223,7 @@ class ApprovalRequested(Body):
         needs_approver: An approval rule applies, so a second person must decide. Otherwise whoever may commit can.
         warnings: Clauses about what the writer could not confirm.
         policy: The policy with which an approval queues the run.
-        reverts, narrows: As in the manifest.
+        created_at, reverts, narrows: As in the manifest.
     """
 
     plan_checksum: str
@@ -233,6 +233,7 @@ class ApprovalRequested(Body):
     warnings: list[str] = []
     fingerprint: str
     policy: Policy
+    created_at: str
     reverts: str | None = None
     narrows: str | None = None
 

@@ -23,10 +23,11 @@ from ledger.plan.coverage import (
     FieldConflict,
 )
 from ledger.plan.errors import InvalidPlanError
+from ledger.plan.holds import HoldCause
 from ledger.plan.manifest import PlanManifest
 from ledger.plan.model import PlannedOperation, RemovedObject, collect_removed, group_steps, list_deletes
 from ledger.plan.read import PlanArtifact, load_plan_artifact
-from ledger.plan.verify import check_contents, verify_plan
+from ledger.plan.verify import check_contents, check_stored_plan, verify_plan
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,6 +109,16 @@ class Resource:
         if self.operation is not None and self.operation.destination_id is not None:
             return self.operation.destination_id
         return self.line.destination_id if self.line else None
+
+    @property
+    def target(self) -> str | None:
+        """The key by which a decision names this change. None if the plan does not write the object."""
+        return None if self.operation is None or self.operation.is_recorded_delete else self.operation.target
+
+    @property
+    def hold(self) -> HoldCause | None:
+        """The rule or guard that holds this change. In a held plan, a change without one needs another that is held."""
+        return self.line.hold if self.line else None
 
     @property
     def writes(self) -> list[PlannedOperation]:
@@ -248,6 +259,13 @@ def read_saved_plan(run_dir: Path) -> SavedPlan:
     with suppress(InvalidPlanError):
         claims = artifact.claims
     return SavedPlan(run_dir=run_dir, artifact=artifact, coverage=coverage, problems=tuple(problems), claims=claims)
+
+
+def verify_stored_plan(artifact: PlanArtifact) -> SavedPlan:
+    """Verify the ledger's copy of a plan for review."""
+    raw = artifact.raw
+    problems = check_stored_plan(raw.manifest_bytes, artifact.lines, raw.coverage_lines or (), raw.claims_lines or ())
+    return SavedPlan(raw.run_dir, artifact, artifact.coverage, tuple(problems), artifact.claims)
 
 
 def format_counts(counts: Mapping[str, int]) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -22,11 +22,15 @@ class ReviewContext:
         stale: Findings about what has changed in the ledger since planning, for which the writer would refuse the plan.
         committed: Whether the run has been committed.
         approval: The run's request for approval, if it has one.
+        rejected: The targets of the changes whose rejection still holds.
+        outdated: A warning that the source may no longer ask for the waiting changes.
     """
 
     stale: Sequence[Finding] = ()
     committed: bool = False
     approval: Approval | None = None
+    rejected: Set[str] = frozenset()
+    outdated: str | None = None
 
 
 NO_LEDGER = ReviewContext()

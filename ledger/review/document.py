@@ -44,6 +44,7 @@ def build_review_document(
         "deletes": "executed" if summary.deletes else "recorded, not executed",
         **({"removed_objects": summary.removed} if summary.deletes else {}),
         "problems": [finding.model_dump() for finding in saved.problems],
+        "holds": [hold.model_dump() for hold in saved.manifest.holds or ()],
         "stale": [finding.model_dump() for finding in ledger.stale],
         "conflicts": [record for resource in resources for record in _build_conflicts(resource)],
         "kind": kind,
@@ -95,6 +96,8 @@ def _build_resource(resource: Resource) -> dict[str, Any]:
         "conflicts": _build_conflicts(resource),
         **_build_coverage(resource.line),
     }
+    if resource.hold:
+        record["hold"] = resource.hold
     if resource.cascade:
         record["cascade"] = [_build_removed_object(item) for item in resource.cascade]
     if resource.blocker:

@@ -12,6 +12,7 @@ from pydantic import BaseModel, Field
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_name, format_object, format_value, mask_fields, mask_value
+from ledger.plan.holds import HoldCause
 from ledger.plan.model import PlannedOperation
 from ledger.plan.records import get_removed_fields
 from ledger.plan.saved import Resource, list_resources
@@ -51,6 +52,11 @@ class Change(BaseModel):
     node_id: str | None
     ordinals: Sequence[int] = Field(description="The operations on this object, the main one first.")
     outcome: str | None = Field(default=None, description="Null until the run has started.")
+    target: str | None = Field(description="The key by which a rejection names this change. Null without a write.")
+    hold: HoldCause | Literal["dependant"] | None = Field(
+        description="The rule or guard that holds the change, or `dependant` if it only needs another held change."
+    )
+    rejected: bool = Field(default=False, description="Whether the change is rejected, so that passes skip it.")
     reason: str | None
     fields: list[FieldDiff]
     also_sent: list[FieldDiff] = Field(description="The fields that an update sends without reporting a change.")
@@ -66,6 +72,7 @@ class ChangeList:
         changed = [resource for resource in resources if resource.action != "none" or resource.conflicts]
         self._resources = sorted(changed, key=_get_review_order)
         self._ordinals = {operation.operation_id: ordinal for ordinal, operation in enumerate(operations)}
+        self._is_held = any(resource.hold for resource in changed)
 
     def count_by_kind(self) -> dict[str, Counter[Category]]:
         """Return the number of objects by kind and category, cascades included."""
@@ -104,6 +111,8 @@ class ChangeList:
             identity=mask_fields(resource.identity),
             node_id=resource.destination_id,
             ordinals=[self._ordinals[operation.operation_id] for operation in operations],
+            target=resource.target,
+            hold=resource.hold or ("dependant" if self._is_held and resource.target else None),
             reason=resource.reason,
             fields=_list_removed_fields(resource) if resource.action == "remove" else _list_changed_fields(resource),
             also_sent=[FieldDiff(field=name, new=_format(name, value)) for name, value in also_sent.items()],

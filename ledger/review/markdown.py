@@ -14,6 +14,7 @@ from rich.console import Console
 
 from ledger.plan.saved import SavedPlan
 from ledger.review.context import NO_LEDGER, PlanOrigin, ReviewContext
+from ledger.review.holds import print_holds
 from ledger.review.printer import Printer
 from ledger.review.problems import print_problems
 from ledger.review.resources import (
@@ -26,7 +27,6 @@ from ledger.review.resources import (
     print_recorded_deletes,
 )
 from ledger.review.summary import (
-    print_approval,
     print_filtered_rows,
     print_header,
     print_notes,
@@ -68,7 +68,7 @@ def render_markdown(
     with _capture(sections, "Problems") as printer:
         print_problems(printer, origin.problems if origin else ())
     with _capture(sections, "Approval") as printer:
-        print_approval(printer, ledger.approval)
+        print_holds(printer, saved, resources, ledger, detail=detail)
     with _capture(sections, "Summary") as printer:
         print_table(printer, resources)
         print_change_groups(printer, resources)
@@ -77,7 +77,9 @@ def render_markdown(
         print_shared(printer, resources)
         print_notes(printer, saved, resources, kind)
     with _capture(sections, "Deletes") as printer:
-        print_executed_deletes(printer, resources, detail=detail, committed=ledger.committed)
+        print_executed_deletes(
+            printer, resources, detail=detail, needs_option=not (ledger.committed or saved.manifest.holds)
+        )
         print_blocked_deletes(printer, resources, detail=True)
         print_recorded_deletes(printer, saved, resources, detail=detail)
         print_released(printer, saved, kind)

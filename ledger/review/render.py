@@ -10,6 +10,7 @@ from rich.text import Text
 
 from ledger.plan.saved import SavedPlan
 from ledger.review.context import NO_LEDGER, PlanOrigin, ReviewContext
+from ledger.review.holds import print_holds
 from ledger.review.printer import Printer
 from ledger.review.problems import print_problems
 from ledger.review.resources import (
@@ -22,7 +23,6 @@ from ledger.review.resources import (
     print_recorded_deletes,
 )
 from ledger.review.summary import (
-    print_approval,
     print_filtered_rows,
     print_header,
     print_notes,
@@ -61,7 +61,7 @@ def render_review(
     print_header(printer, saved, origin)
     print_verification_failures(printer, saved)
     print_stale(printer, ledger.stale)
-    print_approval(printer, ledger.approval)
+    print_holds(printer, saved, resources, ledger, detail=detail)
     print_warnings(printer, origin)
     print_table(printer, resources)
     print_change_groups(printer, resources)
@@ -75,7 +75,9 @@ def render_review(
         print_changes(printer, [item for item in resources if not (is_summarised and item.has_problem)], detail=detail)
     print_recorded_deletes(printer, saved, resources, detail=detail)
     print_blocked_deletes(printer, resources, detail=detail)
-    print_executed_deletes(printer, resources, detail=detail, committed=ledger.committed)
+    print_executed_deletes(
+        printer, resources, detail=detail, needs_option=not (ledger.committed or saved.manifest.holds)
+    )
     print_released(printer, saved, kind)
     print_problems(printer, problems)
     print_notes(printer, saved, resources, kind)

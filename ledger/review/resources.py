@@ -226,14 +226,16 @@ def print_blocked_deletes(printer: Printer, resources: Sequence[Resource], *, de
     printer.add_blank()
 
 
-def print_executed_deletes(printer: Printer, resources: Sequence[Resource], *, detail: bool, committed: bool) -> None:
+def print_executed_deletes(
+    printer: Printer, resources: Sequence[Resource], *, detail: bool, needs_option: bool
+) -> None:
     """Print every object that disappears, in plan order. Unlike other lists, this one is never shortened."""
     deletes = [resource for resource in resources if resource.cascade]
     if not deletes:
         return
     counts = Counter(item.kind for resource in deletes for item in resource.cascade)
     title = f"Objects to delete ({counts.total():,}): removed from the destination."
-    printer.add_line(Text(title if committed else f"{title} Applying needs --allow-deletes.", style="bold red"))
+    printer.add_line(Text(f"{title} Applying needs --allow-deletes." if needs_option else title, style="bold red"))
     by_kind = ", ".join(f"{count:,} {escape_name(kind)}" for kind, count in sorted(counts.items()))
     printer.add_line(Text(by_kind, style="bold"), 2)
     for resource in deletes:

@@ -8,7 +8,6 @@ from collections.abc import Mapping, Sequence
 from rich.table import Table
 from rich.text import Text
 
-from ledger.approvals import Approval
 from ledger.core.errors import Finding
 from ledger.core.text import format_count, sanitize_message, shorten_text
 from ledger.plan.coverage import COVERAGE_ACTIONS, CoverageAction
@@ -110,22 +109,6 @@ def print_stale(printer: Printer, findings: Sequence[Finding]) -> None:
     printer.add_line(Text("This plan is stale: `apply` refuses it (exit code 6)", style="bold yellow"))
     for finding in findings:
         printer.add_line(Text(f"!! {finding}", style="yellow"), 2)
-    printer.add_blank()
-
-
-def print_approval(printer: Printer, approval: Approval | None) -> None:
-    """Print why a committed plan needs approval, and what has been decided."""
-    if approval is None:
-        return
-    verb = "needs" if approval.state == "waiting" else "needed"
-    reasons = shorten_text(" and ".join(approval.request.reasons), 1000)
-    printer.add_line(Text(f"This plan {verb} approval, because {reasons}.", style="bold"))
-    verdict = "Rejected" if approval.rejection else "Approved"
-    for action, decision in ((verdict, approval.decision), ("Rejection lifted", approval.lifted)):
-        if decision:
-            printer.add_line(Text(shorten_text(f"{action} by {decision.actor}: {decision.reason}")), 2)
-    if approval.superseded_by:
-        printer.add_line(Text(f"Superseded by run {escape_name(approval.superseded_by)}."), 2)
     printer.add_blank()
 
 

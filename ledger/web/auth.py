@@ -213,7 +213,7 @@ def require(permission: Permission) -> Any:
 CAN_READ = require(Permission.READ)
 CAN_AUDIT = require(Permission.AUDIT)
 CAN_OPERATE = require(Permission.OPERATE)
-CAN_APPROVE = require(Permission.APPROVE)
+CAN_DECIDE = require(Permission.DECIDE)
 CAN_TRIGGER = require(Permission.TRIGGER)
 
 

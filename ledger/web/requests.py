@@ -8,8 +8,9 @@ from typing import Annotated
 from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.app.context import Context
+from ledger.app.decisions import MAX_DECISION_REASON
 from ledger.app.destinations import Target
-from ledger.app.submit import MAX_DECISION_REASON, Receipt, commit_plan
+from ledger.app.submit import Receipt, commit_plan
 from ledger.events.commit import NAMESPACE, Policy, PolicyChanges
 from ledger.plan.canonical import canonical_json_bytes
 
@@ -71,10 +72,18 @@ class StopRequest(_Request):
 
 
 class DecisionRequest(_Request):
-    """Approve, reject or reopen a reviewed plan."""
+    """Decide on a reviewed plan."""
 
     reason: str = Field(min_length=1, max_length=MAX_DECISION_REASON, examples=["CHG-4711"])
     expected_checksum: str = Field(pattern=r"^[0-9a-f]{64}$", examples=["ab" * 32])
+
+
+class RejectionRequest(DecisionRequest):
+    """Reject a reviewed plan, or only some of its changes."""
+
+    only: list[str] = Field(
+        default=[], max_length=1000, description="The `target` or `name` of each change to reject. Empty for all."
+    )
 
 
 class PauseRequest(_Request):

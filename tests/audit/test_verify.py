@@ -382,7 +382,13 @@ def test_start_needs_an_earlier_approval_by_a_second_person(
     log: Log, kind: str, actor: str, checksum: str, is_late: bool, problem: str | None
 ) -> None:
     request = ApprovalRequested(
-        plan_checksum=checksum, source="netbox", holds=[], needs_approver=True, fingerprint="f" * 64, policy=Policy()
+        plan_checksum=checksum,
+        source="netbox",
+        holds=[],
+        needs_approver=True,
+        fingerprint="f" * 64,
+        policy=Policy(),
+        created_at="",
     )
     decision = PlanDecided(plan_checksum=checksum, actor=actor, token_id="0" * 16, reason="seen")
     start = log.find("run-create", "run.started")

@@ -25,7 +25,7 @@ from ledger.app.schedules import (
     unpause_sync,
 )
 from ledger.app.settings import DestinationSettings
-from ledger.app.submit import Receipt, commit_plan, decide_plan
+from ledger.app.submit import Receipt, commit_plan
 from ledger.app.tokens import Role, create_token
 from ledger.core.exit_codes import ExitCode
 from ledger.events.policy import ApprovalRules
@@ -103,7 +103,7 @@ async def test_rejected_plan_is_pending_until_next_pass(site: Installation) -> N
     site.write("ab")
     run = str((await site.sync()).waiting_run)
     token = SecretStr((await create_token(site.app, "grace", Role.APPROVER)).text)
-    await decide_plan(site.app, "reject", run, reason="in use", token=token)
+    await site.app.reject(run, reason="in use", token=token)
     assert (await site.get_status()).state == "pending"
     assert (await site.sync()).state == "in_sync"
 

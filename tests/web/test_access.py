@@ -29,8 +29,8 @@ def _get_expected_roles(method: str, path: str) -> set[Role]:
     """State the permissions a second time, independently of the routes."""
     if path.endswith("/trigger"):
         return {Role.OPERATOR, Role.TRIGGER}
-    if method == "POST" and path.endswith(("/approve", "/reject", "/reopen", "/review")):
-        return {Role.APPROVER}
+    if method == "POST" and path.endswith(("/approve", "/reject", "/review")):
+        return {Role.OPERATOR, Role.APPROVER}
     if re.search(r"/events|/objects/|/drift|/refused-messages|/verify", path):
         return AUDITORS
     if (method, path) == ("POST", "/status"):

@@ -16,8 +16,8 @@ from pydantic import SecretStr
 from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.app.context import Context
+from ledger.app.decisions import approve_plan
 from ledger.app.settings import Settings
-from ledger.app.submit import decide_plan
 from ledger.app.tokens import Role, generate_token, hash_token, revoke_token
 from ledger.core.errors import UsageError
 from ledger.events.catalog import PlanDecided
@@ -211,10 +211,10 @@ async def test_server_does_not_lend_its_own_token(site: Site) -> None:
     await site.request()
     approvals = site.build_context(approver_token=site.token).on_behalf_of("ada", authenticated=True)
     with pytest.raises(errors.DecisionForbiddenError):
-        await decide_plan(approvals, "approve", "run", reason="ok")
+        await approve_plan(approvals, "run", reason="ok")
     for reason in (" ", "\0", f"see {site.token}"):
         with pytest.raises(UsageError):
-            await decide_plan(approvals, "approve", "run", reason=reason, token=SecretStr(site.token))
+            await approve_plan(approvals, "run", reason=reason, token=SecretStr(site.token))
     await site.assert_unwritten()
 
 

@@ -7,18 +7,19 @@ from typing import Annotated
 
 from fastapi import APIRouter, Header, Response
 
-from ledger.app import schedules, submit
+from ledger.app import decisions, schedules, submit
 from ledger.app.destinations import Target
 from ledger.app.schedules import SyncStatus
-from ledger.app.submit import Decision, Receipt
+from ledger.app.submit import Receipt
 from ledger.app.tokens import Permission
 from ledger.approvals import Approval
-from ledger.web.auth import CAN_APPROVE, CAN_OPERATE, CAN_TRIGGER, CurrentCaller
+from ledger.web.auth import CAN_DECIDE, CAN_OPERATE, CAN_TRIGGER, CurrentCaller
 from ledger.web.parameters import BindingId, RunId, SyncName
 from ledger.web.requests import (
     CommitRequest,
     DecisionRequest,
     PauseRequest,
+    RejectionRequest,
     ResumeRequest,
     StopRequest,
     derive_command_id,
@@ -85,24 +86,24 @@ async def stop_run(
     )
 
 
-def _add_decision_route(action: Decision) -> None:
-    @router.post(f"{_RUN}/{action}", name=f"{action}_plan", dependencies=[CAN_APPROVE])
-    async def decide(
-        service: Service, caller: CurrentCaller, binding_id: BindingId, run_id: RunId, body: DecisionRequest
-    ) -> Approval:
-        """Record the decision in the token's name. Approving queues the run, and is forbidden for its committer."""
-        return await submit.decide_plan(
-            service.act_as(caller),
-            action,
-            run_id,
-            **dict(body),
-            token=caller.secret,
-            target=Target(binding_id=binding_id),
-        )
+@router.post(f"{_RUN}/approve", dependencies=[CAN_DECIDE])
+async def approve_plan(
+    service: Service, caller: CurrentCaller, binding_id: BindingId, run_id: RunId, body: DecisionRequest
+) -> Approval:
+    """Queue a waiting plan, or lift a rejection. Under an approval rule, only another person's approver token can."""
+    return await decisions.approve_plan(
+        service.act_as(caller), run_id, **dict(body), token=caller.secret, target=Target(binding_id=binding_id)
+    )
 
 
-_add_decision_route("approve")
-_add_decision_route("reject")
+@router.post(f"{_RUN}/reject", dependencies=[CAN_DECIDE])
+async def reject_plan(
+    service: Service, caller: CurrentCaller, binding_id: BindingId, run_id: RunId, body: RejectionRequest
+) -> Approval:
+    """Reject a waiting plan or some of its changes. The others go on waiting as the run in `remainder`."""
+    return await decisions.reject_plan(
+        service.act_as(caller), run_id, **dict(body), token=caller.secret, target=Target(binding_id=binding_id)
+    )
 
 
 @router.post("/syncs/{name}/trigger", status_code=202, dependencies=[CAN_TRIGGER])

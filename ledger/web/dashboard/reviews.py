@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Annotated, Literal
 
 from fastapi import APIRouter, Form, Query, Request
@@ -9,14 +10,17 @@ from pydantic import BaseModel, SecretStr
 from starlette.responses import RedirectResponse, Response
 
 from ledger.app import revert
+from ledger.app.decisions import approve_plan, reject_plan
 from ledger.app.destinations import Target
 from ledger.app.reviews import ReviewFilter
-from ledger.app.submit import decide_plan
-from ledger.app.tokens import Permission
-from ledger.core.errors import ApplyLedgerError
-from ledger.web.auth import CAN_OPERATE, CAN_READ, CSRF_CHECK, check_permission, get_authenticator, get_caller
+from ledger.app.tokens import Caller, Permission, Role
+from ledger.approvals import Approval, is_same_person
+from ledger.core.errors import ApplyLedgerError, UsageError
+from ledger.projections.run import Run
+from ledger.web.auth import CAN_DECIDE, CAN_OPERATE, CAN_READ, CSRF_CHECK, get_caller
 from ledger.web.dashboard.commands import CommitForm, render_form
 from ledger.web.dashboard.rendering import PageQuery, render
+from ledger.web.dashboard.templating import build_run_url
 from ledger.web.parameters import BindingId, RunId, SyncName
 from ledger.web.service import Service, WebService
 
@@ -35,9 +39,10 @@ Filters = Annotated[ReviewQuery, Query()]
 class DecisionForm(BaseModel):
     """The fields of the decision form. ``token`` is for local mode, which has no login."""
 
-    decision: Literal["approve", "reject"]
+    decision: Literal["approve", "reject", "reject_selected"]
     expected_checksum: str
     reason: str = ""
+    selected: list[str] = []
     token: SecretStr | None = None
 
 
@@ -49,7 +54,7 @@ async def show_review(
     return await _render_review(service, request, binding_id, run_id, query)
 
 
-@router.post(_RUN + "/review", dependencies=[CSRF_CHECK])
+@router.post(_RUN + "/review", dependencies=[CAN_DECIDE, CSRF_CHECK])
 async def decide(
     request: Request,
     service: Service,
@@ -57,24 +62,36 @@ async def decide(
     run_id: RunId,
     form: Annotated[DecisionForm, Form()],
 ) -> Response:
-    """Approve, reject or reopen the plan that the review showed."""
-    # Local mode has no login. Its form carries an approver's token, which the database checks.
-    if not get_authenticator(request).is_local:
-        check_permission(get_caller(request), Permission.APPROVE)
+    """Decide on the plan that the review showed, and go to whatever needs attention next."""
     try:
-        await decide_plan(
-            service.act_as(get_caller(request)),
-            form.decision,
-            run_id,
-            token=get_caller(request).secret or form.token,
-            expected_checksum=form.expected_checksum,
-            reason=form.reason,
-            target=Target(binding_id=binding_id),
-        )
+        approval = await _submit_decision(service, get_caller(request), binding_id, run_id, form)
     except ApplyLedgerError as exc:
-        return await _render_review(service, request, binding_id, run_id, ReviewQuery(), form.reason, exc)
-    path = request.url.path
-    return RedirectResponse(path.removesuffix("/review") if form.decision == "approve" else path, status_code=303)
+        return await _render_review(service, request, binding_id, run_id, ReviewQuery(), form, exc)
+    if approval.state == "approved":
+        return RedirectResponse(build_run_url(binding_id, run_id), status_code=303)
+    next_run = approval.remainder if form.decision == "reject_selected" else None
+    return RedirectResponse(build_run_url(binding_id, next_run or run_id) + "/review", status_code=303)
+
+
+async def _submit_decision(
+    service: WebService, caller: Caller, binding_id: int, run_id: str, form: DecisionForm
+) -> Approval:
+    if form.decision == "reject_selected" and not form.selected:
+        raise UsageError("No change is selected.", next_action="select the changes to reject in the list below")
+    if form.decision != "reject_selected" and form.selected:
+        raise UsageError(
+            "Some changes are selected for rejection, but this decision would cover the whole plan.",
+            next_action="reject the selected changes first, or clear the selection",
+        )
+    submit = approve_plan if form.decision == "approve" else partial(reject_plan, only=form.selected)
+    return await submit(
+        service.act_as(caller),
+        run_id,
+        reason=form.reason,
+        token=caller.secret or form.token,
+        expected_checksum=form.expected_checksum,
+        target=Target(binding_id=binding_id),
+    )
 
 
 async def _render_review(
@@ -83,22 +100,36 @@ async def _render_review(
     binding_id: int,
     run_id: str,
     query: ReviewQuery,
-    reason: str = "",
+    form: DecisionForm | None = None,
     error: ApplyLedgerError | None = None,
 ) -> Response:
-    review = await service.reviews.get_stored(await service.get_run(binding_id, run_id), query)
-    commit = await service.ledger.get_run_commit(binding_id, run_id)
+    run = await service.get_run(binding_id, run_id)
     return render_form(
         request,
         "review.html",
         title=f"Review {run_id}",
         current="/runs",
         error=error,
-        entered={"reason": reason},
-        review=review,
+        entered={"reason": form.reason if form else "", "selected": form.selected if form else []},
+        review=await service.reviews.get_stored(run, query),
         query=query,
-        can_decide=commit and get_caller(request).can_decide(commit),
+        offered=_list_offered_decisions(run, get_caller(request)) if service.commands else [],
     )
+
+
+def _list_offered_decisions(run: Run, caller: Caller) -> list[str]:
+    """Return the decisions for which the page has a button. The database enforces the same rules."""
+    approval = run.approval
+    if approval is None or approval.state not in ("waiting", "rejected") or not caller.has(Permission.DECIDE):
+        return []
+    decisions = ["approve", "reject"] if approval.state == "waiting" else ["lift"]
+    if not approval.needs_token or caller.token_id is None:  # In local mode, the form asks for the token.
+        return decisions
+    if caller.role is not Role.APPROVER:
+        return []
+    if approval.request.needs_approver and is_same_person(run.actor, caller.name):
+        return [decision for decision in decisions if decision == "reject"]
+    return decisions
 
 
 @router.get("/plans")
@@ -125,6 +156,7 @@ async def show_plan(request: Request, service: Service, source: SyncName, run_id
         entered=CommitForm(run=f"{source}/{run_id}", expected_checksum=review.plan_checksum).model_dump(),
         review=review,
         query=query,
+        offered=[],
     )
 
 

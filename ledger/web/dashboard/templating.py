@@ -12,7 +12,7 @@ from urllib.parse import quote, urlencode
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from ledger.core.errors import format_sentence
-from ledger.core.text import escape_text, shorten_text
+from ledger.core.text import escape_text, format_duration, shorten_text
 from ledger.plan.canonical import object_key
 from ledger.plan.describe import format_name, is_reference
 from ledger.plan.model import get_node_id
@@ -39,15 +39,17 @@ STATES: Mapping[str, State] = {
     "interrupted": State("bad", "interrupted", "Stopped at an operation that may have written"),
     "refused": State("bad", "refused", "The plan was refused, and this attempt wrote nothing"),
     "waiting": State("warn", "waiting for approval", "The plan is waiting for approval"),
-    "rejected": State("bad", "rejected", "An approver rejected the plan"),
-    "superseded": State("quiet", "superseded", "Another plan of the same source took its place"),
+    "rejected": State("bad", "rejected", "A person rejected the plan, or some of its changes"),
+    "superseded": State(
+        "quiet", "superseded", "A later pass withdrew or replaced its changes, or they were already waiting"
+    ),
     # Syncs
     "in_sync": State("good", "in sync", "The last pass left nothing to apply"),
     "syncing": State("busy", "syncing", "A run is queued or in progress"),
     "problems": State("warn", "problems", "The last pass found differences that it cannot apply"),
     "problem": State("warn", "problem", "A difference that cannot be applied until something changes"),
     "failing": State("bad", "failing", "The last pass or run did not succeed"),
-    "pending": State("quiet", "not synced yet", "No pass has succeeded yet, or since a plan was rejected or reopened"),
+    "pending": State("quiet", "not synced yet", "No pass has succeeded yet, or since a plan was rejected"),
     "warning": State("warn", "warning", "The last pass succeeded in planning, but had warnings"),
     # Changes
     "create": State("good", "create", "A new object"),
@@ -95,7 +97,7 @@ def _create_environment() -> Environment:
         "number": format_number,
         "timestamp": format_timestamp,
         "iso": format_iso,
-        "duration": format_duration,
+        "duration": lambda seconds: PLACEHOLDER if seconds is None else format_duration(seconds),
         "local": format_datetime_input,
         "shorten": shorten_text,
         "object_name": format_name,
@@ -144,28 +146,6 @@ def format_age(value: datetime, now: datetime) -> str:
     """Format the age of a timestamp. A timestamp in the future reads "just now"."""
     seconds = (now - value).total_seconds()
     return "just now" if seconds < 1 else f"{format_duration(seconds)} ago"
-
-
-_UNITS = ((86400, "d"), (3600, "h"), (60, "min"), (1, "s"))
-
-
-def format_duration(seconds: float | None) -> str:
-    """Format a duration with at most two units: ``3 h 12 min``, ``4.2 s``, ``870 ms``."""
-    if seconds is None:
-        return PLACEHOLDER
-    if seconds < 1:
-        return f"{seconds * 1000:.0f} ms"
-    if seconds < 10:
-        return f"{seconds:.1f} s"
-    rest = round(seconds)
-    parts: list[str] = []
-    for size, unit in _UNITS:
-        count, rest = divmod(rest, size)
-        if count or parts:
-            parts.append(f"{count:,} {unit}" if count else "")
-        if len(parts) == 2:
-            break
-    return " ".join(part for part in parts if part)
 
 
 def format_value(value: Any) -> str:

@@ -195,6 +195,7 @@ class Recorder:
             needs_approver=True,
             fingerprint="f" * 64,
             policy=Policy(),
+            created_at="2026-01-01T00:00:00+00:00",
         )
         return await self.event("approval.requested", body, plan.run_id, n=0)
 

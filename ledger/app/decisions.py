@@ -1,0 +1,168 @@
+"""Decisions on waiting plans. The database checks who may decide, so no front end can skip the rules (ADR 0032)."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from contextlib import suppress
+
+from pydantic import SecretStr
+
+from consumers.writer.narrowing import narrow_rejected
+from ledger.app.context import Context
+from ledger.app.destinations import Target
+from ledger.app.lookup import parse_run_id
+from ledger.app.plans import describe_outdated_request
+from ledger.app.runs import WaitOptions, wait_for_run
+from ledger.app.submit import parse_checksum, select_run_binding, validate_reason
+from ledger.app.tokens import parse_token_id
+from ledger.approvals import Approval, HeldChange
+from ledger.core.errors import ConflictError, UnavailableError, UsageError
+from ledger.core.text import shorten_text, with_close_match
+from ledger.plan.describe import format_name, format_object
+from ledger.store.errors import DecisionForbiddenError
+from ledger.store.ledger import Ledger
+from ledger.store.log import BindingRow
+
+MAX_DECISION_REASON = 4096
+
+_NARROWING_TIMEOUT = 20.0
+"""Seconds for which a login that cannot write waits for the worker to narrow a request."""
+
+
+async def approve_plan(
+    context: Context,
+    run: str,
+    *,
+    reason: str,
+    token: SecretStr | None = None,
+    expected_checksum: str | None = None,
+    target: Target = Target(),
+) -> Approval:
+    """Approve a waiting plan and queue its run, or lift a rejection so that the next pass proposes its changes again.
+
+    Args:
+        context: The installation and the caller, whom the log names if there is no token.
+        run: The name of a committed run.
+        reason: Why. It is recorded permanently.
+        token: An approver's token, which is needed if an approval rule applies. For a local caller, it defaults to the
+            setting ``approver_token``.
+        expected_checksum: The checksum of the reviewed plan. Defaults to that of the run.
+        target: Selects the destination, if the run has several.
+
+    Raises:
+        UsageError: The reason is empty or too long.
+        ForbiddenError: The decision needs an approver's token, or the token's owner committed the plan.
+        ConflictError: The run's state does not allow the decision, or it has another checksum.
+    """
+    _validate_decision_reason(context, reason)
+    ledger = await context.get_ledger()
+    row = await select_run_binding(context, parse_run_id(run), target)
+    approval = await _get_approval(ledger, row, run)
+    if warning := await describe_outdated_request(ledger, row.id, approval):
+        context.reporter.warning(warning)
+    kind = "rejection.lifted" if approval.rejection else "plan.approved"
+    checksum = _select_checksum(approval, expected_checksum)
+    await ledger.decide_plan(row.id, approval.run_id, kind, checksum, reason=reason, by=_get_decider(context, token))
+    return await _get_approval(ledger, row, run)
+
+
+async def reject_plan(
+    context: Context,
+    run: str,
+    *,
+    reason: str,
+    only: Sequence[str] = (),
+    token: SecretStr | None = None,
+    expected_checksum: str | None = None,
+    target: Target = Target(),
+) -> Approval:
+    """Reject a waiting plan. Later passes skip its changes for as long as the source asks for them.
+
+    ``only`` limits the rejection to some objects, each given by its name, by its kind and name, or by its id. The
+    changes that do not need them go on waiting, as the run that the result names as ``remainder``. For the other
+    arguments and the errors, see :func:`approve_plan`.
+    """
+    _validate_decision_reason(context, reason)
+    ledger = await context.get_ledger()
+    row = await select_run_binding(context, parse_run_id(run), target)
+    approval = await _get_approval(ledger, row, run)
+    targets = _resolve_names(only, await ledger.list_changes(row.id, approval), run) if only else []
+    checksum = _select_checksum(approval, expected_checksum)
+    decider = _get_decider(context, token)
+    await ledger.decide_plan(
+        row.id, approval.run_id, "plan.rejected", checksum, reason=reason, by=decider, targets=targets
+    )
+    if targets and not ledger.is_committer:
+        await narrow_rejected(ledger, row.id, approval.run_id)
+    elif targets and await ledger.is_served(row):
+        with suppress(UnavailableError):  # The worker is busy. The command stays queued.
+            await wait_for_run(context, run, WaitOptions(_NARROWING_TIMEOUT), Target(binding_id=row.id))
+    return await _get_approval(ledger, row, run)
+
+
+def _validate_decision_reason(context: Context, reason: str) -> None:
+    if not reason.strip() or len(reason) > MAX_DECISION_REASON:
+        raise UsageError(
+            f"A decision needs a reason of 1 to {MAX_DECISION_REASON:,} characters.",
+            next_action="give one with --reason, or in the reason field",
+        )
+    validate_reason(context, reason)
+
+
+async def _get_approval(ledger: Ledger, row: BindingRow, run: str) -> Approval:
+    run_id = parse_run_id(run)
+    approval = await ledger.get_approval(row.id, run_id)
+    if approval is None:
+        raise ConflictError(
+            f"Run {run_id} is not waiting for approval on {row.binding}.",
+            next_action="list the waiting runs with `apply-ledger runs`",
+        )
+    return approval
+
+
+def _select_checksum(approval: Approval, expected: str | None) -> str:
+    return approval.request.plan_checksum if expected is None else parse_checksum(expected)
+
+
+def _get_decider(context: Context, token: SecretStr | None) -> SecretStr | str:
+    """Return the approver's token or, if there is none, the caller's name."""
+    if token is None and not context.remote:
+        token = context.settings.approver_token
+    text = token.get_secret_value().strip() if token else ""
+    if not text:
+        return context.actor
+    if parse_token_id(text) is None:  # Another system's secret must not reach the database.
+        raise DecisionForbiddenError(
+            "The approver's token is not a token of apply-ledger.",
+            next_action="ask for one from `apply-ledger token create NAME --role approver`",
+        )
+    return SecretStr(text)
+
+
+def _resolve_names(names: Sequence[str], changes: Sequence[HeldChange], run: str) -> list[str]:
+    """Return the target of the one change that each name stands for."""
+    changes_by_name: dict[str, list[HeldChange]] = defaultdict(list)
+    for change in changes:
+        kind, identity = change.operation.kind, change.operation.identity
+        name = format_name(identity)
+        for spelling in {change.target, name, f"{kind} {name}", format_object(kind, identity)}:
+            changes_by_name[spelling].append(change)
+
+    targets = []
+    for name in names:
+        matches = changes_by_name.get(name, [])
+        if not matches:
+            raise UsageError(
+                f"The plan has no change to {with_close_match(name, changes_by_name)}.",
+                next_action=f"use a name or an id from `apply-ledger show {run}`; "
+                "an object in a cascade goes with the one whose delete removes it",
+            )
+        if len(matches) > 1:
+            choices = ", ".join(f"{item.target} ({item.operation.action} {item.operation.kind})" for item in matches)
+            raise UsageError(
+                f"The plan has {len(matches):,} changes to objects named {name!r}.",
+                next_action=f"use one of these instead: {shorten_text(choices, 1000)}",
+            )
+        targets.append(matches[0].target)
+    return targets
