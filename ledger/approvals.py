@@ -45,8 +45,6 @@ APPROVAL_KINDS = frozenset(
         "rejection.withdrawn",
     }
 )
-REJECTED_BY = "rejected by "
-"""The part of a skip's reason by which the planner recognises a rejected change."""
 
 _TOKEN_SUFFIX = re.compile(r"( \(token [0-9a-f]{16}\))+$")
 """The HTTP API records an actor as ``NAME (token ID)``."""
@@ -280,15 +278,11 @@ class Approval(BaseModel):
     def describe_rejection(self) -> str:
         """Return who rejected the plan, why, and how to lift the rejection."""
         who = f"{self.decision.actor}: {shorten_text(self.decision.reason)}" if self.decision else "nobody"
-        return f"{REJECTED_BY}{who} (undo with `apply-ledger approve {self.run_id}`)"
+        return f"rejected by {who} (undo with `apply-ledger approve {self.run_id}`)"
 
     def covers(self, fingerprint: str) -> bool:
         """Return whether this pending request makes another one for a plan with this fingerprint unnecessary."""
         return self.admission is None and self.request.fingerprint == fingerprint
-
-    def yields_to(self, *, has_changes: bool) -> bool:
-        """Return whether a different, later plan supersedes this one. An idle pass says nothing about a revert."""
-        return has_changes or self.request.reverts is None
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,6 +15,7 @@ from pydantic import BaseModel, ConfigDict
 
 from consumers.writer.history import read_history
 from ledger.app.context import Context, ledger_exists
+from ledger.app.decisions import approve_plan
 from ledger.app.destinations import Target
 from ledger.app.inputs import ResolvedSource, Source, resolve_source
 from ledger.app.passes import (
@@ -29,7 +30,7 @@ from ledger.app.planning import plan_source
 from ledger.app.plans import Plan, Review, review_plan
 from ledger.app.policy import has_unrecorded_policy
 from ledger.app.runs import WaitOptions, get_run, wait_for_run
-from ledger.app.submit import commit_plan, decide_plan, validate_reason
+from ledger.app.submit import commit_plan, validate_reason
 from ledger.approvals import fingerprint_plan
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.exit_codes import ExitCode
@@ -269,7 +270,7 @@ class Pass:
         if self.prompts.release is None or not self.prompts.release(review):
             return run
         reason = self.reason or "Confirmed during sync"
-        await decide_plan(self.committer, "approve", run.run_id, reason=reason, expected_checksum=run.plan_checksum)
+        await approve_plan(self.committer, run.run_id, reason=reason, expected_checksum=run.plan_checksum)
         return await wait_for_run(self.context, run.run_id, self.wait)
 
     @asynccontextmanager
