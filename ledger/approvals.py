@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import re
 import unicodedata
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
@@ -27,7 +27,7 @@ from ledger.events.catalog import (
 )
 from ledger.events.commit import Policy
 from ledger.events.policy import ApprovalPolicy, ApprovalRules
-from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.canonical import canonical_json_bytes, same_bytes
 from ledger.plan.coverage import read_observed_values
 from ledger.plan.holds import Hold
 from ledger.plan.model import PlannedOperation, collect_removed, group_steps, list_deletes, merge_steps
@@ -315,6 +315,18 @@ class HeldChange:
     def parts(self) -> list[str]:
         """The digests of :func:`fingerprint_parts`."""
         return fingerprint_parts(self.operation, self.observed)
+
+    @property
+    def is_doubted_rename(self) -> bool:
+        """Whether the change was held because its row id seems to have been reassigned."""
+        return self.operation.action == "update" and self.hold is not None and self.hold.cause == "reassigned_ids"
+
+    def find_repeated_fields(self, update: PlannedOperation, changed: Container[str]) -> list[str]:
+        """Return the fields to which a later update gives the same value as this one, among those that it changes."""
+        values, later_values = self.operation.field_values, update.field_values
+        return [
+            name for name in self.observed or () if name in changed and same_bytes(values[name], later_values[name])
+        ]
 
 
 def list_held_changes(approval: Approval, artifact: PlanArtifact) -> list[HeldChange]:

@@ -7,7 +7,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from io import BytesIO
@@ -15,12 +15,13 @@ from pathlib import Path
 from typing import Any
 
 from filelock import FileLock, Timeout
-from pydantic import BaseModel, ConfigDict, TypeAdapter, ValidationError
+from pydantic import BaseModel, ConfigDict, ValidationError
 
 from ledger.core.errors import ConfigurationError, Finding
 from ledger.events.commit import LedgerPosition
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.files import generate_run_id, write_durably
+from ledger.plan.manifest import SourceSnapshotRecord
 from ledger.plan.problems import Problem
 from producers.errors import RunDirectoryError, SyncBusyError
 
@@ -52,6 +53,7 @@ class RunRecord(BaseModel):
         document: The path of the document that replaces a configuration, or ``-`` for standard input.
         reverts: The id of the run that the plan undoes.
         prune: Which objects the plan was asked to prune, as in its manifest.
+        allow_rowcount_drop: Whether the guard against mass deletes was switched off.
         disposable: Whether a later pass may remove the directory, unless the plan has been committed.
         source_settings: Overrides of source settings, never credentials.
         source_location: Where the source was read from.
@@ -70,6 +72,7 @@ class RunRecord(BaseModel):
     document: str | None = None
     reverts: str | None = None
     prune: str | None = None
+    allow_rowcount_drop: bool = False
     disposable: bool = False
     source_settings: dict[str, str] = {}
     source_location: str | None = None
@@ -182,27 +185,9 @@ def finish_run(run_dir: Path, *, status: str, summary: Mapping[str, Any], finish
     write_run_record(run_dir, record.model_copy(update=changes))
 
 
-def write_rowcounts(sync_directory: Path, rows: Mapping[str, int]) -> None:
-    """Save the row counts of an applied plan as the next plan's baseline."""
-    write_json(sync_directory / ROWCOUNTS_FILE, rows)
-
-
-def read_rowcounts(sync_directory: Path) -> dict[str, int] | None:
-    """Return the baseline row counts, or None if no plan was applied from this directory.
-
-    Raises:
-        RunDirectoryError: The file is invalid. Ignoring it would disable the guard.
-    """
-    path = sync_directory / ROWCOUNTS_FILE
-    try:
-        return TypeAdapter(dict[str, int]).validate_json(path.read_bytes(), strict=True)
-    except FileNotFoundError:
-        return None
-    except (OSError, ValidationError) as exc:
-        raise RunDirectoryError(
-            f"The row counts in {path} cannot be read.",
-            next_action="remove the file, or plan with --allow-rowcount-drop",
-        ) from exc
+def write_rowcounts(sync_directory: Path, snapshots: Iterable[SourceSnapshotRecord]) -> None:
+    """Save the rows per kind of an applied plan. Only infrahub-sync, which shares the directory, reads them."""
+    write_json(sync_directory / ROWCOUNTS_FILE, {Path(record.path).stem: record.row_count for record in snapshots})
 
 
 def write_error_table(run_dir: Path, findings: Sequence[Finding]) -> Path | None:

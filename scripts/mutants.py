@@ -400,8 +400,8 @@ MUTANTS = (
     Mutant(
         "a rejected write is skipped",
         "producers/planner/decisions.py",
-        "fingerprint_parts(change, observed)",
-        "fingerprint_parts(change)",
+        'operation.action != "create" or same_bytes',
+        'operation.action == "create" and same_bytes',
         "tests/planner/test_rejections.py::test_only_the_rejected_change_of_an_object_is_skipped",
     ),
     Mutant(

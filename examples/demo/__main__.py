@@ -73,10 +73,8 @@ async def sync_netbox(app: Application, sandbox: Sandbox) -> None:
     require(sandbox.count_writes() == plan.counts["create"], "Infrahub did not receive one write per object.")
 
     print_step("3. NetBox has changed: plan its next export, and prune what it dropped")
-    # Nine of the fourteen AS numbers are gone, and the export is in another directory. Both need confirmation.
-    plan = await app.plan(
-        NETBOX, PlanOptions(prune=True, allow_rowcount_drop_of=["IpamASN"], confirm_prune=True, full_extract=True)
-    )
+    # Nine of the fourteen AS numbers are gone. A prune of more than half of a kind needs confirmation.
+    plan = await app.plan(NETBOX, PlanOptions(prune=True, allow_rowcount_drop=True, full_extract=True))
     print_plan(plan)
     await print_changes(app, plan, "update", "DcimDeviceType")
 

@@ -22,7 +22,6 @@ from ledger.plan.manifest import decode_manifest, parse_manifest
 from ledger.projections.run import Run, RunSummary
 from ledger.store.errors import FencedError, LeaseHeldError
 from ledger.store.ledger import Ledger
-from producers.planner.row_counts import count_snapshot_rows
 from producers.run_directory import finish_run, write_rowcounts
 
 POLL_INTERVAL = 0.5
@@ -134,10 +133,10 @@ def create_writer(context: Context, dsn: str, destination: DestinationSettings, 
 
 
 def update_run_directory(run_dir: Path, run: Run) -> None:
-    """Write the result to ``run.json``, and the row-count baseline if the run was applied."""
+    """Write the result to ``run.json``, and the row counts if the run was applied."""
     summary = RunSummary.model_validate(run).model_dump()
     finish_run(run_dir, status="open" if run.is_pending else run.state, summary=summary, finished_at=datetime.now(UTC))
     if run.state == "applied":
         manifest = parse_manifest(decode_manifest((run_dir / MANIFEST_FILE).read_bytes()))
-        if manifest.reverts is None:
-            write_rowcounts(run_dir.parent, count_snapshot_rows(manifest.source_snapshot))
+        if manifest.source_snapshot:
+            write_rowcounts(run_dir.parent, manifest.source_snapshot)

@@ -20,6 +20,7 @@ from ledger.app.destinations import (
 )
 from ledger.app.inputs import ResolvedSource, Source, resolve_source
 from ledger.app.lookup import get_run_name, require_kind
+from ledger.app.lost_runs import find_lost_run
 from ledger.app.ownership import read_ownership, warn_about_misspelt_source
 from ledger.app.passes import get_sync_target
 from ledger.app.plans import Plan
@@ -40,7 +41,6 @@ from producers.documents.reader import read_files
 from producers.documents.snapshot import Snapshot, take_snapshot
 from producers.planner.document import make_document_plan
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
-from producers.planner.row_counts import count_snapshot_rows
 from producers.planner.run import PlannedRun, reduce_gc_frequency
 from producers.planner.sync import make_plan
 from producers.run_directory import STDIN_COPY, read_run_record, write_run_record
@@ -65,7 +65,10 @@ async def create_plan(context: Context, source: Source, options: PlanOptions = P
         ConfigurationError: The file is invalid, or its destination is not declared.
         ApplyLedgerError: A side cannot be read completely, or rows are invalid.
     """
-    return await plan_source(context, resolve_source(context.settings, source), options)
+    resolved = resolve_source(context.settings, source)
+    if not isinstance(resolved.content, LoadedConfiguration):
+        options = replace(options, prune=True)  # `apply --allow-deletes` is the consent to a document's deletes.
+    return await plan_source(context, resolved, options)
 
 
 async def plan_source(
@@ -78,7 +81,7 @@ async def plan_source(
 ) -> Plan:
     """Save a plan as :func:`create_plan` does. ``apply_here`` says that this process will apply it."""
     if isinstance(source.content, LoadedConfiguration):
-        _check_configuration(context, source.content, source.destination.binding, options)
+        _check_configuration(context, source.content, source.destination.binding)
     else:
         _check_document_options(options)
     binding = source.destination.binding
@@ -87,7 +90,7 @@ async def plan_source(
         if source.destination.require_approval != "never":
             # A writer with this mistake would leave the run queued, and a scheduled sync would not report it.
             validate_approval_kinds(source.destination.require_approval, await reader.schema())
-        state = await read_ledger_state(context, source, options, apply_here=apply_here)
+        state = await read_ledger_state(context, source, apply_here=apply_here)
         with context.reporter.progress("objects") as report:
             request = PlanRequest(
                 reader,
@@ -107,9 +110,7 @@ async def plan_source(
         return await describe_plan(context, planned, reader)
 
 
-async def read_ledger_state(
-    context: Context, source: ResolvedSource, options: PlanOptions, *, apply_here: bool = False
-) -> LedgerState:
+async def read_ledger_state(context: Context, source: ResolvedSource, *, apply_here: bool = False) -> LedgerState:
     """Return what the ledger knows about a source. If it is unreachable, warn and return an empty state."""
     binding = source.destination.binding
     try:
@@ -121,22 +122,25 @@ async def read_ledger_state(
         warn_about_misspelt_source(context, source.name, ownership)
         policy = await predict_policy(context, binding)
         approval = policy.get_approval_policy(source.name)
+        lost_run = await find_lost_run(ledger, context.settings.cache_dir, binding, source.name)
         if row is None:
-            return LedgerState(position=0, revision=revision, ownership=ownership, approval=approval)
-        baseline = None
+            return LedgerState(position=0, revision=revision, ownership=ownership, approval=approval, lost_run=lost_run)
+        fingerprints: dict[str, str] = {}
         if stored := await ledger.get_baseline_manifest(row.id, source.name):
-            baseline = count_snapshot_rows(parse_manifest(decode_manifest(stored)).source_snapshot)
-        rejections = await ledger.read_rejected_operations(row.id, source.name)
+            fingerprints = parse_manifest(decode_manifest(stored)).source_fingerprints or {}
+        waiting = await ledger.list_waiting_changes(row.id, source.name)
         return LedgerState(
             position=row.head_position,
             failed_writes=await ledger.list_failed_writes(row.id, source.name),
             repeated_writes=await ledger.list_unstable_writes(row.id, get_sync_target(source)),
             revision=revision,
-            baseline=baseline,
+            fingerprints=fingerprints,
             ownership=ownership,
             approval=approval,
-            history=await ledger.list_manifests(row.id, source.name) if options.prune_mode else (),
-            rejected={fingerprint: approval.describe_rejection() for fingerprint, approval in rejections.items()},
+            lost_run=lost_run,
+            # A revert waits under the name of the source, whose passes say nothing about it.
+            waiting=[change for change in waiting if change.approval.request.reverts is None],
+            rejected=await ledger.list_rejected_changes(row.id, source.name),
         )
     except LedgerUnavailableError as error:
         context.reporter.warning(
@@ -185,6 +189,7 @@ async def describe_plan(context: Context, planned: PlannedRun, reader: InfrahubR
         warnings=tuple(planned.warnings),
         skipped_count=planned.skipped_count,
         holds=tuple(manifest.holds or ()),
+        duplicate_of=planned.duplicate_of,
         held=None if planned.held is None else await describe_plan(context, planned.held, reader),
     )
     if not plan.needs_apply:
@@ -222,15 +227,11 @@ async def create_snapshot(
         return await take_snapshot(reader, kinds)
 
 
-def _check_configuration(
-    context: Context, loaded: LoadedConfiguration, binding: DestinationBinding, options: PlanOptions
-) -> None:
+def _check_configuration(context: Context, loaded: LoadedConfiguration, binding: DestinationBinding) -> None:
     """Report the mistakes that can be found before anything is read."""
     require_source(loaded.config.source.name)
     for warning in loaded.warnings:
         context.reporter.warning(warning)
-    for kind in options.allow_rowcount_drop_of:
-        require_kind(kind, loaded.config.kinds, option="--allow-rowcount-drop-of", scope="this configuration")
     _warn_about_overridden_url(context, loaded, binding)
 
 

@@ -58,6 +58,7 @@ class Plan(BaseModel):
         held: A second plan with the changes that wait, to be committed after this one. If no change is safe, there
             is no second plan, and this one has the ``holds``.
         is_repeatable: False for a document that must not be planned twice: it creates or destroys, or is a stream.
+        duplicate_of: A run that already waits with the changes of this held plan, so that it need not be committed.
     """
 
     model_config = ConfigDict(frozen=True)
@@ -81,6 +82,7 @@ class Plan(BaseModel):
     is_repeatable: bool = Field(default=True, exclude=True)
     holds: tuple[Hold, ...] = ()
     held: Plan | None = None
+    duplicate_of: str | None = None
 
     @property
     def parts(self) -> list[Plan]:

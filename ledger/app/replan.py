@@ -53,13 +53,15 @@ async def require_equivalent_plan(context: Context, run: str, target: Target = T
             next_action="apply it without --replan",
         )
     source = _resolve_source(context, run_dir, reviewed, target)
-    # The baseline guards a plan that will be applied. Here, a drop in rows shows as a difference.
-    state = replace(await read_ledger_state(context, source, PlanOptions()), baseline=None)
+    state = await read_ledger_state(context, source)
     if reviewed.claims is None:
         state = replace(state, ownership=None)
     async with read_destination(context.settings, source.destination) as reader:
         with TemporaryDirectory(prefix="apply-ledger-replan-") as root:
-            planned = await run_planner(context, source, PlanRequest(reader, Path(root), _get_options(reviewed), state))
+            request = PlanRequest(reader, Path(root), _get_options(run_dir, reviewed), state)
+            planned = await run_planner(context, source, request)
+            if reviewed.manifest.holds and planned.held is not None:
+                planned = planned.held
             fresh = load_plan_artifact(planned.run_dir)
         secrets = SecretFields(await reader.schema())
 
@@ -88,18 +90,18 @@ def _resolve_source(context: Context, run_dir: Path, reviewed: PlanArtifact, tar
     return ResolvedSource(manifest.source, destination, content)
 
 
-def _get_options(reviewed: PlanArtifact) -> PlanOptions:
-    """Return the options of the reviewed plan, without the confirmations that a person has already given."""
+def _get_options(run_dir: Path, reviewed: PlanArtifact) -> PlanOptions:
+    """Return the options with which the reviewed plan was made."""
+    record = read_run_record(run_dir)
     statuses: set[str] = set()
     for line in reviewed.coverage or ():
         statuses.update(conflict.status for conflict in line.conflicts)
     return PlanOptions(
         continue_on_error=True,
-        allow_rowcount_drop=True,
+        allow_rowcount_drop=record.allow_rowcount_drop,
         confirm_renames=True,
-        confirm_prune=True,
         use_cache=False,
-        prune=reviewed.manifest.prune is not None,
+        prune=record.prune is not None,
         prune_adopted=reviewed.manifest.prune == "adopted",
         rebind_rows=reviewed.manifest.rebind_rows,
         force_conflicts="forced" in statuses,

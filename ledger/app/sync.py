@@ -287,6 +287,9 @@ class Pass:
 
 async def _find_duplicate(context: Context, source: ResolvedSource, held: Plan) -> str | None:
     """Return the run whose pending request a held plan would only repeat."""
+    if held.duplicate_of or held.counts["create"] or held.counts["update"] or held.deletes_count:
+        return held.duplicate_of
+    # The planner recognises requests by their writes, so compare a plan that changes only owners as a whole.
     ledger = await context.get_ledger()
     row = await ledger.get_binding(source.destination.binding)
     pending = await ledger.list_pending_approvals(row.id, source.name) if row else []

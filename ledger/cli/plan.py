@@ -128,12 +128,8 @@ class PlanFlags:
         bool, typer.Option("--continue-on-error", help="Skip and report invalid rows instead of failing.")
     ] = False
     allow_rowcount_drop: Annotated[
-        bool, typer.Option("--allow-rowcount-drop", help="Plan even if a kind lost more than half of its rows.")
+        bool, typer.Option("--allow-rowcount-drop", help="Do not hold a prune of more than half of a kind.")
     ] = False
-    allow_rowcount_drop_of: Annotated[
-        list[str] | None,
-        typer.Option("--allow-rowcount-drop-of", metavar="KIND", help="Allow such a drop for one kind. Repeatable."),
-    ] = None
     concurrent_load: Annotated[
         bool, typer.Option("--concurrent-load/--no-concurrent-load", help="Read source and destination in parallel.")
     ] = True
@@ -161,14 +157,10 @@ class PlanFlags:
     prune_adopted: Annotated[
         bool, typer.Option("--prune-adopted", help="Prune, including objects that this ledger did not create.")
     ] = False
-    confirm_prune: Annotated[
-        bool,
-        typer.Option("--confirm-prune", help="Prune although the source's address, user, filters or kinds changed."),
-    ] = False
 
     def to_options(self) -> PlanOptions:
         """Return the options for the planner."""
-        return PlanOptions(**{name: value for name, value in vars(self).items() if value is not None})
+        return PlanOptions(**vars(self))
 
 
 SourceOptions = Annotated[SourceSelection, OptionGroup(SourceSelection)]

@@ -87,11 +87,6 @@ class ApprovalQueries(PlanQueries):
                 withdrawn.update(json.loads(stored.manifest)["withdraws"][approval.run_id])
         return [change for change in changes if change.target not in withdrawn]
 
-    async def read_rejected_operations(self, binding_id: int, source: str) -> dict[str, Approval]:
-        """Return the rejection of each write that a source may not repeat, by each of its fingerprints."""
-        changes = await self.list_rejected_changes(binding_id, source)
-        return {part: change.approval for change in changes for part in change.parts}
-
     async def _read_approvals(self, binding_id: int, run_ids: list[str]) -> list[Approval]:
         rows = await self._session.fetch_all("approval_events", binding_id, run_ids) if run_ids else []
         runs = groupby(rows, key=lambda row: row["run_id"])

@@ -7,7 +7,7 @@ from itertools import count
 
 from ledger.events.catalog import PolicyChanged
 from ledger.events.policy import Precedence
-from ledger.plan.manifest import PlanManifest, SourceRevision, decode_manifest, parse_manifest
+from ledger.plan.manifest import SourceRevision
 from ledger.store.database import Session
 
 
@@ -64,8 +64,3 @@ class SourceQueries:
             elif not is_reverted:
                 reverted.add(manifest["reverts"])
         return baseline
-
-    async def list_manifests(self, binding_id: int, source: str) -> list[PlanManifest]:
-        """Return the manifests of a source's started runs, finished or not, newest first."""
-        rows = await self._session.fetch_all("started_manifests", binding_id, source)
-        return [parse_manifest(decode_manifest(row["manifest"])) for row in rows]

@@ -234,6 +234,7 @@ class _LineBuilder:
 def _explain_remaining_difference(item: DesiredObject) -> str | None:
     """Return why an object will still differ from its row after the plan, if it will."""
     reasons = list(item.unwritable)
+    reasons += [f"the new {name} was {note}" for name, note in item.rejected.items()]
     for conflict in item.conflicts:
         if conflict.is_lost:
             field = f"{conflict.field} of a peer" if conflict.peer else conflict.field

@@ -1,28 +1,217 @@
-"""Earlier decisions: the changes that an approver has rejected (ADR 0032)."""
+"""Earlier decisions: what a pass does about the changes that are waiting, or that a person has rejected (ADR 0036).
+
+While the source asks for such a change, a waiting one stays held and a rejected one is left out. Once a pass sees that
+the source no longer does, its plan *withdraws* the change, which ends the request or the rejection.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
+from functools import cached_property
+from typing import Any, NamedTuple
 
-from ledger.approvals import fingerprint_parts
-from ledger.plan.model import group_steps, merge_steps
+from ledger.approvals import HeldChange, fingerprint_operation
+from ledger.plan.canonical import canonical_operation_id, same_bytes
+from ledger.plan.holds import Hold
+from ledger.plan.model import PlannedOperation, group_steps, merge_steps
 from ledger.plan.split import PlanContent
+from producers.planner.match import find_skipped_nodes
+from producers.planner.model import ComputedPlan, Context
 
 
-def find_rejected(content: PlanContent, notes: Mapping[str, str]) -> dict[str, str]:
-    """Return who rejected each change of a plan, by target. ``notes`` has that text by fingerprint."""
-    if not notes:
-        return {}
-    lines = {line.target: line for line in content.coverage if line.action == "update"}
-    steps = group_steps(content.operations)
-    rejected = {}
-    for operation in content.operations:
-        if operation.step is not None or operation.is_recorded_delete:
-            continue
-        line = lines.get(operation.target)
-        observed = {name: difference.observed for name, difference in line.differences.items()} if line else {}
-        change = merge_steps(operation, steps.get(operation.target, ()))
-        for fingerprint in fingerprint_parts(change, observed):
-            if fingerprint in notes:
-                rejected[operation.target] = f"{operation.action} {notes[fingerprint]}"
-    return rejected
+class _WantedChange(NamedTuple):
+    """An object's main operation merged with its steps, and the previous values of the fields that it updates."""
+
+    operation: PlannedOperation
+    observed: Mapping[str, Any]
+
+
+class Withdrawals(NamedTuple):
+    """The earlier changes that a pass withdraws.
+
+    Attributes:
+        ended: Those that the source no longer asks for, or that are now safe. The first plan lists them.
+        replaced: Those that the new held plan asks for again, which lists them.
+        duplicate_of: A waiting run, if the held plan only repeats changes that wait. It then replaces nothing.
+    """
+
+    ended: Sequence[HeldChange] = ()
+    replaced: Sequence[HeldChange] = ()
+    duplicate_of: str | None = None
+
+
+class EarlierDecisions:
+    """Compares the waiting and the rejected changes of a source with the plan that it wants now."""
+
+    def __init__(self, context: Context, computed: ComputedPlan, wanted: PlanContent) -> None:
+        self._context = context
+        self._computed = computed
+        self._wanted = wanted
+        self._waiting = context.ledger.waiting
+        # Renames that were rejected as reassigned ids need no leaving out, because the matcher no longer makes them.
+        self._rejected = [change for change in context.ledger.rejected if not change.is_doubted_rename]
+        self._rebound = [change for change in context.ledger.rejected if change.is_doubted_rename]
+
+    def find_rejected(self) -> dict[str, str]:
+        """Return why each wanted change that was rejected is left out, by target."""
+        reasons = {}
+        for earlier, wanted in self._iter_repeated(self._rejected):
+            operation = wanted.operation
+            # A new object with other values may be the correction that the approver asked for, so it is held again.
+            if operation.action != "create" or same_bytes(operation.field_values, earlier.operation.field_values):
+                reasons[operation.target] = f"{operation.action} {earlier.approval.describe_rejection()}"
+        return reasons
+
+    def find_lasting_holds(self, current: Iterable[tuple[str, Hold]]) -> list[tuple[str, Hold]]:
+        """Return the earlier holds of the wanted changes with their targets, except those that an option releases.
+
+        A hold among the ``current`` ones replaces an earlier hold of the same cause, whose numbers may be out of date.
+        """
+        renewed = {(target, hold.cause) for target, hold in current}
+        options = self._context.options
+        released = set()
+        if options.prune_mode:
+            released.add("unconfirmed_delete")
+        if options.allow_rowcount_drop:
+            released.add("mass_delete")
+        holds = []
+        for earlier, wanted in self._iter_repeated([*self._waiting, *self._rejected]):
+            target, hold = wanted.operation.target, earlier.hold
+            if hold is not None and hold.cause not in released and (target, hold.cause) not in renewed:
+                holds.append((target, hold))
+        return holds
+
+    def list_withdrawals(self, safe: PlanContent, held: PlanContent) -> Withdrawals:
+        """Return what a pass with these two plans withdraws. Changes that it leaves out are in neither."""
+        if not self._waiting and not self._context.ledger.rejected:
+            return Withdrawals()
+        safe_targets, held_targets = safe.targets, held.targets
+        ended, replaced = [], []
+        for earlier in [*self._waiting, *self._rejected]:
+            wanted = self._find_repeat(earlier)
+            if wanted is None:
+                if self._could_ask_for(earlier):
+                    ended.append(earlier)
+            elif wanted.operation.target in safe_targets:
+                ended.append(earlier)
+            elif wanted.operation.target in held_targets:
+                replaced.append(earlier)
+
+        # Their rows must be matched by key until a plan has recorded the new row ids.
+        unapplied = self._wanted.targets - safe_targets
+        ended += [change for change in self._rebound if change.target not in unapplied and self._could_ask_for(change)]
+
+        if duplicate_of := self._find_duplicate(held, ended):
+            return Withdrawals(ended, duplicate_of=duplicate_of)
+        return Withdrawals(ended, replaced)
+
+    def _find_duplicate(self, held: PlanContent, ended: Iterable[HeldChange]) -> str | None:
+        """Return the newest run with changes of the held plan, if all of them already wait exactly as they are."""
+        # A request that loses a change is closed. A run that was refused after its approval will not start by itself.
+        closed = {change.approval.run_id for change in ended}
+        requests = {}
+        for earlier, wanted in self._iter_repeated(self._waiting):
+            is_open = earlier.approval.run_id not in closed and earlier.approval.admission is None
+            if is_open and earlier.fingerprint == fingerprint_operation(wanted.operation, wanted.observed):
+                requests[earlier.target] = earlier.approval.run_id
+        targets = {operation.target for operation in held.operations}
+        targets.update(claim.node for claim in held.claims or () if claim.forced)
+        if not targets or not targets <= requests.keys():
+            return None
+        return [run_id for target, run_id in requests.items() if target in targets][-1]
+
+    # Whether the source asks for an earlier change again
+
+    def _iter_repeated(self, changes: Iterable[HeldChange]) -> Iterator[tuple[HeldChange, _WantedChange]]:
+        for earlier in changes:
+            if wanted := self._find_repeat(earlier):
+                yield earlier, wanted
+
+    def _find_repeat(self, earlier: HeldChange) -> _WantedChange | None:
+        """Return the wanted change that creates or deletes the same object, or that writes one of the same values."""
+        wanted = self._wanted_changes.get(earlier.target)
+        if wanted is None or wanted.operation.action != earlier.operation.action:
+            return None
+        if earlier.operation.action == "update" and not earlier.find_repeated_fields(wanted.operation, wanted.observed):
+            return None
+        return wanted
+
+    @cached_property
+    def _wanted_changes(self) -> dict[str, _WantedChange]:
+        """The wanted changes by target. A delete is also listed under each object in its cascade."""
+        lines = {line.target: line for line in self._wanted.coverage if line.action == "update"}
+        steps = group_steps(self._wanted.operations)
+        changes = {}
+        for operation in self._wanted.operations:
+            if operation.step is not None or operation.is_recorded_delete:
+                continue
+            differences = lines[operation.target].differences if operation.target in lines else {}
+            observed = {name: difference.observed for name, difference in differences.items()}
+            change = _WantedChange(merge_steps(operation, steps.get(operation.target, ())), observed)
+            changes[operation.target] = change
+            for member in operation.cascade or ():
+                changes[member.id] = change
+        return changes
+
+    # Whether its absence from the plan means anything
+
+    def _could_ask_for(self, earlier: HeldChange) -> bool:
+        """Return whether this pass would have planned a change if the source still asked for it."""
+        operation, matches = earlier.operation, self._computed.matches
+        if operation.action == "create":
+            return operation.target not in self._skipped_creates and operation.kind not in self._unidentified_kinds
+        if operation.action == "update":
+            unwritten = self._unwritten_fields.get(operation.target, set())
+            return operation.target not in self._skipped_nodes and unwritten.isdisjoint(earlier.observed or ())
+        # The plan also lacks a delete without --prune, or if it is blocked. So look at what became of its objects.
+        if operation.target not in self._unmatched_nodes:
+            return True
+        for member in operation.cascade or ():
+            is_in_source = matches.get_row(member.id) is not None or member.id in matches.referenced
+            if is_in_source or self._context.claims.is_used_by_others(member.id):
+                return True
+        return False
+
+    @cached_property
+    def _unmatched_nodes(self) -> Set[str]:
+        return {node.id for node in self._computed.matches.unmatched}
+
+    @cached_property
+    def _skipped_nodes(self) -> Set[str]:
+        return find_skipped_nodes(self._context, self._computed.matches, self._computed.problems)
+
+    @cached_property
+    def _skipped_creates(self) -> Set[str]:
+        skipped = [row for row in self._computed.matches.rows if self._computed.problems.is_skipped(row.record)]
+        return {canonical_operation_id("create", row.kind, row.ref.identity) for row in skipped}
+
+    @cached_property
+    def _unidentified_kinds(self) -> Set[str]:
+        """The kinds that have a row without a valid key, which could stand for any new object."""
+        matches = self._computed.matches
+        kinds = {record.kind for record in matches.unidentified}
+        return kinds | {row.kind for row in matches.rows if not row.has_valid_identity}
+
+    @cached_property
+    def _unwritten_fields(self) -> Mapping[str, set[str]]:
+        """The fields of each node for which the source has a value that is invalid, rejected or in an open conflict."""
+        fields: dict[str, set[str]] = defaultdict(set)
+        for node_id, row in self._computed.matches.rows_by_node.items():
+            if row.invalid_fields:
+                fields[node_id].update(row.invalid_fields)
+        for draft in self._computed.drafts:
+            fields[draft.desired.id].update(draft.desired.rejected)
+        for line in self._wanted.coverage:
+            for conflict in line.conflicts:
+                if conflict.status == "open" and line.destination_id:
+                    fields[line.destination_id].add(conflict.field)
+        return fields
+
+
+def group_by_run(changes: Iterable[HeldChange]) -> dict[str, list[str]]:
+    """Return the sorted targets of some changes by run id, which is the form of ``withdraws`` in a manifest."""
+    targets: dict[str, list[str]] = defaultdict(list)
+    for change in changes:
+        targets[change.approval.run_id].append(change.target)
+    return {run_id: sorted(group) for run_id, group in targets.items()}

@@ -125,6 +125,12 @@ def _explain_not_created(context: Context, matches: Matches, item: DesiredObject
 # Comparison
 
 
+def list_changed_fields(item: DesiredObject, matches: Matches) -> list[str]:
+    """Return the fields in which one object differs from its node, or all its fields if it has none."""
+    current = _encode_observed(item, item.node) if item.node else {}
+    return [name for name, text in _encode_desired(item, matches).items() if text != current.get(name)]
+
+
 def _encode_desired(item: DesiredObject, matches: Matches) -> _EncodedFields:
     fields = {name: canonical_json_text(value) for name, value in item.values.items()}
     for name, peers in item.peers.items():

@@ -1,63 +1,55 @@
-"""Fingerprints of the settings that decide which rows a source returns.
+"""Fingerprints of the settings that decide which rows a source returns, and which objects they describe.
 
-A prune deletes the objects whose rows are gone. After a change of the address, the user or a filter, rows can be
-missing merely because they are hidden. So every plan records these fingerprints, and a prune first compares them.
+After a change of the address, the token, a filter or a key, a row can be missing merely because it is hidden. Every
+plan of a sync therefore records fingerprints, and ``guards`` compares them with those of the last applied plan.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping, Sized
+from collections.abc import Mapping, Sized
 from typing import Any
 
 from ledger.plan.canonical import config_version
-from ledger.plan.manifest import PlanManifest
-from producers.config.model import SyncConfiguration
+from producers.config.loader import LoadedConfiguration
+from producers.config.model import EntryTable, SyncConfiguration
 from producers.config.settings import find_secret_settings, list_secrets
+from producers.planner.extract.mapping import CompiledMapping
 
 _FINGERPRINT_BYTES = 4
 _CONNECTION_SETTINGS = ("timeout", "attempts", "page_size", "verify_ssl", "ca_file")
 """The settings that change how rows are fetched, but not which."""
 
 
-def compute_fingerprints(config: SyncConfiguration, settings: Mapping[str, Any]) -> dict[str, str]:
-    """Return four fingerprints, each under the name by which messages refer to it.
+def compute_fingerprints(
+    loaded: LoadedConfiguration, settings: Mapping[str, Any], mapping: CompiledMapping
+) -> dict[str, str]:
+    """Return the fingerprints, each under the name by which messages refer to it.
 
-    Changing a name, or how a fingerprint is computed, makes the next prune of every sync ask for confirmation.
+    Changing a name, or how a fingerprint is computed, counts as a change of every sync.
 
     Args:
-        config: The sync's configuration.
+        loaded: The sync's configuration.
         settings: The source's settings, including those that come from the environment.
+        mapping: The compiled mapping, which knows the identifiers that the file leaves to the schema.
     """
+    config = loaded.config
+    address = _select_address_settings(settings)
+    if "directory" in address:
+        # Exports often arrive in dated folders, which each run names with --source-setting or a variable. They are
+        # still the same source, so only an edit of the file is a new address.
+        written = loaded.document["source"].get("settings") or {}
+        address["directory"] = str(written.get("directory"))
     kinds = sorted(f"{entry.name} {entry.mapping}" for entry in config.schema_mapping)
+    keys = sorted(_describe_key(entry, mapping) for entry in config.schema_mapping)
     return {
-        "address": _hash_value("address", [config.source.name, _select_address_settings(settings)]),
-        "filters": _hash_value("filters", _list_filters(config, settings)),
-        "mapped kinds": _hash_value("mapped kinds", kinds),
-        "user": _hash_user(settings, salt=config.name),
+        "address": _hash_value([config.source.name, address]),
+        "filters": _hash_value(_list_filters(config, settings)),
+        "key mapping": _hash_value(keys),
+        "mapped kinds": _hash_value(kinds),
+        "token": _hash_token(settings, salt=config.name),
+        "user": _hash_value(str(settings.get("username") or "")),
     }
-
-
-def find_changed_fingerprints(current: Mapping[str, str], history: Iterable[PlanManifest]) -> list[str]:
-    """Return the names of the fingerprints that had another value in the last prune, or in any run since.
-
-    The last run alone is not enough: a sync without a prune leaves the objects of hidden rows in place.
-
-    Args:
-        current: The fingerprints of the plan that is being made.
-        history: The manifests of the source's applied plans, newest first.
-    """
-    changed: set[str] = set()
-    reverted_runs: set[str] = set()
-    for manifest in history:
-        if manifest.reverts:  # A revert does not read the source, so it has no fingerprints.
-            reverted_runs.add(manifest.reverts)
-            continue
-        earlier = manifest.source_fingerprints or {}
-        changed.update(name for name in current if current[name] != earlier.get(name))
-        if manifest.prune and manifest.run_id not in reverted_runs:
-            break  # This prune has removed whatever older settings left behind.
-    return sorted(changed)
 
 
 def _select_address_settings(settings: Mapping[str, Any]) -> dict[str, str]:
@@ -82,18 +74,29 @@ def _list_filters(config: SyncConfiguration, settings: Mapping[str, Any]) -> lis
     return sorted(filters)
 
 
-def _hash_value(name: str, value: Any) -> str:
-    hex_digest = config_version({name: value})
+def _describe_key(entry: EntryTable, mapping: CompiledMapping) -> list[str]:
+    """Return the identifiers of an entry with the columns and constants behind them, and the transforms of those."""
+    identifiers = mapping.kinds[entry.name].identifiers
+    fields = [field for field in entry.fields if field.name in identifiers]
+    description = [entry.name, *sorted(f"{field.name} {field.mapping} {field.static!r}" for field in fields)]
+    inputs = [field.mapping or "" for field in fields]
+    for transform in reversed(entry.transforms):  # A transform can use the result of an earlier one.
+        if any(transform.field in text for text in inputs):
+            inputs.append(transform.expression)
+            description.append(f"{transform.field} {transform.expression}")
+    return description
+
+
+def _hash_value(value: Any) -> str:
+    hex_digest = config_version({"value": value})
     return hex_digest[: 2 * _FINGERPRINT_BYTES]
 
 
-def _hash_user(settings: Mapping[str, Any], *, salt: str) -> str:
-    """Return a fingerprint of who reads the source.
+def _hash_token(settings: Mapping[str, Any], *, salt: str) -> str:
+    """Return a fingerprint of the tokens. A new token may see other rows, whereas a new password sees the same.
 
-    A token stands for its user, whereas a new password is still the same user. Plans are stored and shown, so the hash
-    is salted, slow to compute and too short to identify a token (G12).
+    Plans are stored and shown, so the hash is salted, slow to compute and too short to identify a token (G12).
     """
-    tokens = list_secrets({name: value for name, value in settings.items() if name != "password"})
-    user = [str(settings.get("username") or ""), *sorted(tokens)]
-    key = hashlib.scrypt(repr(user).encode(), salt=salt.encode(), n=2**12, r=8, p=1, dklen=_FINGERPRINT_BYTES)
+    tokens = sorted(list_secrets({name: value for name, value in settings.items() if name != "password"}))
+    key = hashlib.scrypt(repr(tokens).encode(), salt=salt.encode(), n=2**12, r=8, p=1, dklen=_FINGERPRINT_BYTES)
     return key.hex()

@@ -1,35 +1,32 @@
-"""Guards refuse a plan whose rows are valid, but which looks like an accident at the source.
+"""Guards hold the changes that are valid, but look like an accident at the source (ADR 0036).
 
-Each of them has an option by which the user confirms that the change is intended.
+A guard compares the plan with what the ledger knows about this destination, and keeps no state of its own. One that
+has nothing to hold says nothing. The matcher has two more guards, for renames and for keys that look alike.
 """
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 
 from diffsync.enum import DiffSyncFlags
 
 from ledger.core.errors import Finding
+from ledger.core.text import format_count
+from ledger.plan.holds import Hold
 from ledger.plan.model import PlannedOperation
+from ledger.plan.split import PlanContent
 from producers.config.model import SyncConfiguration
 from producers.errors import PlanningError, PlanRefusedError
-from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.records import Node
-from producers.planner.extract.source import SourceSide
-from producers.planner.fingerprints import find_changed_fingerprints
 from producers.planner.model import Context, Matches, Row
-from producers.planner.request import PlanOptions, PlanRequest
-from producers.planner.row_counts import require_no_rowcount_drop
-from producers.run_directory import read_rowcounts
+from producers.planner.request import LedgerState
 
 MIN_MASS_RENAMES = 10
 """The number of renames from which renaming most objects of a kind needs confirmation."""
 
 _RENAME_ADVICE = "use --confirm-renames if the objects were renamed, or --rebind-rows if the rows have new ids"
-_PRUNE_ADVICE = "check that the missing rows are deleted and not only hidden, and add --confirm-prune"
 
 
 # Reassigned row ids
@@ -86,68 +83,107 @@ def _check_renames(renames: Sequence[Rename], tracked: int) -> list[Finding]:
     return findings
 
 
-# Row counts
+# Holds
 
 
-def require_complete_source(request: PlanRequest, sync_dir: Path, source: SourceSide, mapping: CompiledMapping) -> None:
-    """Raise ``PlanRefusedError`` if a kind has lost most of its rows, as it does in a truncated export."""
-    if request.options.allow_rowcount_drop:
-        return
-    baseline = request.ledger.baseline
-    if baseline is None:
-        baseline = read_rowcounts(sync_dir)
-    causes = {
-        entry.kind: f"Its filter uses '{path}', which no row of {entry.endpoint} has."
-        for entry, path in source.list_missing_filter_paths(mapping)
-    }
-    rows = source.count_rows(mapping.kinds)
-    require_no_rowcount_drop(rows, baseline, allowed=request.options.allow_rowcount_drop_of, causes=causes)
+def find_holds(context: Context, content: PlanContent) -> list[tuple[str, Hold]]:
+    """Return the target of each change that a guard doubts, with the hold. A target can have several."""
+    holds = []
+    if deletes := [operation for operation in content.operations if operation.is_executed_delete]:
+        holds += _find_mass_deletes(context, content, deletes)
+        for hold in _doubt_all_deletes(context):
+            holds += [(delete.target, hold) for delete in deletes]
+    if lost_run := context.ledger.lost_run:
+        reason = f"the ledger does not know the applied run {lost_run}, so its owners and row ids may be out of date"
+        hold = Hold(cause="ledger_behind", reason=reason)
+        holds += [(target, hold) for target in content.targets]
+    return holds
 
 
-def require_moderate_prune(
-    options: PlanOptions, rows: Mapping[str, int], operations: Iterable[PlannedOperation]
-) -> None:
-    """Raise ``PlanRefusedError`` if a plan deletes most objects of a kind.
+def _doubt_all_deletes(context: Context) -> Iterator[Hold]:
+    if not context.options.prune_mode:
+        yield Hold(cause="unconfirmed_delete", reason="they delete objects, and --prune was not given")
+    if context.incomplete_read:
+        yield Hold(cause="incomplete_source", reason=f"{context.incomplete_read}, so missing rows may still exist")
+    if change := _describe_changed_settings(context):
+        yield Hold(cause="source_changed", reason=f"{change}, so missing rows may only be hidden")
 
-    :func:`require_complete_source` misses that if the rows were dropped over several passes.
+
+def _find_mass_deletes(
+    context: Context, content: PlanContent, deletes: Sequence[PlannedOperation]
+) -> list[tuple[str, Hold]]:
+    """Hold the deletes of each kind that would lose more than half of the source's objects, and its creates.
+
+    New rows do not make up for missing ones: a wrong export or a wrong key replaces every object with another.
     """
-    if options.allow_rowcount_drop:
-        return
-    # Before the plan, there is an object for each row that is not created, and there are those that are deleted.
-    before = Counter(rows)
-    for operation in operations:
-        if operation.action == "create":
-            before[operation.kind] -= 1
-        before.update(item.kind for item in operation.cascade or ())
-    require_no_rowcount_drop(rows, before, allowed=options.allow_rowcount_drop_of, since="prune")
+    is_prune = context.is_sync and context.options.prune_mode  # A document spells out what it deletes.
+    if not is_prune or context.options.allow_rowcount_drop:
+        return []
+    removed = Counter(item.kind for delete in deletes for item in delete.cascade or ())
+    known: Counter[str] = Counter()
+    for node in context.destination.nodes.values():
+        if node.kind in removed and _is_known(context, node):
+            known[node.kind] += 1
+
+    holds_by_kind = {}
+    for kind, count in known.items():
+        if 2 * removed[kind] > count:
+            objects = format_count(count, f"{kind} object")
+            reason = f"the prune deletes {removed[kind]:,} of the source's {objects}, which is more than half"
+            holds_by_kind[kind] = Hold(cause="mass_delete", reason=reason)
+    holds = []
+    for operation in content.operations:
+        if operation.action == "create" or operation.is_executed_delete:
+            doubted_kinds = sorted(operation.affected_kinds & holds_by_kind.keys())
+            holds += [(operation.target, holds_by_kind[kind]) for kind in doubted_kinds]
+    return holds
 
 
-# Pruning
+def _is_known(context: Context, node: Node) -> bool:
+    """Return whether the source maps a node, or was the last to do so."""
+    return context.claims.get_last_claimant(node.id) == context.source
 
 
-def require_safe_prune(request: PlanRequest, config: SyncConfiguration, fingerprints: Mapping[str, str]) -> None:
-    """Raise ``PlanningError`` unless a missing row is evidence that its object was deleted in the source.
+# Changed settings
 
-    ``fingerprints`` are those of the source's address, user, filters and mapped kinds. After a change of any of
-    them, a row may only be hidden.
+
+def select_fingerprints(context: Context, matches: Matches, holds: Iterable[Hold]) -> Mapping[str, str] | None:
+    """Return the fingerprints that count as confirmed once a plan with these holds has been applied.
+
+    New settings are confirmed by a pass that sees every known row with them, or by the person who approves the
+    deletes that they caused. Any other plan carries the old ones forward, so that the guard keeps holding.
     """
-    ledger, refusal = request.ledger, f"Cannot prune {config.name}"
+    if not context.claims.is_known:  # Without the ledger, there is no telling which rows are missing.
+        return None
+    if not _describe_changed_settings(context) or any(hold.cause == "source_changed" for hold in holds):
+        return context.fingerprints
+    may_hide_rows = any(_is_known(context, node) for node in matches.unmatched)
+    return context.ledger.fingerprints if may_hide_rows else context.fingerprints
+
+
+def _describe_changed_settings(context: Context) -> str | None:
+    """Return a clause on how the source's settings differ from the confirmed ones, or None if they do not."""
+    current, confirmed = context.fingerprints, context.ledger.fingerprints
+    if current is None or confirmed is None:
+        return None
+    if not confirmed:  # For example, the source got its objects by a transfer.
+        return f"the ledger does not know the earlier settings of {context.source}"
+    changed = [name for name in current if current[name] != confirmed.get(name)]
+    return f"the {' and the '.join(changed)} of {context.source} changed" if changed else None
+
+
+# Options that cannot be honoured
+
+
+def require_prunable(ledger: LedgerState, config: SyncConfiguration) -> None:
+    """Raise ``PlanningError`` if there is no way to tell which objects a source has dropped."""
+    refusal = f"Cannot prune {config.name}"
     if ledger.ownership is None:
         message = f"{refusal}: the ledger cannot be reached to find out what it owns."
         raise PlanningError(message, next_action="plan again later, or without --prune")
     if config.flags & DiffSyncFlags.SKIP_UNMATCHED_DST:
         message = f"{refusal}: diffsync_flags tells it to ignore objects without a row."
         raise PlanningError(message, next_action="remove that flag, or --prune")
-    if request.options.confirm_prune:
-        return
-    states = ledger.ownership.objects.values()
-    # A source that got its objects by a transfer has no runs to compare with.
-    if not ledger.history and any(state.orphan_of == config.name or config.name in state.claims for state in states):
-        message = f"{refusal}: its earlier address, user, filters and mapped kinds are not known here."
-        raise PlanningError(message, next_action=_PRUNE_ADVICE)
-    if changes := find_changed_fingerprints(fingerprints, ledger.history):
-        message = f"{refusal}: a change of its {' and '.join(changes)} has not been confirmed."
-        raise PlanningError(message, next_action=_PRUNE_ADVICE)
 
 
 def _build_finding(message: str, next_action: str) -> Finding:

@@ -54,6 +54,8 @@ class Context:
         flags: The sync's ``diffsync_flags``.
         track_renames: Match rows by their ids, and record the ids in the claims.
         ignore_unclaimed: Record deletes only for the objects that this source has dropped.
+        fingerprints: Those of a sync's current settings. A document or a revert has none.
+        incomplete_read: Why rows may be missing although the source was read without an error.
         read_cascades: Reads what deleting some nodes would affect. It is set only if the plan prunes.
     """
 
@@ -68,12 +70,19 @@ class Context:
     flags: DiffSyncFlags = DiffSyncFlags.NONE
     track_renames: bool = False
     ignore_unclaimed: bool = False
+    fingerprints: Mapping[str, str] | None = None
+    incomplete_read: str | None = None
     read_cascades: Callable[[Sequence[PeerPointer]], DeleteGraph] | None = None
 
     @property
     def schema(self) -> DestinationSchema:
         """The destination's schema."""
         return self.mapping.schema
+
+    @property
+    def is_sync(self) -> bool:
+        """Whether the objects come from the rows of a source, and not from a document or a revert."""
+        return self.fingerprints is not None
 
     @property
     def records_deletes(self) -> bool:
@@ -200,6 +209,7 @@ class DesiredObject:
         peers: Relationships. An empty tuple means that the object has no peer.
         unwritable: A description of each difference that Infrahub would accept and then ignore.
         conflicts: The values of the row that differ from those of their owners.
+        rejected: Who rejected each value of the row that is left out of this update, by field.
     """
 
     row: Row
@@ -210,6 +220,7 @@ class DesiredObject:
     peers: Mapping[str, tuple[ObjectRef, ...]]
     unwritable: tuple[str, ...] = ()
     conflicts: tuple[FieldConflict, ...] = ()
+    rejected: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def record(self) -> SourceRecord:

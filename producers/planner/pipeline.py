@@ -19,6 +19,7 @@ from producers.planner.order import order_changes
 from producers.planner.ownership import resolve_ownership
 from producers.planner.problems import Problems
 from producers.planner.references import resolve_references
+from producers.planner.rejected_values import drop_rejected_values
 
 
 def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declaration) -> ComputedPlan:
@@ -37,6 +38,7 @@ def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declarati
 
     matches = _match(context, extracted, problems)  # Which node does each row describe?
     resolution = resolve_ownership(context, matches, problems)  # Which of its values may this source write?
+    resolution = drop_rejected_values(context, resolution)  # Which of those has nobody rejected?
     diff = compute_diff(context, resolution, problems)  # Which of those differ from the destination?
     check_drafts(context, diff.drafts, problems)  # Does the schema accept them?
     ordered = order_changes(context, diff, problems)  # In which order, and with which deletes?

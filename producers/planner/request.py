@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence, Set
+from collections.abc import Awaitable, Callable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 
+from ledger.approvals import HeldChange
 from ledger.events.policy import ApprovalPolicy
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership import Ownership
 from ledger.plan.coverage import OnConflict
-from ledger.plan.manifest import PlanManifest, PruneMode, SourceRevision
+from ledger.plan.manifest import PruneMode, SourceRevision
 from ledger.retries import FailedWrite, RepeatedWrite, RetryPolicy
 from producers.planner.progress import PlanProgress
 
@@ -23,8 +24,7 @@ class PlanOptions:
 
     Attributes:
         continue_on_error: Skip invalid rows, and the rows that need them, instead of refusing the plan.
-        allow_rowcount_drop: Plan even if a kind lost more than half of its rows.
-        allow_rowcount_drop_of: Allow such a drop for these kinds only.
+        allow_rowcount_drop: Do not hold a prune because it deletes more than half of a kind.
         concurrent_load: Read the source and the destination at the same time.
         full_extract: Read the whole destination, and refill the cache.
         use_cache: False neither reads nor fills the cache.
@@ -33,13 +33,12 @@ class PlanOptions:
         confirm_renames: Accept renames that look like reassigned row ids.
         rebind_rows: Forget the tracked row ids and match rows by key.
         prune: Delete the objects that were created through this ledger and that this source was the last to map.
+            Without it, the deletes of a document, a replacement or a key handover are held.
         prune_adopted: Prune, and include objects that existed before a source mapped them.
-        confirm_prune: Prune even if the source's address, user, filters or mapped kinds have changed.
     """
 
     continue_on_error: bool = False
     allow_rowcount_drop: bool = False
-    allow_rowcount_drop_of: Collection[str] = ()
     concurrent_load: bool = True
     full_extract: bool = False
     use_cache: bool = True
@@ -49,7 +48,6 @@ class PlanOptions:
     rebind_rows: bool = False
     prune: bool = False
     prune_adopted: bool = False
-    confirm_prune: bool = False
 
     @property
     def prune_mode(self) -> PruneMode | None:
@@ -70,24 +68,29 @@ class LedgerState:
         failed_writes: The operations that have ended a run of the source and were not applied since, oldest first.
         repeated_writes: The values that the source keeps writing, because they do not stay.
         revision: How far the source has got. The writer refuses the plan as stale if this changes.
-        baseline: Rows per kind in the source's last applied plan. None reads them from the sync's directory.
+        fingerprints: Those of the source's last applied plan, which are the confirmed ones. Empty if it has none.
         ownership: The claims of all sources. None plans as if this were the only source, and claims nothing.
-        history: The manifests of the source's started runs, newest first. Only pruning needs them.
-        rejected: Who rejected each change that the plan must skip, and why, by fingerprint.
+        lost_run: A run that the cache shows as applied to this destination, but that the ledger lacks.
+        waiting: The source's changes that wait for a decision, oldest request first.
+        rejected: Its changes that a person has rejected.
         approval: The changes of this source for which the writer will require an approval.
-        rebound_nodes: The nodes whose rename was rejected as a reassigned row id. Their row ids no longer count.
     """
 
     position: int | None = None
     failed_writes: Sequence[FailedWrite] = ()
     repeated_writes: Sequence[RepeatedWrite] = ()
     revision: SourceRevision | None = None
-    baseline: Mapping[str, int] | None = None
+    fingerprints: Mapping[str, str] | None = None
     ownership: Ownership | None = None
-    history: Sequence[PlanManifest] = ()
-    rejected: Mapping[str, str] = field(default_factory=dict)
+    lost_run: str | None = None
+    waiting: Sequence[HeldChange] = ()
+    rejected: Sequence[HeldChange] = ()
     approval: ApprovalPolicy = "never"
-    rebound_nodes: Set[str] = frozenset()
+
+    @property
+    def rebound_nodes(self) -> Set[str]:
+        """The nodes whose rename was rejected as a reassigned row id. Their row ids no longer count."""
+        return {change.target for change in self.rejected if change.is_doubted_rename}
 
 
 Explainer = Callable[[IncompleteExtractionError], Awaitable[IncompleteExtractionError]]

@@ -81,6 +81,7 @@ class PlannedRun:
         held: The second plan of the pass, with the changes that wait for a person. If no change is safe, there is no
             second plan, and the manifest of this one has the holds.
         is_repeatable: False for a document that must not be planned twice: it creates or destroys, or is a stream.
+        duplicate_of: A run that already waits with the changes of this held plan.
     """
 
     run_dir: Path
@@ -97,6 +98,7 @@ class PlannedRun:
     destination_read: Literal["full", "incremental"]
     held: PlannedRun | None = None
     is_repeatable: bool = True
+    duplicate_of: str | None = None
 
 
 class Run:
@@ -203,6 +205,7 @@ class Run:
             warnings=self.warnings,
             problems=[finding for finding in findings if isinstance(finding, Problem)],
             prune=self.request.options.prune_mode,
+            allow_rowcount_drop=self.request.options.allow_rowcount_drop,
             **self.details,
         )
         write_run_record(directory, record)
@@ -230,9 +233,10 @@ class Run:
     ) -> PlannedRun:
         """Write one plan, and its ``run.json`` last."""
         operations, coverage = part.content.operations, part.content.coverage
+        triaged = {"holds": list(part.holds), "source_fingerprints": part.fingerprints, "withdraws": part.withdraws}
         manifest = write_plan_artifact(
             directory,
-            header.model_copy(update={"holds": list(part.holds) or None}),
+            header.model_copy(update={name: value for name, value in triaged.items() if value}),
             operations,
             created_at=created_at,
             coverage=coverage,
@@ -254,6 +258,7 @@ class Run:
             filtered_rows=record.filtered_rows,
             source_rows=record.source_rows,
             destination_read=self.cache.mode,
+            duplicate_of=part.duplicate_of,
         )
 
     def _write_sidecars(self, mapping: CompiledMapping) -> None:

@@ -1,6 +1,6 @@
 """The entry point for a sync: read both sides, pass them through the pipeline, and save the plan.
 
-The plan is saved only if both sides were read completely, the guards agree, and every row is valid or, with
+The plan is saved only if both sides were read completely, and every row is valid or, with
 ``--continue-on-error``, skipped.
 """
 
@@ -24,7 +24,7 @@ from producers.planner.extract.loading import load_sides
 from producers.planner.extract.mapping import CompiledMapping, compile_mapping
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.fingerprints import compute_fingerprints
-from producers.planner.guards import require_complete_source, require_moderate_prune, require_safe_prune
+from producers.planner.guards import require_prunable
 from producers.planner.lineage import resolve_lineage
 from producers.planner.model import Context
 from producers.planner.pipeline import compute_plan
@@ -53,8 +53,7 @@ async def make_plan(
     Raises:
         SyncBusyError: Another process is planning this sync.
         IncompleteExtractionError: A side could not be read completely.
-        PlanRefusedError: The mapping or some rows are invalid, or a guard objects. The findings are also written to
-            ``errors.parquet``.
+        PlanRefusedError: The mapping or some rows are invalid. The findings are also written to ``errors.parquet``.
         PlanningError: The sync cannot be pruned.
     """
     config = loaded.config
@@ -86,9 +85,8 @@ async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: 
     run.details["source_location"] = get_location(source)
     # A source may complete its settings from the environment, such as its address.
     settings = getattr(source, "effective_settings", None) or expand_variables(config.source.settings, environ)
-    fingerprints = compute_fingerprints(config, settings)
     if options.prune_mode:
-        require_safe_prune(request, config, fingerprints)
+        require_prunable(request.ledger, config)
     mapping = compile_mapping(config, await request.reader.schema())
     lineage = await resolve_lineage(config, request.reader, environ, run.warnings.append)
 
@@ -104,14 +102,15 @@ async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: 
         )
         run.details["filtered_rows"] = {entry.label: extracted.filtered[entry.index] for entry in mapping.entries}
         run.details["source_rows"] = extracted.rows
-        require_complete_source(request, run.directory.parent, extracted, mapping)
 
-        context = await _build_context(run, config, mapping, destination)
+        context = replace(
+            await _build_context(run, config, mapping, destination),
+            fingerprints=compute_fingerprints(loaded, settings, mapping),
+            incomplete_read=extracted.incomplete_read,
+        )
         computed = await run.reporter.run_in_thread(compute_plan, context, extracted.records)
         if not options.continue_on_error:
             require_valid_rows(config.name, computed)
-        if options.prune_mode:
-            require_moderate_prune(options, extracted.count_rows(mapping.kinds), computed.operations)
         source_snapshot = await run.reporter.run_in_thread(snapshots.close)
 
     run.warnings += extracted.collect_warnings(mapping)
@@ -121,7 +120,6 @@ async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: 
         lineage=lineage,
         config_version=loaded.config_version,
         source_snapshot=source_snapshot,
-        source_fingerprints=fingerprints,
         prune=options.prune_mode,
     )
 

@@ -11,21 +11,42 @@ from dataclasses import dataclass, replace
 
 from ledger.approvals import match_approval_rules
 from ledger.plan.describe import format_object
-from ledger.plan.holds import Hold
+from ledger.plan.holds import Hold, HoldCause
 from ledger.plan.problems import Problem
 from ledger.plan.split import PlanContent, find_dependants, skip_changes, split_plan
-from producers.planner.decisions import find_rejected
+from producers.planner.decisions import EarlierDecisions, group_by_run
+from producers.planner.guards import find_holds, select_fingerprints
 from producers.planner.model import ComputedPlan, Context
 from producers.planner.request import LedgerState, PlanRequest
 from producers.planner.retries import find_retries, postpone_retries
 
+_PRECEDENCE: Mapping[HoldCause, int] = {
+    "unconfirmed_delete": -2,
+    "mass_delete": -1,
+    "approval_rule": 1,
+    "reassigned_ids": 2,
+}
+"""Which of several holds a change records: the highest, where other causes count as 0.
+
+Later passes go by that one. An option can release the lowest two, and rejecting the highest matches the row by key.
+"""
+
 
 @dataclass(frozen=True, slots=True)
 class PlanPart:
-    """The content of one plan of a pass, and why it must wait. It is safe if it has no ``holds``."""
+    """One plan of a pass.
+
+    Attributes:
+        holds: Why it must wait. It is safe if it has none.
+        fingerprints, withdraws: The values for its manifest.
+        duplicate_of: A run that already waits with the same changes, so that this plan need not be committed.
+    """
 
     content: PlanContent
     holds: Sequence[Hold] = ()
+    fingerprints: Mapping[str, str] | None = None
+    withdraws: Mapping[str, list[str]] | None = None
+    duplicate_of: str | None = None
     problems: Sequence[Problem] = ()
 
 
@@ -36,15 +57,18 @@ def triage_changes(
 
     The first also lists the objects that do not change.
     """
-    ledger = request.ledger
-    content = leave_out(wanted, find_rejected(wanted, ledger.rejected))
+    decisions = EarlierDecisions(context, computed, wanted)
+    content = leave_out(wanted, decisions.find_rejected())
     retries = find_retries(content, request)
     content = postpone_retries(_leave_out_problems(content, retries.left_out), retries.due)
 
-    holds: dict[str, Hold] = {}  # By target. A change shows the last hold that covers it.
-    holds.update(_collect_stage_holds(computed))
-    holds.update(_find_rule_holds(context, content, ledger))
-    first, *others = _divide(content, holds)
+    holds = [
+        *find_holds(context, content),
+        *_collect_stage_holds(computed).items(),
+        *_find_rule_holds(context, content, request.ledger).items(),
+    ]
+    holds += decisions.find_lasting_holds(holds)
+    first, *others = _divide(context, computed, decisions, content, holds)
     return [replace(first, problems=retries.problems), *others]
 
 
@@ -84,17 +108,35 @@ def _find_rule_holds(context: Context, content: PlanContent, ledger: LedgerState
     return holds
 
 
-def _divide(content: PlanContent, holds: Mapping[str, Hold]) -> list[PlanPart]:
+def _divide(
+    context: Context,
+    computed: ComputedPlan,
+    decisions: EarlierDecisions,
+    content: PlanContent,
+    holds: Sequence[tuple[str, Hold]],
+) -> list[PlanPart]:
+    """Return the safe plan and the held one. ``holds`` pairs targets with the reasons for which they wait."""
     targets = content.targets if holds else set()
-    holds = {target: hold for target, hold in holds.items() if target in targets}  # The others are left out.
+    holds = [(target, hold) for target, hold in holds if target in targets]  # The others are left out.
+    safe_fingerprints = select_fingerprints(context, computed.matches, holds=())
     if not holds:
-        return [PlanPart(content)]
-    content = _mark_held_lines(content, holds)
-    distinct_holds = sorted(set(holds.values()), key=lambda hold: (hold.cause, hold.reason))
-    safe, held = split_plan(content, holds.keys() | find_dependants(content, holds).keys())
-    if not safe.targets:
-        return [PlanPart(content, distinct_holds)]
-    return [PlanPart(safe), PlanPart(held, distinct_holds)]
+        ended = decisions.list_withdrawals(content, PlanContent()).ended
+        return [PlanPart(content, (), safe_fingerprints, group_by_run(ended))]
+
+    recorded = dict(sorted(holds, key=lambda item: _PRECEDENCE.get(item[1].cause, 0)))
+    content = _mark_held_lines(content, recorded)
+    safe, held = split_plan(content, recorded.keys() | find_dependants(content, recorded).keys())
+    ended, replaced, duplicate_of = decisions.list_withdrawals(safe, held)
+    distinct_holds = sorted({hold for _, hold in holds}, key=lambda hold: (hold.cause, hold.reason))
+    held_fingerprints = select_fingerprints(context, computed.matches, distinct_holds)
+    held_part = PlanPart(held, distinct_holds, held_fingerprints, group_by_run(replaced), duplicate_of)
+
+    # Even a safe plan without changes is needed for what the held plan cannot record, as it may never be applied.
+    confirms_settings = context.ledger.fingerprints and safe_fingerprints != context.ledger.fingerprints
+    has_news = (duplicate_of and ended) or confirms_settings
+    if safe.targets or (has_news and not context.ledger.lost_run):  # Any applied plan ends the guard on lost runs.
+        return [PlanPart(safe, (), safe_fingerprints, group_by_run(ended)), held_part]
+    return [replace(held_part, content=content, withdraws=group_by_run([*ended, *replaced]))]
 
 
 def _mark_held_lines(content: PlanContent, holds: Mapping[str, Hold]) -> PlanContent:

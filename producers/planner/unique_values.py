@@ -42,7 +42,7 @@ class UniqueValues:
     def __init__(
         self, schema: DestinationSchema, destination: DestinationSide, drafts: Sequence[Draft], removed: Set[str]
     ) -> None:
-        self._get_constraints = cache(partial(_list_constraints, schema))
+        self._get_constraints = cache(partial(list_constraints, schema))
         self._indexed = self._find_touched_constraints(destination, drafts, removed)
         self._before: dict[UniqueValue, list[ObjectId]] = defaultdict(list)
         self._after: dict[UniqueValue, list[ObjectId]] = defaultdict(list)
@@ -137,7 +137,7 @@ def _encode_final_field(draft: Draft, name: str, *, is_null: bool) -> str:
     return canonical_json_text(attribute.default if value is None else value)
 
 
-def _list_constraints(schema: DestinationSchema, name: str) -> list[Constraint]:
+def list_constraints(schema: DestinationSchema, name: str) -> list[Constraint]:
     """Return the human-friendly id of a kind, its uniqueness constraints, and those of its generics."""
     kind = schema.kinds[name]
     keys = [(name, kind.human_friendly_id)]

@@ -71,11 +71,3 @@ select a.manifest
 from ledger.event e join ledger.artifact a using (binding_id, run_id)
 where e.binding_id = $1 and e.kind = 'run.applied' and a.source = $2
 order by e.position desc offset $3 limit 1;
-
--- name: started_manifests
--- The manifests of the started runs of source $2, newest first.
-select a.manifest
-from ledger.inbox i join ledger.artifact a using (binding_id, run_id)
-where i.binding_id = $1 and i.kind = 'commit' and i.source = $2
-  and exists (select from ledger.event e where e.binding_id = $1 and e.run_id = i.run_id and e.kind = 'run.started')
-order by i.inbox_id desc;

@@ -28,7 +28,7 @@ def write_destination_into_file(cli: CommandLine) -> None:
     (cli.folder / "config.yml").write_text(CONFIGURATION.replace("infrahub\n", f"infrahub\n  settings: {settings}\n"))
 
 
-@pytest.mark.rules("C50", "H30")
+@pytest.mark.rules("C3", "C50", "H30")
 def test_repeated_sync_writes_and_records_nothing(cli: CommandLine) -> None:
     for names in ("abc", "ab"):  # Three creates, then a delete that is only recorded.
         cli.source(*make_tags(names))
@@ -36,7 +36,7 @@ def test_repeated_sync_writes_and_records_nothing(cli: CommandLine) -> None:
         assert "Nothing to apply" in cli.expect(0, *SYNC)
         last_event = cli.read(0, "replay", "--branch", cli.branch)[-1]
         assert (last_event["position"] <= position + 1, cli.mutations()) == (True, 3)
-    assert json.loads((cli.folder / "runs/tags/last-successful-rowcounts.json").read_text())
+    assert json.loads((cli.folder / "runs/tags/last-successful-rowcounts.json").read_text()) == {"BuiltinTag": 2}
 
 
 def test_sync_applies_only_after_confirmation(cli: CommandLine) -> None:
@@ -45,15 +45,6 @@ def test_sync_applies_only_after_confirmation(cli: CommandLine) -> None:
         result = run_main(SYNC[:-1], cwd=cli.folder, env=cli.environment, stdin=answer, terminal=terminal)
         assert (result.returncode, cli.mutations()) == (code, mutations)
     assert "  + a\n  + b\n" in result.stdout
-
-
-def test_allowed_row_count_drop_becomes_the_baseline(cli: CommandLine) -> None:
-    cli.source(*make_tags("abc"))
-    cli.sync()
-    cli.source(*make_tags("a"))
-    (cli.folder / "config.yml").write_text(CONFIGURATION + "diffsync_flags: [SKIP_UNMATCHED_DST]\n")
-    assert cli.sync("--allow-rowcount-drop")["outcome"] == "committed"
-    assert cli.sync()["outcome"] == "unchanged"
 
 
 def test_deletes_need_room_in_the_limit(cli: CommandLine) -> None:
@@ -100,7 +91,7 @@ def test_init_writes_a_valid_configuration_once(cli: CommandLine) -> None:
     assert (loaded.config.source.name, loaded.warnings) == ("netbox", ())
 
 
-def test_revert_needs_only_the_ledger_and_restores_the_baseline(cli: CommandLine) -> None:
+def test_revert_needs_only_the_ledger(cli: CommandLine) -> None:
     cli.source(*make_tags("abc"))
     cli.sync()
     cli.source(*make_tags("a", "new"))
@@ -111,9 +102,6 @@ def test_revert_needs_only_the_ledger_and_restores_the_baseline(cli: CommandLine
     plan = cli.read(2, "revert", run["run"], "--detailed-exitcode")
     assert "is a revert" in cli.expect(64, "apply", *reviewed(plan), "--replan")
     assert cli.read(0, "apply", *reviewed(plan))["applied"] == 3
-
-    cli.source(*make_tags("a", "new"))
-    assert "dropped from 3 to 1 rows" in cli.expect(3, *SYNC)
 
 
 def test_run_that_is_queued_or_never_started_cannot_be_reverted(cli: CommandLine) -> None:

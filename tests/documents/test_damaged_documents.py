@@ -97,7 +97,7 @@ async def test_damaged_document_gives_a_plan_or_errors(
 ) -> None:
     try:
         document = parse_document([file], SCHEMA)
-        run = await make_document_plan(document, build_request(destination, tmp_path / "runs"), name="doc")
+        run = await make_document_plan(document, build_request(destination, tmp_path / "runs", prune=True), name="doc")
     except DocumentRefusedError as exc:
         output = str(exc)
     else:

@@ -100,9 +100,9 @@ async def test_change_of_mapping_or_schema_drops_cache(lab: DocumentLab, monkeyp
 @pytest.mark.rules("C37")
 async def test_prune_reads_in_full_only_if_it_deletes(lab: DocumentLab) -> None:
     await lab.sync("s", HOSTS)
-    assert describe(await lab.plan("s", HOSTS, prune_adopted=True, confirm_prune=True)) == IDLE
+    assert describe(await lab.plan("s", HOSTS, prune_adopted=True)) == IDLE
 
-    run = await lab.plan("s", {"Host": {name: {"note": "n"} for name in "ab"}}, prune_adopted=True, confirm_prune=True)
+    run = await lab.plan("s", {"Host": {name: {"note": "n"} for name in "ab"}}, prune_adopted=True)
 
     assert (describe(run), run.deletes_count) == ("full (the plan deletes objects)", 1)
 

@@ -63,9 +63,7 @@ async def test_day1_prunes_what_only_netbox_had(app: Application, example: Pipel
     example.add("LocationSite", name="manual", asns=[in_use])
     before = set(branch.nodes)
 
-    result = await app.sync(
-        day1, PlanOptions(prune=True, allow_rowcount_drop_of=["IpamASN"]), policy=Policy(allow_deletes=True)
-    )
+    result = await app.sync(day1, PlanOptions(prune=True, allow_rowcount_drop=True), policy=Policy(allow_deletes=True))
 
     assert before - set(branch.nodes) == set(dropped)
     assert (result.plan.deletes_count, result.plan.counts["skip"]) == (9, 1)

@@ -9,16 +9,13 @@ from typing import Any
 
 import pytest
 
-from ledger.app import Application
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan.read import load_plan_artifact
 from producers.errors import PlanningError, PlanRefusedError
-from producers.planner.request import PlanOptions
 from producers.planner.run import PlannedRun
 from tests.support.harness.lab import BY_NAME, NAME, REFERENCES, Inventory, Lab
 from tests.support.harness.pipeline import Pipeline, operations
-from tests.support.plans.planning import entry, mapped, write_config
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
 from tests.support.servers.sandbox import RunningSandbox
 
@@ -76,7 +73,7 @@ async def load(lab: Lab, inventory: Inventory, source: str = "a") -> None:
 
 async def prune(lab: Lab, inventory: Inventory, **options: Any) -> PlannedRun:
     """Plan and apply, and check that exactly the reviewed objects disappear."""
-    pipeline, defaults = lab.pipeline, {"prune": True, "confirm_prune": True, "allow_rowcount_drop": True}
+    pipeline, defaults = lab.pipeline, {"prune": True, "allow_rowcount_drop": True}
     run = await lab.plan("a", inventory, **defaults | options)
     before = set(pipeline.sandbox.store.branches[pipeline.branch].nodes)
     outcome = await pipeline.apply(run, policy=Policy(allow_deletes=True), ledger_position=len(pipeline.log))
@@ -134,13 +131,20 @@ async def test_only_the_last_claimant_prunes(lab: Lab) -> None:
     assert list_writes(await prune(lab, {"Tag": {}})) == ["delete mine"]
 
 
-async def test_row_count_guard_covers_rows_dropped_in_earlier_passes(lab: Lab) -> None:
-    for names in ("pqrs", "pq", "p"):
+@pytest.mark.rules("C55")
+async def test_prune_of_most_of_a_kind_is_held_unless_allowed(lab: Lab) -> None:
+    for names in ("pqrs", "pq"):  # Rows that earlier passes dropped count too.
         await load(lab, {"Tag": {name: {} for name in names}})
-    with pytest.raises(PlanRefusedError, match="far fewer rows"):
-        await prune(lab, {"Tag": {"p": {}}}, allow_rowcount_drop=False)
-    run = await prune(lab, {"Tag": {"p": {}}}, allow_rowcount_drop=False, allow_rowcount_drop_of=["LabTag"])
-    assert run.deletes_count == 3
+    half = await lab.plan("a", {"Tag": {"p": {}, "q": {}}}, prune=True)
+    assert (half.deletes_count, half.manifest.holds, half.held) == (2, None, None)
+
+    replaced: Inventory = {"Tag": {name: {} for name in "pxyz"}, "Campus": {"ams": {}}}
+    run = await lab.plan("a", replaced, prune=True)
+    assert run.held is not None
+    assert list_writes(run) == ["create ams"]
+    assert (run.held.counts["create"], run.held.deletes_count) == (3, 3)
+    assert [hold.cause for hold in run.held.manifest.holds or ()] == ["mass_delete"]
+    assert (await prune(lab, replaced, allow_rowcount_drop=True)).deletes_count == 3
 
 
 async def test_foreign_child_blocks_its_parent_and_what_that_needs(lab: Lab) -> None:
@@ -210,36 +214,11 @@ async def test_child_that_its_parent_lists_is_pruned(lab: Lab) -> None:
     assert (run.deletes_count, lab.get_peers("h", "cards")) == (1, {"d"})
 
 
-@pytest.mark.parametrize(
-    "options", [{"ownership": None}, {"config": {"diffsync_flags": ["SKIP_UNMATCHED_DST"]}}, {"confirm_prune": False}]
-)
-async def test_prune_needs_ownership_deletes_and_history(lab: Lab, options: dict[str, Any]) -> None:
+@pytest.mark.parametrize("options", [{"ownership": None}, {"config": {"diffsync_flags": ["SKIP_UNMATCHED_DST"]}}])
+async def test_prune_needs_ownership_and_deletes(lab: Lab, options: dict[str, Any]) -> None:
     await load(lab, {"Tag": {"t": {}}})
     with pytest.raises(PlanningError):
         await prune(lab, {"Tag": {}}, **options)
-
-
-async def test_changed_filter_is_confirmed_once(app: Application, example: Pipeline, tmp_path: Path) -> None:
-    tags = entry("BuiltinTag", "tags", ["name"], mapped("name"))
-
-    def hide(name: str) -> dict[str, Any]:
-        return tags | {"filters": [{"field": "name", "operation": "!=", "value": name}]}
-
-    async def sync(names: str, mapping: dict[str, Any], **options: Any) -> str:
-        config = write_config(tmp_path, {"tags": [{"name": name} for name in names]}, [mapping]).path
-        result = await app.sync(config, PlanOptions(**options), policy=Policy(allow_deletes=True))
-        assert result.run is None or result.run.exit_code == 0
-        return result.outcome
-
-    await sync("abc", tags, prune=True)
-    await sync("abc", hide("c"))
-    with pytest.raises(PlanningError, match="change of its filters"):
-        await sync("abc", hide("c"), prune=True)
-    await sync("abc", hide("c"), prune=True, confirm_prune=True)
-    assert example.count("BuiltinTag") == 2
-
-    assert await sync("ab", hide("d"), prune=True, confirm_prune=True) == "committed"
-    assert await sync("ab", hide("d"), prune=True) == "unchanged"
 
 
 def draw_inventory(random: Random, share: float) -> Inventory:
@@ -281,4 +260,4 @@ async def test_random_graph_loses_exactly_what_was_reviewed(lab: Lab, seed: int)
     dropped = [key for name, rows in before.items() for key in rows if key not in after[name]]
     assert sorted([*removed, *get_blocked(run)]) == sorted(dropped)
     assert lab.get_peers("manual", field) == {peer}
-    assert list_writes(await lab.plan("a", after, prune=True, confirm_prune=True)) == []
+    assert list_writes(await lab.plan("a", after, prune=True)) == []

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from ledger.approvals import HeldChange
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan import read_saved_plan
@@ -17,7 +18,7 @@ from tests.support.harness.lab import REFERENCES, Inventory, is_settled
 from tests.support.harness.pipeline import open_branch, operations
 from tests.support.servers.sandbox import RunningSandbox
 
-PRUNE: dict[str, Any] = {"prune": True, "confirm_prune": True, "allow_rowcount_drop": True}
+PRUNE: dict[str, Any] = {"prune": True, "allow_rowcount_drop": True}
 HOST: Inventory = {"Site": {"s": {}}, "Host": {"h": {"site": "s"}}, "Port": {"p": {"host": "h"}}}
 EMPTY: Inventory = {"Site": {}, "Host": {"x": {"site": None}}, "Port": {"y": {"host": "x"}}}
 BASE = [upsert("Site", "s"), upsert("Host", h={"site": "#s"}), upsert("Port", p={"host": "#h"})]
@@ -39,15 +40,14 @@ def extend(**rows: dict[str, dict[str, Any]]) -> Inventory:
     return {kind: items | rows.get(kind, {}) for kind, items in EMPTY.items()}
 
 
-async def reject(lab: DocumentLab, run: PlannedRun) -> dict[str, str]:
-    """Reject a plan, and return the notes of all rejections."""
+async def reject(lab: DocumentLab, run: PlannedRun) -> list[HeldChange]:
+    """Reject a plan, and return all rejected changes."""
     policy = Policy(allow_deletes=True, require_approval="always")
     outcome = await lab.pipeline.apply(run, policy=policy, ledger_position=len(lab.pipeline.log))
     assert outcome.exit_code is ExitCode.APPROVAL_MISSING
     await lab.pipeline.decide("plan.rejected", run.run_id)
     async with lab.pipeline.open_ledger() as ledger:
-        rejected = await ledger.read_rejected_operations(lab.pipeline.binding_id, "git")
-    return {key: item.describe_rejection() for key, item in rejected.items()}
+        return await ledger.list_rejected_changes(lab.pipeline.binding_id, "git")
 
 
 def get_skips(run: PlannedRun) -> dict[str, str]:
@@ -67,14 +67,34 @@ async def test_only_the_rejected_change_of_an_object_is_skipped(lab: DocumentLab
     assert [(await lab.get_state(name)).claims["git"].values["note"] for name in "ab"] == ["1", "3"]
 
 
-async def test_rejected_value_stays_rejected_when_another_field_changes(lab: DocumentLab) -> None:
+async def test_rejected_value_stays_rejected_while_other_fields_flow(lab: DocumentLab) -> None:
     sites: Inventory = {"Site": {"s": {}}}
     await lab.sync("git", sites | {"Host": {"h": {"note": "1", "site": None}}})
     rejected = await reject(lab, await lab.plan("git", sites | {"Host": {"h": {"note": "2", "site": None}}}))
     moved = sites | {"Host": {"h": {"note": "2", "site": "s"}}}
-    assert get_skips(await lab.plan("git", moved, rejected=rejected)).keys() == {"h"}
     unaware = await lab.pipeline.apply(await lab.plan("git", moved), ledger_position=len(lab.pipeline.log))
     assert (unaware.exit_code, lab.find("h").values["note"]) == (ExitCode.REFUSED, "1")
+
+    run = await lab.sync("git", moved, rejected=rejected)
+    claim = (await lab.get_state("h")).claims["git"]
+    assert (lab.find("h").values["note"], claim.values["note"], lab.get_peers("h", "site")) == ("1", "1", {"s"})
+    assert run.manifest.withdraws is None
+
+
+async def test_rejected_link_stays_while_other_fields_flow(lab: DocumentLab) -> None:
+    await lab.sync("git", {"Site": {"s": {}}, "Host": {"h": {"note": "1", "site": "s"}}})
+    sites: Inventory = {"Site": {"s": {}, "t": {}}}
+    rejected = await reject(lab, await lab.plan("git", sites | {"Host": {"h": {"note": "1", "site": "t"}}}))
+    await lab.sync("git", sites | {"Host": {"h": {"note": "2", "site": "t"}}}, rejected=rejected)
+    assert (lab.find("h").values["note"], lab.get_peers("h", "site")) == ("2", {"s"})
+    assert (await lab.get_state("h")).claims["git"].links == {"site": lab.find("s").id}
+
+
+async def test_rejected_create_with_other_values_is_held_again(lab: DocumentLab) -> None:
+    first = await lab.plan("git", {"Host": {"h": {"note": "typo"}}})
+    run = await lab.plan("git", {"Host": {"h": {"note": "corrected"}}}, rejected=await reject(lab, first))
+    assert [hold.cause for hold in run.manifest.holds or ()] == ["approval_rule"]
+    assert list(run.manifest.withdraws or ()) == [first.run_id]
 
 
 async def test_dependants_of_a_rejected_create_are_skipped(lab: DocumentLab) -> None:
@@ -87,7 +107,7 @@ async def test_rejected_prune_keeps_claims_and_blocks_larger_deletes(lab: Docume
     await lab.sync("git", extend(**HOST))
     rejected = await reject(lab, await lab.plan("git", extend(**{kind: HOST[kind] for kind in kept}), **PRUNE))
     skips = get_skips(await lab.plan("git", EMPTY, rejected=rejected, **PRUNE))
-    assert skips.keys() == {"s", "h", "p"}
+    assert skips.keys() == {"s", "h"}  # The port is part of the host's delete.
     assert "rejected by grace" in skips["h"]
 
 

@@ -89,9 +89,6 @@ def test_unknown_kind_is_usage_error(cli: CommandLine) -> None:
         assert (result.returncode, result.stdout) == (64, "")
         assert "BuiltinTags (did you mean BuiltinTag?)" in result.stderr
     assert cli.run("show", run, "--kind", "BuiltinTag").returncode == 0
-    result = cli.run(*PLAN, "--allow-rowcount-drop-of", "Tag")
-    assert result.returncode == 64
-    assert "Tag (did you mean BuiltinTag?)" in result.stderr
 
 
 def test_review_shows_conflicts(cli: CommandLine) -> None:
@@ -115,16 +112,6 @@ def test_review_shows_conflicts(cli: CommandLine) -> None:
     assert cli.run("sync", "--config-file", "config.yml", "--yes").returncode == 0
     assert "new conflicts" not in short.stderr
     assert "new conflicts on 1 object" in cli.run("show", second["run"]).stderr
-
-
-def test_rowcount_drop_can_be_allowed_per_kind(cli: CommandLine) -> None:
-    cli.source(*({"name": f"t{number}"} for number in range(5)))
-    assert cli.apply(cli.plan()).returncode == 0
-    cli.source({"name": "t0"})
-    refused = cli.run(*PLAN)
-    assert refused.returncode == 3
-    assert refused.stderr.count("error: ") == 1
-    assert cli.plan("--allow-rowcount-drop-of", "BuiltinTag")["counts"]["remove"] == 4
 
 
 @pytest.mark.parametrize("ended", [False, True])

@@ -54,7 +54,7 @@ async def _record_runs(lab: Lab) -> None:
 
     async def sync(change: str, source: str, actor: str, hosts: dict[str, Any], **policy: Any) -> str:
         prune = "allow_deletes" in policy
-        run = await lab.plan(source, {"Host": hosts}, prune=prune, confirm_prune=prune, allow_rowcount_drop=prune)
+        run = await lab.plan(source, {"Host": hosts}, prune=prune, allow_rowcount_drop=prune)
         commit = {"actor": actor, "reason": change, "ledger_position": len(pipeline.log)}
         await pipeline.apply(run, policy=Policy(**policy), **commit)
         return run.run_id

@@ -30,7 +30,7 @@ from tests.support.plans.operations import update
 from tests.support.servers.sandbox import RunningSandbox
 
 DELETES = Policy(allow_deletes=True)
-PRUNE: dict[str, Any] = {"prune": True, "confirm_prune": True}
+PRUNE: dict[str, Any] = {"prune": True}
 WAITING = ExitCode.APPROVAL_MISSING
 
 

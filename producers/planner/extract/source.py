@@ -60,7 +60,7 @@ class SourceSide:
         """Return warnings about misspelt or cleared columns, values that block a merge, and an incomplete read."""
         filter_warnings = [
             f"schema_mapping.{entry.index} ({entry.kind}).filters: no row of {entry.endpoint} has {path}"
-            for entry, path in self.list_missing_filter_paths(mapping)
+            for entry, path in self._list_missing_filter_paths(mapping)
         ]
         warnings = [*self._warn_about_fields(mapping), *filter_warnings]
         warnings += [*self._warn_about_cleared(mapping), *self._warn_about_patterns()]
@@ -68,7 +68,7 @@ class SourceSide:
             warnings.append(f"Rows may be missing, so deletes wait for a decision: {self.incomplete_read}")
         return warnings
 
-    def list_missing_filter_paths(self, mapping: CompiledMapping) -> list[tuple[EntryMapping, str]]:
+    def _list_missing_filter_paths(self, mapping: CompiledMapping) -> list[tuple[EntryMapping, str]]:
         """Return the dotted paths that an entry filters on and that no row of its endpoint has."""
         missing = []
         for entry in mapping.entries:
@@ -111,11 +111,6 @@ class SourceSide:
                 f"{name}: the schema's pattern matches only the start of {count:,} values. Infrahub stores them, "
                 "but refuses to merge a branch that has them"
             )
-
-    def count_rows(self, kinds: Iterable[str]) -> dict[str, int]:
-        """Return the number of selected rows for each kind, including zeros."""
-        counted = Counter(record.kind for record in self.records)
-        return {kind: counted[kind] for kind in kinds}
 
 
 def load_source(

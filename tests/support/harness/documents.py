@@ -87,7 +87,9 @@ class DocumentLab(Lab):
         async with open_reader(self.pipeline.settings()) as reader:
             return await make_document_plan(
                 parse_document([file], await reader.schema()),
-                build_request(reader, self.pipeline.root, ownership=await self.read_ownership(), **options),
+                build_request(
+                    reader, self.pipeline.root, ownership=await self.read_ownership(), **{"prune": True} | options
+                ),
                 name=source,
                 tenant_relationship=self.tenant,
             )

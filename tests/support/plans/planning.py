@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import fields
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -41,11 +42,7 @@ CLOCK = SteppingClock()
 
 def build_request(reader: Any, root: Path, *, ledger_position: int | None = None, **options: Any) -> PlanRequest:
     """Build a request from the fields of ``PlanOptions`` and ``LedgerState``."""
-    known = {
-        name: options.pop(name)
-        for name in ("revision", "baseline", "ownership", "history", "rejected")
-        if name in options
-    }
+    known = {name: options.pop(name) for name in (field.name for field in fields(LedgerState)) if name in options}
     return PlanRequest(reader, root, PlanOptions(**options), LedgerState(position=ledger_position, **known), CLOCK)
 
 

@@ -1,0 +1,78 @@
+"""Rejected values: take them out of an update that also changes other fields, so that those keep flowing.
+
+An update of nothing but rejected values is planned as usual, and ``triage`` then leaves it out with its dependants. So
+is one whose rejected value other objects may depend on, such as a new name.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import replace
+
+from ledger.approvals import HeldChange
+from producers.planner.diff import build_operation, list_changed_fields
+from producers.planner.model import Context, DesiredObject, Matches
+from producers.planner.ownership import Resolution
+from producers.planner.unique_values import list_constraints
+
+
+def drop_rejected_values(context: Context, resolution: Resolution) -> Resolution:
+    """Return the objects without the rejected values. The source goes on claiming what it claimed for those fields."""
+    rejections: dict[str, list[HeldChange]] = defaultdict(list)
+    for change in context.ledger.rejected:
+        if change.operation.action == "update" and not change.is_doubted_rename and change.target in resolution.objects:
+            rejections[change.target].append(change)
+    if not rejections:
+        return resolution
+
+    objects, claimed = dict(resolution.objects), dict(resolution.claimed)
+    for node_id, changes in rejections.items():
+        notes = _find_droppable_values(context, resolution.matches, objects[node_id], changes)
+        for name in notes:
+            objects[node_id] = objects[node_id].without(name)
+            claimed[node_id] = _keep_claim(context, resolution.matches, claimed[node_id], name)
+        objects[node_id] = replace(objects[node_id], rejected=notes)
+    return replace(resolution, objects=objects, claimed=claimed)
+
+
+def _find_droppable_values(
+    context: Context, matches: Matches, item: DesiredObject, rejections: Sequence[HeldChange]
+) -> dict[str, str]:
+    """Return who rejected each value of an object, by field, if its other changes can be written without them."""
+    changed = list_changed_fields(item, matches)
+    update = build_operation(item, changed, context.schema)
+    notes = {}
+    for rejection in rejections:
+        for name in rejection.find_repeated_fields(update, changed):
+            notes[name] = rejection.approval.describe_rejection()
+    has_other_changes = len(notes) < len(changed)
+    return notes if has_other_changes and all(_is_independent(context, item, name) for name in notes) else {}
+
+
+def _is_independent(context: Context, item: DesiredObject, name: str) -> bool:
+    """Return whether a field can keep its value without making another change of the plan invalid."""
+    kind = item.row.kind
+    is_unique = any(name in constraint.fields for constraint in list_constraints(context.schema, kind))
+    is_taken_over = any(conflict.field == name for conflict in item.conflicts)
+    if name in item.row.ref.identity or is_unique or is_taken_over:
+        return False
+    if name not in item.peers:
+        return True
+    if not context.is_sync:  # The old link could block a delete. A sync skips that delete, but a document is refused.
+        return False
+    peer_kinds = context.schema.concrete_kinds(item.kind.relationships[name].peer)
+    reverse_ends = [context.mapping.get_reverse(kind, name, peer_kind) for peer_kind in peer_kinds]
+    return not any(end is not None and end.cardinality == "one" for end in reverse_ends)
+
+
+def _keep_claim(context: Context, matches: Matches, item: DesiredObject, name: str) -> DesiredObject:
+    """Return an object with the value that the source has claimed for a field so far."""
+    claim = context.claims.get_own_claim(item.id)
+    if claim is None:
+        return item.without(name)
+    if name not in item.peers:
+        return item.with_field(name, claim.values.get(name))
+    peer_ids = [claim.links[name]] if name in claim.links else claim.peers.get(name, [])
+    refs = [matches.get_final_ref(peer_id) for peer_id in peer_ids]
+    return item.with_field(name, tuple(ref for ref in refs if ref is not None))
