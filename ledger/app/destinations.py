@@ -172,6 +172,17 @@ async def open_infrahub_connector(destination: InfrahubSettings | None) -> Async
         yield InfrahubConnector("" if destination is None else destination.url, connect)
 
 
+def list_credentials(settings: Settings, config: SyncConfiguration) -> list[SecretStr]:
+    """Return the credentials of all destinations and of the ledger, which a source's adapter must not receive."""
+    credentials = [settings.dsn, settings.admin_dsn, settings.approver_token]
+    with suppress(ConfigurationError):
+        credentials.append(resolve_file_token(config, environ=os.environ))
+    for destination in settings.destination:
+        with suppress(ConfigurationError):  # A token that this process lacks cannot leak.
+            credentials.append(destination.read_token(os.environ))
+    return [credential for credential in credentials if credential]
+
+
 def _build_source_settings(source: InfrahubSourceSettings, destination: InfrahubSettings | None) -> InfrahubSettings:
     """Return a source's client settings. The destination's token and TLS settings apply to its own server only."""
     token, ca_file, verify_tls = source.token, source.ca_file, source.verify_ssl

@@ -13,12 +13,13 @@ from typing import Literal
 from pydantic import BaseModel
 
 from ledger.app.context import Context, describe_ledger, get_embedded_server, is_occupied, ledger_exists
-from ledger.app.destinations import build_infrahub_settings, open_infrahub_connector
+from ledger.app.destinations import build_infrahub_settings, list_credentials, open_infrahub_connector
 from ledger.app.inputs import ResolvedSource, Source, get_scheduled_source, resolve_source
 from ledger.app.notifications import create_client
 from ledger.app.settings import DestinationSettings, NotificationSettings
 from ledger.approvals import validate_approval_kinds
 from ledger.core.errors import ApplyLedgerError, SafeText, format_sentence
+from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count
 from ledger.infrahub import health
 from ledger.infrahub.errors import DestinationReadError
@@ -27,11 +28,10 @@ from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership import resolve_precedence
 from ledger.plan.remote import ObjectStore
 from producers.config.loader import LoadedConfiguration
-from producers.config.settings import expand_variables
 from producers.documents.parser import parse_document
 from producers.documents.reader import read_files
 from producers.planner.extract.mapping import compile_mapping
-from producers.sources import close_source, open_source
+from producers.sources import close_source, open_configured_source
 from producers.sources.context import SourceContext
 
 TESTED_SERIES = (1, 11)
@@ -159,7 +159,7 @@ async def _check_sync(context: Context, source: Source, *, with_destination: boo
         kinds = sorted(compile_mapping(resolved.content.config, schema).kinds)
         yield _ok(f"The mapping of {format_count(len(kinds), 'kind')} matches the schema.")
         yield await _check_permissions(context, gateway, kinds)
-    yield await _check_endpoints(context, resolved, resolved.content)
+    yield await _check_endpoints(context, resolved, resolved.content, schema)
 
 
 async def _check_permissions(context: Context, gateway: InfrahubGateway, kinds: Sequence[str]) -> CheckResult:
@@ -179,17 +179,16 @@ async def _check_permissions(context: Context, gateway: InfrahubGateway, kinds: 
     return _ok(f"The account may {', '.join(needed)} all mapped kinds.")
 
 
-async def _check_endpoints(context: Context, resolved: ResolvedSource, loaded: LoadedConfiguration) -> CheckResult:
+async def _check_endpoints(
+    context: Context, resolved: ResolvedSource, loaded: LoadedConfiguration, schema: DestinationSchema
+) -> CheckResult:
     """Check that the source has every mapped endpoint. Rows are counted but not read."""
     config = loaded.config
-    names = dict.fromkeys(entry.mapping for entry in config.schema_mapping if entry.mapping)
+    names = dict.fromkeys(entry.endpoint for entry in compile_mapping(config, schema).entries)
     async with open_infrahub_connector(resolved.build_infrahub_settings(context.settings)) as connector:
-        source = open_source(
-            config.source.name,
-            settings=expand_variables(config.source.settings, os.environ),
-            base_directory=loaded.base_directory,
-            context=SourceContext(os.environ, config.schema_mapping, connector),
-        )
+        credentials = list_credentials(context.settings, config)
+        source_context = SourceContext(os.environ, config.schema_mapping, connector, credentials)
+        source = open_configured_source(loaded, source_context, schema)
         try:
             counts = {name: await asyncio.to_thread(source.count, name) for name in names}
         finally:

@@ -14,6 +14,7 @@ from ledger.app.context import Context
 from ledger.app.destinations import (
     get_default_address,
     get_schema_cache,
+    list_credentials,
     open_infrahub_connector,
     read_destination,
     select_destination,
@@ -154,7 +155,8 @@ async def run_planner(context: Context, source: ResolvedSource, request: PlanReq
     """Read a source and save its plan below ``request.root``."""
     if isinstance(source.content, LoadedConfiguration):
         async with open_infrahub_connector(source.build_infrahub_settings(context.settings)) as connector:
-            return await make_plan(source.content, request, infrahub=connector)
+            credentials = list_credentials(context.settings, source.content.config)
+            return await make_plan(source.content, request, infrahub=connector, credentials=credentials)
     files = read_files(source.content)
     with reduce_gc_frequency():
         document = await asyncio.to_thread(parse_document, files, await request.reader.schema())
@@ -229,7 +231,7 @@ async def create_snapshot(
 
 def _check_configuration(context: Context, loaded: LoadedConfiguration, binding: DestinationBinding) -> None:
     """Report the mistakes that can be found before anything is read."""
-    require_source(loaded.config.source.name)
+    require_source(loaded.config)
     for warning in loaded.warnings:
         context.reporter.warning(warning)
     _warn_about_overridden_url(context, loaded, binding)

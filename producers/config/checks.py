@@ -88,19 +88,19 @@ def check_configuration(document: Mapping[str, Any], config: SyncConfiguration) 
     """Return every error in a configuration, in file order."""
     unknown = find_unknown_keys(document)
     errors = [*_check_supported_keys(config), *_check_flags(config), *_check_order(config)]
-    for index, entry in enumerate(config.schema_mapping):
-        errors += _check_entry(index, entry, unknown)
+    if not config.uses_adapter:  # An adapter has its own rules for entries, and its own Jinja filters.
+        for index, entry in enumerate(config.schema_mapping):
+            errors += _check_entry(index, entry, unknown)
     return [finding for error in errors for finding in error.findings]
 
 
 def _check_supported_keys(config: SyncConfiguration) -> Iterator[ConfigurationError]:
-    if config.adapters_path:
-        yield _unsupported_key_error("adapters_path", "source plug-ins are found through Python entry points")
     if config.store is not None and config.store.type != LOCAL_STORE:
         yield _unsupported_key_error("store.type", f"only {LOCAL_STORE!r} exists, found {config.store.type!r}")
-    for name, side in (("source", config.source), ("destination", config.destination)):
-        if side.adapter is not None and side.adapter != side.name:
-            yield _unsupported_key_error(f"{name}.adapter", "the plug-in is chosen by name")
+    if config.destination.adapter not in (None, config.destination.name):
+        yield _unsupported_key_error("destination.adapter", "only sources can be adapters")
+    if config.uses_adapter and config.track_renames:
+        yield _unsupported_key_error("track_renames", "the objects of an infrahub-sync adapter have no stable ids")
     if config.destination.name != DESTINATION:
         yield ConfigurationError(
             f"The destination {config.destination.name!r} is not supported: apply-ledger writes only to Infrahub.",

@@ -134,7 +134,7 @@ def load_configuration(path: Path, *, source_settings: Mapping[str, str] | None 
     if findings:
         from producers.sources import require_source  # The sources are slow to import.
 
-        require_source(config.source.name)  # A missing plug-in explains other errors, such as an unknown filter.
+        require_source(config)  # A missing plug-in explains other errors, such as an unknown filter.
         raise _build_invalid_error(path, findings)
     return LoadedConfiguration(
         config=config,

@@ -32,6 +32,8 @@ FilterOperation = Literal[
 FieldName = Annotated[str, StringConstraints(min_length=1)]
 
 FULL_RESYNC_EVERY = 10
+INTERPRETER_SETTING = "python"
+"""The source setting that names the interpreter of an infrahub-sync adapter."""
 
 
 class Table(BaseModel):
@@ -145,9 +147,17 @@ class SyncConfiguration(Table):
     @property
     def is_tracking_renames(self) -> bool:
         """Whether row ids identify objects. By default only those of servers do: a file's may be line numbers."""
+        if self.uses_adapter:  # The ids of its rows are only names.
+            return False
         if self.track_renames is not None:
             return self.track_renames
         return self.source.name in ("netbox", "nautobot", "infrahub")
+
+    @property
+    def uses_adapter(self) -> bool:
+        """Whether the source is an infrahub-sync adapter, which evaluates the mapping itself."""
+        is_custom = self.source.adapter not in (None, self.source.name) or bool(self.adapters_path)
+        return is_custom or INTERPRETER_SETTING in self.source.settings
 
     @property
     def kinds(self) -> tuple[str, ...]:

@@ -12,6 +12,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
+from pydantic import SecretStr
+
 from ledger.core.schema import DestinationSchema
 from ledger.infrahub.cascades import DeleteGraph, read_graph_for_review
 from ledger.infrahub.objects import PeerPointer
@@ -31,7 +33,7 @@ from producers.planner.pipeline import compute_plan
 from producers.planner.request import PlanRequest
 from producers.planner.root_causes import require_valid_rows
 from producers.planner.run import PlannedRun, Run, open_run
-from producers.sources import Source, close_source, get_location, open_source
+from producers.sources import Source, close_source, get_location, open_configured_source
 from producers.sources.context import InfrahubConnector, SourceContext
 
 
@@ -41,6 +43,7 @@ async def make_plan(
     *,
     environ: Mapping[str, str] | None = None,
     infrahub: InfrahubConnector | None = None,
+    credentials: Sequence[SecretStr] = (),
 ) -> PlannedRun:
     """Plan one source against one destination, and write the run directory.
 
@@ -49,6 +52,7 @@ async def make_plan(
         request: The destination and the options.
         environ: Values for ``${NAME}`` in settings. Defaults to ``os.environ``.
         infrahub: Needed if the source is another Infrahub.
+        credentials: What an infrahub-sync adapter must not receive, under whichever name the environment has it.
 
     Raises:
         SyncBusyError: Another process is planning this sync.
@@ -57,7 +61,8 @@ async def make_plan(
         PlanningError: The sync cannot be pruned.
     """
     config = loaded.config
-    source_context = SourceContext(os.environ if environ is None else environ, config.schema_mapping, infrahub)
+    environ = os.environ if environ is None else environ
+    source_context = SourceContext(environ, config.schema_mapping, infrahub, credentials)
     with open_run(config.name, request) as run:
         run.details.update(configuration=str(loaded.path), source_settings=dict(loaded.source_settings))
         run.warnings += loaded.warnings
@@ -66,14 +71,7 @@ async def make_plan(
 
 
 async def _open_and_plan(run: Run, loaded: LoadedConfiguration, source_context: SourceContext) -> PlannedRun:
-    source = open_source(
-        loaded.config.source.name,
-        settings=expand_variables(loaded.config.source.settings, source_context.environ),
-        base_directory=loaded.base_directory,
-        overridden=loaded.source_settings,
-        warn=run.warnings.append,
-        context=source_context,
-    )
+    source = open_configured_source(loaded, source_context, await run.request.reader.schema(), run.warnings.append)
     try:
         return await _plan(run, loaded, source, source_context.environ)
     finally:

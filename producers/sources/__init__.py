@@ -8,20 +8,33 @@ A plug-in is a class or function that takes ``settings`` and ``base_directory`` 
 - ``effective_settings`` on the source includes the settings from the environment, so that pruning notices changes.
 - ``VERIFIES_READS = True`` declares that ``rows`` detects missing rows itself, so ``count`` only drives progress.
 - ``YIELDS_TEXT = True`` has text converted to the types of the mapped fields, as for CSV.
+- ``incomplete_read`` on the source says, after the last read, why rows may be missing. Deletes are then held.
 - ``close()`` is called after the last read.
+
+The adapters of infrahub-sync are not plug-ins. :mod:`producers.sources.bridge` runs them.
 """
 
 from __future__ import annotations
 
 import inspect
+import traceback
 from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
 from importlib.metadata import EntryPoint, entry_points
 from pathlib import Path
 from typing import Any, Protocol
 
-from ledger.core.errors import ConfigurationError
+import structlog
+
+from ledger.core.errors import ApplyLedgerError, ConfigurationError
+from ledger.core.schema import DestinationSchema
 from ledger.core.text import with_close_match
-from producers.errors import PlanningError
+from producers.config.loader import LoadedConfiguration
+from producers.config.model import SyncConfiguration
+from producers.config.settings import expand_variables, list_secrets, redact_secrets
+from producers.errors import PlanningError, SourceUnreadableError
+from producers.sources.bridge import INTERPRETER_ADVICE, AdapterSource
 from producers.sources.context import SourceContext
 from producers.sources.files import CsvSource, JsonLinesSource
 from producers.sources.infrahub import InfrahubSource
@@ -38,6 +51,8 @@ BUILT_IN_SOURCES: Mapping[str, Callable[..., Source]] = {
     "netbox": NetBoxSource,
     "peeringmanager": PeeringManagerSource,
 }
+
+_log = structlog.get_logger()
 
 
 class Source(Protocol):
@@ -72,6 +87,27 @@ class SourceFactory(Protocol):
         ...
 
 
+def open_configured_source(
+    loaded: LoadedConfiguration,
+    context: SourceContext,
+    schema: DestinationSchema,
+    warn: Callable[[str], None] | None = None,
+) -> Source:
+    """Open the source or the infrahub-sync adapter of a configuration. See :func:`open_source` for the errors."""
+    config = loaded.config
+    settings = expand_variables(config.source.settings, context.environ)
+    if config.uses_adapter:
+        return AdapterSource(config, settings, loaded.base_directory, context, schema)
+    return open_source(
+        config.source.name,
+        settings=settings,
+        base_directory=loaded.base_directory,
+        overridden=loaded.source_settings,
+        warn=warn,
+        context=context,
+    )
+
+
 def open_source(
     name: str,
     *,
@@ -81,7 +117,7 @@ def open_source(
     warn: Callable[[str], None] | None = None,
     context: SourceContext | None = None,
 ) -> Source:
-    """Open the source that a configuration names.
+    """Open a built-in source or a plug-in.
 
     Args:
         name: The plug-in's name.
@@ -94,6 +130,7 @@ def open_source(
     Raises:
         ConfigurationError: The plug-in is missing or ambiguous, or a setting is invalid.
         PlanningError: A setting is unknown.
+        SourceUnreadableError: The plug-in raised an exception.
     """
     factory: Callable[..., Source] = BUILT_IN_SOURCES.get(name) or _load_factory(name)
     known: Collection[str] | None = getattr(factory, "KNOWN_SETTINGS", None)
@@ -104,7 +141,52 @@ def open_source(
         warn(f"the source {name} does not say which settings it knows: whether {given} has an effect was not checked")
     optional = {"context": context or SourceContext(), "overridden": overridden}
     accepted = {key: value for key, value in optional.items() if key in inspect.signature(factory).parameters}
-    return factory(settings=settings, base_directory=base_directory, **accepted)
+    create = partial(factory, settings=settings, base_directory=base_directory, **accepted)
+    return create() if name in BUILT_IN_SOURCES else _PluginSource(name, create, list_secrets(settings))
+
+
+class _PluginSource:
+    """A plug-in's source, whose exceptions become errors that name it."""
+
+    def __init__(self, name: str, create: Callable[[], Source], secrets: Collection[str]) -> None:
+        self._guard = partial(_translate_exceptions, name, secrets=secrets)
+        with self._guard("start"):
+            self._source = create()
+
+    def __getattr__(self, name: str) -> Any:
+        with self._guard(f"give its {name}"):
+            return getattr(self._source, name, None)  # The other attributes are optional.
+
+    def count(self, endpoint: str) -> int | None:
+        with self._guard(f"count the endpoint {endpoint!r}"):
+            count = self._source.count(endpoint)
+            return None if count is None else int(count)
+
+    def rows(self, endpoint: str) -> Iterator[Mapping[str, Any]]:
+        with self._guard(f"read the endpoint {endpoint!r}"):
+            for row in self._source.rows(endpoint):
+                if not isinstance(row, Mapping):
+                    raise TypeError(f"a row must be a mapping, not {type(row).__name__}")
+                yield row
+
+    def close(self) -> None:
+        with self._guard("close"):
+            close_source(self._source)
+
+
+@contextmanager
+def _translate_exceptions(source: str, action: str, secrets: Collection[str] = ()) -> Iterator[None]:
+    try:
+        yield
+    except ApplyLedgerError:
+        raise
+    except (Exception, SystemExit) as exc:  # A plug-in can raise anything.
+        _log.info("the source plug-in failed", exception=redact_secrets(traceback.format_exc().rstrip(), secrets))
+        reason = redact_secrets(f"{type(exc).__name__}: {exc}", secrets).rstrip(".: ")
+        raise SourceUnreadableError(
+            f"The source {source!r} failed to {action}: {reason}.",
+            next_action="check the plug-in and its settings; `apply-ledger --verbose` shows the traceback",
+        ) from exc
 
 
 def close_source(source: Source | None) -> None:
@@ -113,10 +195,10 @@ def close_source(source: Source | None) -> None:
         close()
 
 
-def require_source(name: str) -> None:
-    """Raise ``ConfigurationError`` unless a source of this name is installed."""
-    if name not in BUILT_IN_SOURCES:
-        _load_factory(name)
+def require_source(config: SyncConfiguration) -> None:
+    """Raise ``ConfigurationError`` if a configuration names a plug-in that is not installed."""
+    if not config.uses_adapter and config.source.name not in BUILT_IN_SOURCES:
+        _load_factory(config.source.name)
 
 
 def get_location(source: Source) -> str | None:
@@ -138,10 +220,11 @@ def _load_factory(name: str) -> SourceFactory:
         installed = sorted({point.name for point in entry_points(group=ENTRY_POINT_GROUP)}.union(BUILT_IN_SOURCES))
         raise ConfigurationError(
             f"No source named {name!r} is installed.",
-            next_action=f"use one of {', '.join(installed)}, or install a package that provides {name!r} "
-            f"in the entry-point group {ENTRY_POINT_GROUP}",
+            next_action=f"use one of {', '.join(installed)}, or install the plug-in; "
+            f"for an adapter of infrahub-sync, {INTERPRETER_ADVICE}",
         )
-    factory: SourceFactory = matches[0].load()
+    with _translate_exceptions(name, "load"):
+        factory: SourceFactory = matches[0].load()
     return factory
 
 

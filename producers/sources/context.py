@@ -81,11 +81,16 @@ class InfrahubConnector:
 
 @dataclass(frozen=True, slots=True)
 class SourceContext:
-    """The environment, mapping entries and connections that built-in sources use besides their settings."""
+    """The environment, mapping entries and connections that built-in sources use besides their settings.
+
+    Attributes:
+        credentials: Those of the destinations and the ledger, which must not reach an adapter's process.
+    """
 
     environ: Mapping[str, str] = field(default_factory=dict, repr=False)
     entries: Collection[EntryTable] = ()
     infrahub: InfrahubConnector | None = None
+    credentials: Collection[SecretStr] = ()
 
     def find_paths(self, endpoint: str) -> set[tuple[str, ...]] | None:
         """Return the paths that the mapping reads from an endpoint's rows, or None if they cannot be determined."""

@@ -61,15 +61,15 @@ def test_example_configuration_loads_without_warnings(path: Path) -> None:
 
 def test_unsupported_keys_are_reported_together(tmp_path: Path) -> None:
     document = _make_document(
-        adapters_path=["./adapters"],
+        track_renames=True,
         store={"type": "redis"},
         source={"name": "jsonl", "adapter": "mine:Adapter"},
-        destination={"name": "nautobot"},
+        destination={"name": "nautobot", "adapter": "mine:Adapter"},
     )
     with pytest.raises(PlanRefusedError) as caught:
         load_configuration(_write(tmp_path, document))
     checked = " ".join(finding.message for finding in caught.value.findings)
-    for key in ("adapters_path", "store.type", "source.adapter", "destination 'nautobot'"):
+    for key in ("track_renames", "store.type", "destination.adapter", "destination 'nautobot'"):
         assert key in checked
     assert caught.value.exit_code is ExitCode.REFUSED
     assert {finding.code for finding in caught.value.findings} == {"ConfigurationError"}

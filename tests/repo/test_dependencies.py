@@ -39,6 +39,11 @@ def test_imported_packages_are_declared() -> None:
     imported = list(_find_imports())
     assert {"asyncpg", "pyarrow", "infrahub_sdk"} <= {top for _, top in imported}
     undeclared = {
-        (path, top) for path, top in imported if not declared & {_normalize(name) for name in distributions[top]}
+        (path, top)
+        for path, top in imported
+        if not declared & {_normalize(name) for name in distributions.get(top, ())}
     }
-    assert undeclared == {("ledger/app/notifications.py", "apprise")}  # An extra, imported on first use.
+    assert undeclared == {
+        ("ledger/app/notifications.py", "apprise"),  # An extra, imported on first use.
+        ("producers/sources/bridge/runner.py", "infrahub_sync"),  # It runs in another interpreter.
+    }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from importlib.metadata import EntryPoint, EntryPoints
 from pathlib import Path
 from typing import Any
@@ -30,7 +31,49 @@ def _install_plugins(monkeypatch: pytest.MonkeyPatch, *points: tuple[str, str]) 
 def test_plugin_is_found_by_its_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     _install_plugins(monkeypatch, ("custom", "producers.sources.files:JsonLinesSource"))
     source = open_source("custom", settings={"directory": str(tmp_path)}, base_directory=Path())
-    assert isinstance(source, JsonLinesSource)
+    assert get_location(source) == str(tmp_path)
+
+
+class FailingSource:
+    def __init__(self, *, settings: dict[str, Any], base_directory: Path) -> None:
+        self._stage = settings["stage"]
+        self._fail_at("start")
+
+    def _fail_at(self, stage: str) -> None:
+        if stage == self._stage:
+            raise KeyError("no access for canary")
+
+    def count(self, endpoint: str) -> None:
+        self._fail_at("count")
+
+    def rows(self, endpoint: str) -> Iterator[Any]:
+        yield {"id": 1}
+        self._fail_at("read")
+        yield "text"
+
+
+@pytest.mark.rules("G12")
+@pytest.mark.parametrize(
+    ("stage", "message"),
+    [
+        ("load", "failed to load: ModuleNotFoundError"),
+        ("start", "failed to start: KeyError: 'no access for ***'"),
+        ("count", "failed to count the endpoint 'hosts': KeyError"),
+        ("read", "failed to read the endpoint 'hosts': KeyError"),
+        ("row", "a row must be a mapping, not str"),
+    ],
+)
+def test_exception_in_plugin_names_the_source(monkeypatch: pytest.MonkeyPatch, stage: str, message: str) -> None:
+    _install_plugins(monkeypatch, ("cmdb", "missing:Source" if stage == "load" else f"{__name__}:FailingSource"))
+
+    def read() -> None:
+        source = open_source("cmdb", settings={"stage": stage, "token": "canary"}, base_directory=Path())
+        source.count("hosts")
+        list(source.rows("hosts"))
+
+    with pytest.raises(SourceUnreadableError, match="The source 'cmdb'") as caught:
+        read()
+    assert message in caught.value.message
 
 
 @pytest.mark.parametrize("points", [[], [("x", "one:A"), ("x", "two:B")]])

@@ -228,6 +228,22 @@ def compile_mapping(config: SyncConfiguration, schema: DestinationSchema) -> Com
     return CompiledMapping(schema=schema, kinds=kinds, order=tuple(config.order))
 
 
+def _build_adapter_entry(kind: Kind, tables: Sequence[EntryTable]) -> EntryTable:
+    """Return one entry that copies the fields of an adapter's objects. The adapter has applied ``tables`` itself."""
+    fields: dict[str, FieldTable] = {}
+    for table in tables:
+        for field in table.fields:
+            relationship = kind.relationships.get(field.name)
+            reference = None if relationship is None else field.reference or relationship.peer
+            if relationship is not None and field.name in fields and fields[field.name].reference != reference:
+                reference = relationship.peer  # The entries refer to different kinds.
+            options = field.model_dump(exclude={"static"}, exclude_unset=True)
+            fields[field.name] = FieldTable.model_validate(options | {"mapping": field.name, "reference": reference})
+    identifiers = next((table.identifiers for table in tables if table.identifiers), None)
+    changes = {"mapping": kind.kind, "identifiers": identifiers, "filters": [], "transforms": []}
+    return tables[0].model_copy(update=changes | {"fields": list(fields.values())})
+
+
 def _collect_fields(table: EntryTable, kind: Kind) -> dict[str, FieldTable]:
     """Return an entry's fields by name. The last of a repeated field wins, and an unmapped namespace is null."""
     fields = {field.name: field for field in table.fields}
@@ -261,6 +277,8 @@ class _Compiler:
         if kind is None:
             self._reject_kind(name, index=tables[0][0])
             return None
+        if self._config.uses_adapter:
+            tables = [(tables[0][0], _build_adapter_entry(kind, [table for _, table in tables]))]
         entries = tuple(self._compile_entry(index, table, kind) for index, table in tables)
         identifiers = self._choose_identifiers(kind, [table for _, table in tables])
         for index, table in tables:

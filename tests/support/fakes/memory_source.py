@@ -28,4 +28,4 @@ class MemorySource:
 
     def install(self, monkeypatch: pytest.MonkeyPatch) -> None:
         """Make every plan in this test read this source, regardless of its configuration."""
-        monkeypatch.setattr("producers.planner.sync.open_source", lambda *_args, **_settings: self)
+        monkeypatch.setattr("producers.planner.sync.open_configured_source", lambda *_args, **_settings: self)

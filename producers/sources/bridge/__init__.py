@@ -1,0 +1,234 @@
+"""The bridge to infrahub-sync's adapters, and to custom ones that were written for it.
+
+An adapter runs in a child process, because infrahub-sync's dependencies conflict with ours. It applies the filters,
+transforms and field mappings itself, so this source has one endpoint for each kind, whose rows are finished objects.
+
+Some adapters silently drop a row, or turn a missing peer into null. A read is therefore never known to be complete,
+and null leaves a field alone.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+from collections.abc import Iterator, Mapping, Set
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+
+import structlog
+
+from ledger.core.errors import ConfigurationError
+from ledger.core.schema import BOOLEAN_KINDS, NUMBER_KINDS, Attribute, DestinationSchema, Kind, Relationship
+from producers.config.model import INTERPRETER_SETTING, SyncConfiguration
+from producers.config.settings import list_secrets, redact_secrets, reveal
+from producers.errors import SourceUnreadableError
+from producers.sources.context import SourceContext, build_setting_error
+
+INTERPRETER_ADVICE = f"set source.settings.{INTERPRETER_SETTING} to a Python interpreter that has infrahub-sync 2.0"
+
+_RUNNER = Path(__file__).with_name("runner.py")
+_WITHHELD_PREFIXES = ("INFRAHUB_", "APPLY_LEDGER_")
+_ADAPTER_PATHS_VARIABLE = "INFRAHUB_SYNC_ADAPTER_PATHS"
+_UNMISTAKABLE_LENGTH = 12
+_TYPE_NAMES = {
+    **dict.fromkeys(NUMBER_KINDS, "int"),
+    **dict.fromkeys(BOOLEAN_KINDS, "bool"),
+    "List": "list",
+    "JSON": "any",
+    "Any": "any",
+}
+
+_Row = dict[str, Any]
+_log = structlog.get_logger()
+
+
+class AdapterSource:
+    """The objects that an infrahub-sync adapter loads. It runs once, when the first row is needed.
+
+    Raises:
+        ConfigurationError: The interpreter is not named, or a setting holds a credential of the destination.
+    """
+
+    incomplete_read = "an infrahub-sync adapter can leave rows out without saying so"
+
+    def __init__(
+        self,
+        config: SyncConfiguration,
+        settings: Mapping[str, Any],
+        base_directory: Path,
+        context: SourceContext,
+        schema: DestinationSchema,
+    ) -> None:
+        self._config = config
+        self._schema = schema
+        self._settings = dict(settings)
+        self._python = _locate_interpreter(self._settings.pop(INTERPRETER_SETTING, None), base_directory)
+        extra_paths = context.environ.get(_ADAPTER_PATHS_VARIABLE, "").split(os.pathsep)
+        self._adapter_paths = [*filter(None, extra_paths), *(config.adapters_path or ())]
+        self._spec = config.source.adapter or config.source.name
+        self._directory = self._choose_directory(base_directory)
+
+        credentials = _collect_credentials(context)
+        for name, value in self._settings.items():
+            if _holds_credential(json.dumps(value, default=_encode), credentials):
+                advice = "give the adapter a credential of its own"
+                raise build_setting_error(name, "holds a credential of the destination or the ledger", advice)
+        self._environ = {
+            name: text
+            for name, text in context.environ.items()
+            if not _is_own_variable(name) and not _holds_credential(text, credentials)
+        }
+        self._secrets = list_secrets(self._settings) | list_secrets(self._environ)
+
+        self.location = f"infrahub-sync adapter {self._spec}"
+        self.effective_settings = {**self._settings, "adapter": self._spec}
+
+    def count(self, endpoint: str) -> int:
+        """Return the number of objects of a kind."""
+        return len(self._objects[endpoint])
+
+    def rows(self, endpoint: str) -> Iterator[_Row]:
+        """Yield the objects of a kind. The id of each is the adapter's name for it."""
+        objects = self._objects[endpoint]
+        fields = set().union(*objects)
+        relationships = self._schema.kinds[endpoint].relationships
+        loaded_peers = {name: self._list_ids(relationships[name].peer) for name in fields & relationships.keys()}
+        for item in objects:
+            row = dict(item)
+            for name in item.keys() & loaded_peers.keys():
+                if item[name] == "":  # Like null, this may stand for a peer that the adapter did not find.
+                    del row[name]
+                else:
+                    row[name] = _build_references(item[name], loaded_peers[name])
+            yield row
+
+    def _list_ids(self, peer_kind: str) -> set[str]:
+        ids: set[str] = set()
+        for kind in self._schema.concrete_kinds(peer_kind):
+            ids.update(row["id"] for row in self._objects.get(kind, ()))
+        return ids
+
+    @cached_property
+    def _objects(self) -> dict[str, list[_Row]]:
+        try:
+            process = subprocess.run(
+                [self._python, _RUNNER],
+                input=json.dumps(self._build_request(), default=_encode).encode(),
+                capture_output=True,
+                cwd=self._directory,
+                env=self._environ,
+                check=False,
+            )
+        except OSError as exc:
+            problem = f"names {self._python}, which cannot be run: {exc.strerror}"
+            raise build_setting_error(INTERPRETER_SETTING, problem, INTERPRETER_ADVICE) from exc
+        if output := process.stderr.decode(errors="replace").strip():
+            _log.info("output of the adapter", exception=redact_secrets(output, self._secrets))
+        try:
+            reply = json.loads(process.stdout.splitlines()[-1])  # The interpreter's start-up may print lines too.
+        except (IndexError, ValueError):
+            reply = {"error": f"its process ended with status {process.returncode} and no result"}
+        if "error" in reply:
+            raise self._build_error(reply["error"], is_import_error=reply.get("is_import_error", False))
+        objects: dict[str, list[_Row]] = reply["objects"]
+        return objects
+
+    def _build_request(self) -> dict[str, Any]:
+        """Return what the runner needs. Of the destination, it learns only the shape of the mapped kinds."""
+        config = self._config
+        document = {
+            **config.model_dump(include={"name", "order", "schema_mapping"}),
+            "source": {"name": config.source.name, "adapter": config.source.adapter, "settings": self._settings},
+            "destination": {"name": config.destination.name},
+            "adapters_path": self._adapter_paths,
+            "directory": str(self._directory),
+        }
+        models = {kind: _describe_model(self._schema.kinds[kind], config) for kind in config.kinds}
+        return {"config": document, "models": models}
+
+    def _choose_directory(self, base_directory: Path) -> Path:
+        """Return the configuration's folder, unless its paths start at the current one, as in infrahub-sync."""
+        paths = [self._spec.partition(":")[0], *self._adapter_paths]
+        for directory in (base_directory, Path.cwd()):
+            if any((directory / path).exists() for path in paths if path != self._config.source.name):
+                return directory
+        return base_directory
+
+    def _build_error(self, reason: str, *, is_import_error: bool) -> SourceUnreadableError:
+        advice = "check the adapter and its settings; `apply-ledger --verbose` shows its output and the traceback"
+        if is_import_error:
+            advice = f"check the adapter's name, and install infrahub-sync 2.0 and what it imports for {self._python}"
+        reason = " ".join(redact_secrets(reason, self._secrets).split()).rstrip(".")
+        return SourceUnreadableError(
+            f"The adapter of the source {self._config.source.name!r} failed: {reason}.", next_action=advice
+        )
+
+
+def _locate_interpreter(setting: object, base_directory: Path) -> str:
+    """Return a path as seen from the configuration's folder. A bare name is left to ``PATH``."""
+    if not isinstance(setting, str) or not setting:
+        raise ConfigurationError(
+            "The configuration uses an infrahub-sync adapter, but names no interpreter to run it.",
+            next_action=f"{INTERPRETER_ADVICE}, or remove source.adapter and adapters_path",
+        )
+    # Links are not resolved, because that would leave the virtual environment.
+    return str(base_directory / os.path.expanduser(setting)) if "/" in setting else setting
+
+
+def _build_references(peers: Any, loaded: Set[str]) -> Any:
+    """Refer to loaded objects by id, because the adapter's name for one need not be in normal form."""
+    if isinstance(peers, list):
+        return [_build_references(peer, loaded) for peer in peers]
+    return {"id": peers} if isinstance(peers, str) and peers in loaded else peers
+
+
+def _collect_credentials(context: SourceContext) -> set[str]:
+    credentials = set(map(reveal, context.credentials))
+    for name, text in context.environ.items():
+        if _is_own_variable(name) and name.upper().endswith("TOKEN"):
+            credentials.add(text.strip())
+    return credentials - {""}
+
+
+def _is_own_variable(name: str) -> bool:
+    return name.upper().startswith(_WITHHELD_PREFIXES)
+
+
+def _holds_credential(text: str, credentials: Set[str]) -> bool:
+    """Return whether a text contains a credential. A short one must be a whole word, or ``test`` would match paths."""
+    words = re.split(r"[\s\"]+", text)
+    return any(secret in (text if len(secret) >= _UNMISTAKABLE_LENGTH else words) for secret in credentials)
+
+
+def _encode(value: Any) -> str:
+    return str(reveal(value))
+
+
+def _describe_model(kind: Kind, config: SyncConfiguration) -> dict[str, Any]:
+    """Return the fields of a kind's model, as ``infrahub-sync generate`` chooses them."""
+    entries = [entry for entry in config.schema_mapping if entry.name == kind.kind]
+    mapped = {field.name for entry in entries for field in entry.fields}
+    definitions: dict[str, Attribute | Relationship] = {**kind.attributes, **kind.relationships}
+    unique = [name for name, attribute in kind.attributes.items() if attribute.unique and name in mapped]
+    identifiers = next((entry.identifiers for entry in entries if entry.identifiers), unique)
+    # infrahub-sync never writes a list of components, so adapters do not fill it reliably.
+    components = {name for name, relationship in kind.relationships.items() if relationship.kind == "Component"}
+    return {
+        "identifiers": identifiers,
+        "attributes": sorted(mapped.difference(identifiers, components)),
+        "fields": {name: _describe_field(definitions[name]) for name in sorted(mapped)},
+    }
+
+
+def _describe_field(field: Attribute | Relationship) -> dict[str, Any]:
+    """Return the name of a field's type in the runner and, unless the field is required, its default."""
+    if isinstance(field, Attribute):
+        type_name, default = _TYPE_NAMES.get(field.kind, "str"), field.default
+    elif field.cardinality == "many":
+        return {"type": "peers", "default": []}
+    else:
+        type_name, default = "str", None
+    return {"type": type_name, "default": default} if field.optional else {"type": type_name}

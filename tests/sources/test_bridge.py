@@ -1,0 +1,151 @@
+"""The bridge to infrahub-sync's adapters. A stand-in for that package lets this interpreter run them."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+from pydantic import SecretStr
+
+from ledger.core.errors import ApplyLedgerError
+from producers.planner.run import PlannedRun
+from producers.planner.sync import make_plan
+from tests.support.fakes.reader import FakeDestination
+from tests.support.plans.planning import build_request, entry, mapped, operations, write_config
+
+STAND_IN = {
+    "__init__.py": """
+from types import SimpleNamespace
+
+class SyncInstance:
+    def __init__(self, **document):
+        self.document, self.adapters_path = document, document["adapters_path"]
+        self.source = SimpleNamespace(**document["source"])
+
+    def compute_order(self):
+        return [entry["name"] for entry in self.document["schema_mapping"]]
+""",
+    "plugin_loader.py": """
+import runpy
+
+class PluginLoadError(Exception):
+    pass
+
+class PluginLoader:
+    from_env_and_args = classmethod(lambda cls, paths: cls())
+
+    def resolve(self, spec, default_class_candidates=("Adapter",)):
+        try:
+            return runpy.run_path(spec)["Own" + default_class_candidates[0]]
+        except (ImportError, KeyError):
+            raise PluginLoadError(spec)
+""",
+}
+ADAPTER = """
+import json, os, diffsync
+
+class OwnAdapter(diffsync.Adapter):
+    def __init__(self, target, adapter, config, **options):
+        super().__init__(**options)
+        self.settings = adapter.settings
+        print("noise on stdout")
+        with open("seen.json", "w") as file:
+            json.dump({"environ": dict(os.environ), "config": config.document}, file)
+
+    def load(self):
+        for kind in self.top_level:
+            for values in self.settings["objects"].get(kind, ()):
+                self.add(getattr(self, kind)(**values))
+"""
+# Only the adapter knows this filter and these columns. It needs no reference either.
+TAGS = entry(
+    "BuiltinTag",
+    "labels",
+    ["name"],
+    mapped("name", "label"),
+    mapped("description", "text"),
+    transforms=[{"field": "text", "expression": "{{ label | filter_of_the_adapter }}"}],
+)
+SITES = entry("LocationSite", "sites", ["name"], *map(mapped, ("name", "status", "facility", "parent", "tags")))
+ADDRESSES = entry("IpamIPAddress", "addresses", ["address"], mapped("address"))
+
+
+async def plan(
+    folder: Path,
+    destination: FakeDestination,
+    *,
+    code: str = ADAPTER,
+    environ: dict[str, str] | None = None,
+    options: dict[str, Any] | None = None,
+    **settings: Any,
+) -> PlannedRun:
+    (folder / "infrahub_sync").mkdir(exist_ok=True)
+    for name, text in STAND_IN.items():
+        (folder / "infrahub_sync" / name).write_text(text)
+    (folder / "own.py").write_text(code)
+    source = {"name": "own", "adapter": "./own.py", "settings": {"python": sys.executable, "objects": {}, **settings}}
+    infrahub = {"name": "infrahub", "settings": {"url": "http://infrahub.example", "token": "canary-in-the-file"}}
+    loaded = write_config(folder, {}, [TAGS, SITES, ADDRESSES], source=source, destination=infrahub)
+    request = build_request(destination, folder, **(options or {}))
+    environ = {"PATH": os.defpath, **(environ or {})}
+    return await make_plan(loaded, request, environ=environ, credentials=[SecretStr("canary-of-production")])
+
+
+async def test_objects_are_planned_and_null_leaves_a_field_alone(tmp_path: Path) -> None:
+    destination = FakeDestination()
+    region = destination.add("LocationRegion", slug="r", name="R")
+    destination.add("BuiltinTag", name="theirs")
+    destination.add("LocationSite", name="kept", status="planned", facility="F", parent=region)
+    objects = {
+        "BuiltinTag": [{"name": "core"}],
+        "LocationSite": [
+            {"name": "kept", "facility": None, "parent": None},
+            {"name": "new", "tags": ["core", "theirs"]},
+        ],
+        "IpamIPAddress": [{"address": "10.0.0.1"}],
+    }
+    run = await plan(tmp_path, destination, objects=objects)
+    assert (run.counts["create"], run.counts["update"], run.counts["none"]) == (3, 0, 1)
+    (site,) = (operation for operation in operations(run) if operation.kind == "LocationSite")
+    (tags,) = site.relationships or ()
+    assert len(tags.peers) == 2
+    assert any("deletes wait for a decision" in warning for warning in run.warnings)
+
+
+@pytest.mark.rules("G12")
+async def test_adapter_gets_no_credential_of_the_destination(tmp_path: Path) -> None:
+    environ = {
+        "INFRAHUB_API_TOKEN": "canary-short",
+        "infrahub_password": "canary",
+        "APPLY_LEDGER_DSN": "canary",
+        "COPY": "Bearer canary-short",
+        "PRODUCTION": "https://canary-of-production@host",
+        "CMDB_TOKEN": "its own",
+    }
+    await plan(tmp_path, FakeDestination(), environ=environ, token="${CMDB_TOKEN}")
+    seen = (tmp_path / "seen.json").read_text()
+    assert "canary" not in seen
+    assert json.loads(seen)["environ"]["CMDB_TOKEN"] == "its own"
+    assert json.loads(seen)["config"]["source"]["settings"] == {"objects": {}, "token": "its own"}
+    with pytest.raises(ApplyLedgerError, match="'headers' holds a credential of the destination"):
+        await plan(tmp_path, FakeDestination(), environ=environ, headers={"key": "${INFRAHUB_API_TOKEN}"})
+
+
+@pytest.mark.parametrize(
+    ("code", "settings", "message"),
+    [
+        ("raise OSError('refused s3cret')", {"token": "s3cret"}, "source 'own' failed: OSError: refused ***."),
+        ("import vendor_sdk", {}, "No module named 'vendor_sdk'"),
+        ("import os; os._exit(9)", {}, "ended with status 9"),
+        ("", {"python": "./missing"}, "cannot be run"),
+        ("", {"python": None}, "names no interpreter"),
+    ],
+)
+async def test_failure_is_one_error(tmp_path: Path, code: str, settings: dict[str, Any], message: str) -> None:
+    with pytest.raises(ApplyLedgerError) as caught:
+        await plan(tmp_path, FakeDestination(), code=code, **settings)
+    assert message in caught.value.message
