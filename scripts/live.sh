@@ -48,6 +48,7 @@ test)
         echo "tests/contract writes to the default branch, and is left out. APPLY_LEDGER_TEST_INFRAHUB_MAIN=yes runs it."
         arguments+=(--ignore tests/contract)
     fi
+    create_environment .state/infrahub-sync benchmarks/live/requirements.txt
     with_server "$python" -m pytest "${arguments[@]}" "$@"
     ;;
 sources)

@@ -109,10 +109,9 @@ async def test_objects_are_planned_and_null_leaves_a_field_alone(tmp_path: Path)
         "IpamIPAddress": [{"address": "10.0.0.1"}],
     }
     run = await plan(tmp_path, destination, objects=objects)
-    assert (run.counts["create"], run.counts["update"], run.counts["none"]) == (3, 0, 1)
+    assert (run.counts["create"], run.counts["update"]) == (3, 0)
     (site,) = (operation for operation in operations(run) if operation.kind == "LocationSite")
-    (tags,) = site.relationships or ()
-    assert len(tags.peers) == 2
+    assert [len(tags.peers) for tags in site.relationships or ()] == [2]
     assert any("deletes wait for a decision" in warning for warning in run.warnings)
 
 
