@@ -9,6 +9,7 @@ Only an attribute, or a relationship of cardinality one, has an owner. The value
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Literal
@@ -19,8 +20,9 @@ from ledger.core.errors import ConfigurationError
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import with_close_match
 from ledger.events.policy import Precedence
+from ledger.field_history import FieldHistory
 from ledger.plan.canonical import Identity, same_bytes
-from ledger.plan.claims import Claim, OwnedValue, Restoration
+from ledger.plan.claims import Claim, OwnedValue, Restoration, rename_keys
 
 
 @dataclass(frozen=True, slots=True)
@@ -237,6 +239,11 @@ class ObjectOwnership(BaseModel):
         if self.orphan_of == source:
             self.orphan_of = to
 
+    def rename_fields(self, names: Mapping[str, str]) -> None:
+        """Follow a change of the schema. ``names`` has the new name of each renamed field, by its old name."""
+        self.claims = {source: claim.rename_fields(names) for source, claim in self.claims.items()}
+        self.owners = rename_keys(self.owners, names)
+
     def _remember_rename(self, previous: Claim, claim: Claim) -> None:
         if previous.identity and claim.identity and previous.identity not in (claim.identity, *self.former_identities):
             self.former_identities.append(previous.identity)
@@ -262,6 +269,20 @@ class Ownership:
     objects: Mapping[str, ObjectOwnership]
     precedence: Precedence
     position: int
+    field_history: FieldHistory = dataclasses.field(default_factory=FieldHistory)
+
+    def follow_renames(self, schema: DestinationSchema) -> Ownership:
+        """Return this ownership with the field names of a schema that may be newer than the log's last record."""
+        renames = {}
+        for change in self.field_history.find_changes(schema):
+            if change.renamed:
+                renames.update(dict.fromkeys(self.field_history.list_kind_names(change.kind_id), change.renamed))
+        if not renames:
+            return self
+        objects = {node_id: owned.model_copy() for node_id, owned in self.objects.items()}
+        for owned in objects.values():
+            owned.rename_fields(renames.get(owned.kind, {}))
+        return Ownership(objects, self.precedence, self.position)
 
 
 def _remove_peers(claim: Claim, removed: Collection[str]) -> Claim:

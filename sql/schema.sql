@@ -205,6 +205,7 @@ create table ledger.event_kind (
 insert into ledger.event_kind (kind, by_writer, by_control) values
     ('writer.opened',         false, false),
     ('policy.changed',        true,  false),
+    ('schema.recorded',       true,  false),
     ('plan.committed',        false, false),
     ('plan.refused',          true,  true),
     ('approval.requested',    true,  false),

@@ -52,7 +52,8 @@ async def check_ownership(
     effects = PlanEffects(artifact, destination.schema, history)
     await effects.load(destination.reader)
     await ledger.wait_for_ownership(binding_id)
-    ownership = await ledger.read_ownership(binding_id, _collect_nodes(effects, artifact))
+    recorded = await ledger.read_ownership(binding_id, _collect_nodes(effects, artifact))
+    ownership = await asyncio.to_thread(recorded.follow_renames, destination.schema)
     rules = _Rules(source, artifact, destination.schema, effects, ownership)
     result = await asyncio.to_thread(rules.check, history, {})
     if rules.unnamed_nodes:

@@ -1,6 +1,6 @@
-"""The record of the writer's policy in the log.
+"""The record in the log of the writer's policy, and of the schema that it writes to.
 
-Planners on other hosts read it from there, and it holds for a later writer whose settings have none.
+Planners on other hosts read the policy from there, and it holds for a later writer whose settings have none.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import PolicyChanged, new_event
 from ledger.events.policy import ApprovalRules
 from ledger.ownership import resolve_precedence
+from ledger.plan.read import PlanArtifact
 from ledger.store.ledger import Ledger
 
 _log = structlog.get_logger(__name__)
@@ -48,3 +49,13 @@ async def record_policy(ledger: Ledger, keeper: LeaseKeeper, schema: Destination
         if recorded.precedence.source_names and not policy.precedence.source_names:
             _log.warning("the recorded precedence was removed, because this writer's settings have none")
     return policy
+
+
+async def record_schema(ledger: Ledger, keeper: LeaseKeeper, schema: DestinationSchema, plan: PlanArtifact) -> None:
+    """Append ``schema.recorded`` for the kinds that are new in a plan, and for those whose fields have changed."""
+    lease = keeper.lease
+    kinds = {operation.kind for operation in plan.operations} | {change.kind for change in plan.claims or ()}
+    history = await ledger.read_field_history(lease.binding_id)
+    for number, change in enumerate(history.find_changes(schema, kinds), history.count):
+        event = new_event("schema.recorded", change, url=lease.url, branch=lease.branch, key=number)
+        await run_to_completion(keeper.append([event]))

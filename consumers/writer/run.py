@@ -25,7 +25,7 @@ from consumers.writer.hooks import Failpoint
 from consumers.writer.lease import LeaseGuard, LeaseKeeper
 from consumers.writer.log import RunLog
 from consumers.writer.narrowing import narrow_rejected, record_withdrawals
-from consumers.writer.policy import record_policy
+from consumers.writer.policy import record_policy, record_schema
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, RefusalError, UnavailableError
 from ledger.core.exit_codes import ExitCode
@@ -187,6 +187,7 @@ class _Run:
             if gate.request is not None:
                 return await self._hold("approval.requested", gate.request)
 
+            await record_schema(self._ledger, self._keeper, plan.schema, plan.artifact)
             await self._start(commit, policy)
             loop = ApplyLoop(plan, self._log, self._control, self._guard, policy, self._command.inbox_id)
             try:

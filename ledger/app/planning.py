@@ -187,6 +187,7 @@ async def describe_plan(context: Context, planned: PlannedRun, reader: InfrahubR
         filtered_rows=dict(planned.filtered_rows),
         source_rows=dict(planned.source_rows),
         destination_read=planned.destination_read,
+        needs_second_pass=planned.needs_second_pass,
         findings=planned.findings,
         warnings=tuple(planned.warnings),
         skipped_count=planned.skipped_count,

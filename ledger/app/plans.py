@@ -55,6 +55,7 @@ class Plan(BaseModel):
         skipped_count: The number of objects that are left out for another reason than a conflict.
         warnings: Problems that did not prevent the plan, such as a column that no row has.
         holds: Why this plan will wait for a person's decision. Empty for a safe plan.
+        needs_second_pass: Whether there may be more to plan once Infrahub has copied the templates that the plan uses.
         held: A second plan with the changes that wait, to be committed after this one. If no change is safe, there
             is no second plan, and this one has the ``holds``.
         is_repeatable: False for a document that must not be planned twice: it creates or destroys, or is a stream.
@@ -81,6 +82,7 @@ class Plan(BaseModel):
     warnings: tuple[SafeText, ...] = ()
     is_repeatable: bool = Field(default=True, exclude=True)
     holds: tuple[Hold, ...] = ()
+    needs_second_pass: bool = False
     held: Plan | None = None
     duplicate_of: str | None = None
 

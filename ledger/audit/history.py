@@ -87,6 +87,8 @@ class FieldBlame(View):
     owner: str | None = Field(description="The source that owns the field. It need not be the last to write it.")
     last_change: HistoryEntry | None = Field(description="Null if no write of the field is confirmed.")
     in_doubt: list[HistoryEntry] = Field(description="The later attempts with an unknown outcome, newest first.")
+    former_name: str | None = Field(None, description="The name under which it was last written, if renamed since.")
+    is_removed: bool = Field(False, description="Whether a later run found that the schema no longer has the field.")
 
 
 class Blame(View):
@@ -141,9 +143,14 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
     written = {write.position for write in (*state.writes.values(), *state.in_doubt)}
     entries = await _load_entries(ledger, node, {*written, deletion, recorded_delete})
 
+    # A write counts for the name that its field has now.
+    former_names = (await ledger.read_field_history(node.binding_id, at)).get_former_names(node.kind)
+    writes = sorted(state.writes.values(), key=lambda write: write.position)
+    last_writes = {former_names.get(write.field) or write.field: write for write in writes}
+
     fields = []
-    for name in sorted({*state.writes, *ownership.owners, *(write.field for write in state.in_doubt)}):
-        last = state.writes.get(name)
+    for name in sorted({*last_writes, *ownership.owners, *(write.field for write in state.in_doubt)}):
+        last = last_writes.get(name)
         doubts = [entries[write.position] for write in reversed(state.in_doubt) if write.field == name]
         fields.append(
             FieldBlame(
@@ -153,6 +160,8 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
                 owner=ownership.owners.get(name),
                 last_change=entries[last.position] if last else None,
                 in_doubt=doubts,
+                former_name=last.field if last and last.field != name else None,
+                is_removed=name in former_names and former_names[name] is None,
             )
         )
     return Blame(

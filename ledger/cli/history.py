@@ -239,6 +239,10 @@ def _describe_field(field: FieldBlame) -> dict[str, Any]:
     row = {"field": field.field, "value": "(not written)", "owner": field.owner, "in_doubt": ", ".join(doubts) or None}
     if field.last_change:
         row |= _describe_entry(field.last_change) | {"value": format_value(field.value)}
+    if field.is_removed:
+        row["field"] = f"{field.field} (removed)"
+    elif field.former_name:
+        row["field"] = f"{field.field} (was {field.former_name})"
     return row
 
 

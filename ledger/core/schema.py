@@ -7,7 +7,7 @@ against a stored copy.
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
@@ -17,6 +17,9 @@ NUMBER_KINDS = frozenset({"Number", "NumberPool", "Bandwidth", "Integer"})
 BOOLEAN_KINDS = frozenset({"Boolean", "Checkbox"})
 SECRET_KINDS = frozenset({"Password", "HashedPassword"})
 """Attribute kinds whose values are never stored or shown (G12)."""
+
+TEMPLATE_PREFIX = "Template"
+"""Precedes a kind's name in the name of its templates."""
 
 TEMPLATE_FIELD = "object_template"
 PROFILES_FIELD = "profiles"
@@ -116,6 +119,9 @@ class Kind:
     object by that id. ``uniqueness_constraints`` includes inherited constraints. ``used_by`` lists the kinds of a
     generic, which for ``CoreNode`` do not declare that they inherit from it. ``closed_ends`` has ``parent`` for the
     top kind of a hierarchy and ``children`` for the bottom one: the schema lists them, but they cannot be written.
+
+    ``id`` and the keys of ``field_names`` are Infrahub's ids, which survive a rename. What Infrahub generates, such as
+    a template, has none.
     """
 
     kind: str
@@ -129,6 +135,8 @@ class Kind:
     used_by: tuple[str, ...] = ()
     closed_ends: tuple[str, ...] = ()
     is_branch_agnostic: bool = False
+    id: str | None = None
+    field_names: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def has_generated_key(self) -> bool:
@@ -181,11 +189,34 @@ class DestinationSchema:
     def find_suppliable_fields(self, kind: str, links: Container[str]) -> set[str]:
         """Return the fields that a new object can get from its template or profiles, if ``links`` names those."""
         fields: set[str] = set()
-        for link, supplier_kind in ((TEMPLATE_FIELD, f"Template{kind}"), (PROFILES_FIELD, f"Profile{kind}")):
+        for link, supplier_kind in ((TEMPLATE_FIELD, TEMPLATE_PREFIX + kind), (PROFILES_FIELD, f"Profile{kind}")):
             supplier = self.node(supplier_kind)
             if supplier is not None and link in links:
                 fields.update(supplier.attributes, supplier.relationships)
         return fields
+
+    def is_template(self, kind: str) -> bool:
+        """Return whether a kind is the template of another one."""
+        return kind.startswith(TEMPLATE_PREFIX) and kind.removeprefix(TEMPLATE_PREFIX) in self.kinds
+
+    def list_component_links(self, kind: str) -> list[Relationship]:
+        """Return the relationships whose peers Infrahub creates along with an object that has a template."""
+        template = self.node(TEMPLATE_PREFIX + kind)
+        if template is None:
+            return []
+        links = self.kinds[kind].relationships.values()
+        return [link for link in links if link.kind == "Component" and link.name in template.relationships]
+
+    def find_component_kinds(self, kinds: Iterable[str]) -> set[str]:
+        """Return the kinds of the components, at any depth, that the templates of some kinds can create."""
+        found: set[str] = set()
+        pending = list(kinds)
+        while pending:
+            for link in self.list_component_links(pending.pop()):
+                peers = {peer for peer in self.concrete_kinds(link.peer) if TEMPLATE_PREFIX + peer in self.kinds}
+                pending += peers - found
+                found |= peers
+        return found
 
     def find_reverse(self, relationship: Relationship, peer_kind: str | None = None) -> Relationship | None:
         """Return the peer's end of a relationship, or None if the peer declares none.
@@ -215,7 +246,8 @@ def parse_schema(document: Mapping[str, Any]) -> DestinationSchema:
             next_action="check that the address is an Infrahub server of version 1.x",
         ) from exc
     main = document.get("main")
-    nodes = {name: _resolve_key_matching(kind, generics) for name, kind in nodes.items()}
+    for name, kind in nodes.items():
+        nodes[name] = _inherit_field_ids(_resolve_key_matching(kind, generics), generics)
     return DestinationSchema(kinds={**generics, **nodes}, hash=main if isinstance(main, str) else None)
 
 
@@ -237,6 +269,14 @@ def _resolve_key_matching(kind: Kind, generics: Mapping[str, Kind]) -> Kind:
     searches_generic = any(constraints <= _get_constraint_paths(generic) for generic in parents)
     matched = not searches_generic or any(_has_key_constraint(generic) for generic in parents)
     return kind if matched else replace(kind, key_is_matched=False)
+
+
+def _inherit_field_ids(kind: Kind, generics: Mapping[str, Kind]) -> Kind:
+    """Return ``kind`` with the ids of its inherited fields, which only their generic lists."""
+    ids: dict[str, str] = {}
+    for owner in (*(generics[name] for name in kind.inherit_from if name in generics), kind):
+        ids.update((name, field_id) for field_id, name in owner.field_names.items())
+    return replace(kind, field_names={field_id: name for name, field_id in ids.items()})
 
 
 def _get_constraint_paths(kind: Kind) -> set[frozenset[str]]:
@@ -273,8 +313,11 @@ def _parse_kind(raw: Mapping[str, Any], *, is_node: bool) -> Kind:
         single = (KeyPath(raw=f"{attribute.name}__value", relationship=None, attribute=attribute.name),)
         if attribute.unique and single not in constraints:
             constraints.append(single)
+    fields = [*(raw.get("attributes") or ()), *(raw.get("relationships") or ())]
     return Kind(
         kind=_parse_kind_name(raw),
+        id=str(raw["id"]) if raw.get("id") else None,
+        field_names={str(item["id"]): item["name"] for item in fields if item.get("id")},
         is_node=is_node,
         human_friendly_id=hfid,
         uniqueness_constraints=tuple(constraints),

@@ -215,6 +215,18 @@ class PolicyChanged(Body):
         return self.require_approval.model_copy(update={"deletes": True})
 
 
+class SchemaRecorded(Body):
+    """A kind is about to be written for the first time, or its fields have changed in the schema since its last record.
+
+    ``kind_id`` and the keys of ``fields`` are Infrahub's ids. Claims and owners follow the ``renamed`` fields.
+    """
+
+    kind: str
+    kind_id: str
+    fields: dict[str, str]
+    renamed: dict[str, str] = Field(description="The new name of each renamed field, by its old name.")
+
+
 class ApprovalRequested(Body):
     """A plan is stored, but waits for a decision.
 
@@ -304,6 +316,7 @@ BODIES: Mapping[str, type[Body]] = {
     "run.interrupted": RunEnded,
     "checkpoint.published": Checkpoint,
     "policy.changed": PolicyChanged,
+    "schema.recorded": SchemaRecorded,
     "ownership.transferred": OwnershipTransferred,
     "approval.requested": ApprovalRequested,
     "plan.approved": PlanDecided,

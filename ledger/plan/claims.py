@@ -8,7 +8,7 @@ operation.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import chain, pairwise
 from typing import Any
 
@@ -55,6 +55,23 @@ class Claim(StrictModel):
     def list_peers(self) -> list[str]:
         """Return the peers of all relationships."""
         return [*self.links.values(), *chain.from_iterable(self.peers.values())]
+
+    def rename_fields(self, names: Mapping[str, str]) -> Claim:
+        """Return this claim with new names for some fields. ``names`` has them by their old names."""
+        return self.model_copy(
+            update={
+                "identity": self.identity and rename_keys(self.identity, names),
+                "values": rename_keys(self.values, names),
+                "links": rename_keys(self.links, names),
+                "peers": rename_keys(self.peers, names),
+            }
+        )
+
+
+def rename_keys(values: Mapping[str, Any], names: Mapping[str, str]) -> dict[str, Any]:
+    """Return a copy with new names for some keys. Whatever had one of the new names before is dropped."""
+    kept = {key: value for key, value in values.items() if key not in names and key not in names.values()}
+    return kept | {names[key]: value for key, value in values.items() if key in names}
 
 
 class OwnedValue(StrictModel):

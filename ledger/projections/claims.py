@@ -1,8 +1,8 @@
 """The table ``ownership``: the claims on each node and the owners of its fields, with all earlier versions.
 
-Ownership changes when a run ends and when claims are transferred. ``ledger.ownership`` has the rules for one object,
-and ``progress`` says how much of a plan is in force. Batches are computed in a thread, so that a writer can renew its
-lease meanwhile.
+Ownership changes when a run ends, when claims are transferred, and when a field is renamed. ``ledger.ownership`` has
+the rules for one object, and ``progress`` says how much of a plan is in force. Batches are computed in a thread, so
+that a writer can renew its lease meanwhile.
 """
 
 from __future__ import annotations
@@ -15,8 +15,9 @@ from typing import Any, NamedTuple
 from pydantic import ValidationError
 
 from ledger.core.errors import TamperingError
-from ledger.events.catalog import OwnershipTransferred, PolicyChanged
+from ledger.events.catalog import OwnershipTransferred, PolicyChanged, SchemaRecorded
 from ledger.events.policy import Precedence
+from ledger.field_history import FieldHistory
 from ledger.ownership import ObjectOwnership
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import Claim, ClaimChange
@@ -27,7 +28,7 @@ from ledger.projections.plan_lines import iter_claim_changes, iter_operations, s
 from ledger.projections.progress import RUN_END_KINDS, RunProgress, read_progress
 from ledger.store.database import Session
 
-OWNERSHIP_KINDS = RUN_END_KINDS | {"ownership.transferred"}
+OWNERSHIP_KINDS = RUN_END_KINDS | {"ownership.transferred", "schema.recorded"}
 """The events that can change claims and owners."""
 
 
@@ -63,6 +64,25 @@ async def read_precedence(session: Session, binding_id: int, position: int | Non
     """Return the precedence that was in force at a position, or else the last recorded one."""
     row = await session.fetch_one("policy_at", binding_id, position)
     return Precedence() if row is None else PolicyChanged.model_validate_json(row["body"]).precedence
+
+
+async def read_field_history(session: Session, binding_id: int, position: int | None = None) -> FieldHistory:
+    """Return what the log has recorded about the schema, up to a position or else up to its end."""
+    rows = await session.fetch_all("schema_records", binding_id, position)
+    return FieldHistory(SchemaRecorded.model_validate_json(row["body"]) for row in rows)
+
+
+async def fold_renames(tx: Transaction, record: SchemaRecorded, position: int) -> None:
+    """Give the claims and owners of a kind's renamed fields their new names."""
+    if not record.renamed:
+        return
+    history = await read_field_history(tx.session, tx.binding_id, position)
+    rows = await tx.session.fetch_all("fold_nodes_of_kinds", tx.binding_id, history.list_kind_names(record.kind_id))
+    for node_ids in split_batches(row["node_id"] for row in rows):
+        batch = await _Batch.load(tx, position, node_ids)
+        for owned in batch.objects.values():
+            owned.rename_fields(record.renamed)
+        await batch.save()
 
 
 async def fold_transfer(tx: Transaction, transfer: OwnershipTransferred, position: int) -> None:
@@ -118,13 +138,14 @@ class _RunEnd:
     async def _fold_claims(self) -> set[str]:
         """Apply the claims that are due, and return their nodes."""
         claimed: set[str] = set()
+        history = await read_field_history(self._tx.session, self._tx.binding_id, self._position)
         async for changes in iter_claim_changes(self._tx, self._run.checksum):
             due, names = {}, {}
             for change in changes:
                 node_id = self._run.get_node_id(change.node)
                 if node_id is None or not self._run.is_due(change):
                     continue
-                due[node_id] = change
+                due[node_id] = _replace_former_names(change, history)
                 if change.claim and change.claim.identity:
                     names[node_id] = Name.build(change.kind, change.claim.identity)
 
@@ -189,6 +210,16 @@ class _RunEnd:
             for owned in batch.objects.values():
                 owned.unlink(removed, self._precedence)
             await batch.save()
+
+
+def _replace_former_names(change: ClaimChange, history: FieldHistory) -> ClaimChange:
+    """Return a claim with the present names of its fields. A plan that has waited can be older than a rename."""
+    former_names = history.get_former_names(change.kind)
+    if change.claim is None or not former_names:
+        return change
+    claimed = [*change.claim.fields, *change.claim.peers]
+    names = {name: new_name for name, new_name in former_names.items() if new_name and name in claimed}
+    return change.model_copy(update={"claim": change.claim.rename_fields(names)})
 
 
 def _build_implicit_claim(operation: PlannedOperation, index: NodeIndex) -> Claim:

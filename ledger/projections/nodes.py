@@ -2,7 +2,7 @@
 
 - The start of a run names the existing objects that its plan is about.
 - An outcome records the fields that its operation wrote (``field_writes``).
-- The end of a run, and a transfer, change who claims and owns them (``claims``).
+- The end of a run, a transfer and a renamed field change who claims and owns them (``claims``).
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ import asyncio
 from collections.abc import Mapping
 from itertools import groupby
 
-from ledger.events.catalog import OUTCOME_KINDS, OwnershipTransferred, RunStarted
-from ledger.projections.claims import OWNERSHIP_KINDS, fold_run_end, fold_transfer
+from ledger.events.catalog import OUTCOME_KINDS, OwnershipTransferred, RunStarted, SchemaRecorded
+from ledger.projections.claims import OWNERSHIP_KINDS, fold_renames, fold_run_end, fold_transfer
 from ledger.projections.field_writes import fold_outcomes
 from ledger.projections.names import Name, NodeIndex
 from ledger.projections.page import LoadedEvent, Page, Transaction
@@ -40,6 +40,8 @@ async def _fold_event(tx: Transaction, entry: LoadedEvent) -> None:
             await _name_existing_nodes(tx, body.plan_checksum, event.position)
     elif isinstance(body, OwnershipTransferred):
         await fold_transfer(tx, body, event.position)
+    elif isinstance(body, SchemaRecorded):
+        await fold_renames(tx, body, event.position)
     elif event.kind in RUN_END_KINDS and event.run_id is not None:
         await fold_run_end(tx, event.run_id, event.position)
 

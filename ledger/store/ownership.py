@@ -9,9 +9,10 @@ from typing import Any, NamedTuple
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UnavailableError
+from ledger.field_history import FieldHistory
 from ledger.ownership import ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
-from ledger.projections.claims import OWNERSHIP_KINDS, StoredOwnership, read_precedence
+from ledger.projections.claims import OWNERSHIP_KINDS, StoredOwnership, read_field_history, read_precedence
 from ledger.projections.progress import list_attempt_ends
 from ledger.projections.projector import Projector
 from ledger.store.log import BindingQueries
@@ -104,6 +105,10 @@ class OwnershipQueries(Projector, BindingQueries):
         changed = {node_id for node_id in touched if not same_bytes(_dump(before, node_id), _dump(after, node_id))}
         return RunOwnership(before, after, changed)
 
+    async def read_field_history(self, binding_id: int, position: int | None = None) -> FieldHistory:
+        """Return the recorded names of fields, up to a position or else up to the end of the log."""
+        return await read_field_history(self._session, binding_id, position)
+
     async def find_nodes_by_key(self, binding_id: int, object_keys: Collection[bytes]) -> dict[bytes, list[str]]:
         """Return the existing nodes that have had each name, the most recent last. Unknown names are left out."""
         await self.catch_up(binding_id)
@@ -119,7 +124,8 @@ class OwnershipQueries(Projector, BindingQueries):
         position = progress["position"] if progress else None
         rows = await self._session.fetch_all(query, binding_id, *arguments)
         precedence = await read_precedence(self._session, binding_id)
-        return Ownership(StoredOwnership(rows), precedence, position or 0)
+        field_history = await self.read_field_history(binding_id, position or 0)
+        return Ownership(StoredOwnership(rows), precedence, position or 0, field_history)
 
 
 def _dump(objects: Mapping[str, ObjectOwnership], node_id: str) -> dict[str, Any] | None:

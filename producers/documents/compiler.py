@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from ledger.core.errors import Finding
-from ledger.core.schema import DestinationSchema, Kind
+from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema, Kind
 from ledger.plan.model import RemovedObject
 from producers.documents.graph import Fields, Graph, encode
 from producers.documents.model import (
@@ -21,6 +21,7 @@ from producers.documents.model import (
     Reference,
     find_default_key,
 )
+from producers.documents.templates import TemplateCopies
 from producers.errors import InvalidRowError, PlanningError, UnresolvedReferenceError
 from producers.planner.checks import MAX_LISTED_ROWS
 from producers.planner.declared import DeclaredObject
@@ -59,11 +60,13 @@ class Compiler:
     """Applies operations to a graph. Errors are added to ``findings`` instead of being raised.
 
     Attributes:
+        copies: The components that Infrahub will copy from templates.
         unmatched: The destroys that select no object.
     """
 
     def __init__(self, graph: Graph, findings: list[Finding]) -> None:
         self.graph = graph
+        self.copies = TemplateCopies(graph)
         self.unmatched: list[Operation] = []
         # By node id: the first operation that deletes the node, and its scope.
         self._deletes: dict[str, tuple[Operation, Fields]] = {}
@@ -86,6 +89,8 @@ class Compiler:
                 if entry.client_id in self._matched_by_value:
                     self._require_same_peers(object_id, name, peers)
                 self.graph.update(object_id, {name: peers}, override=False)
+                if name == TEMPLATE_FIELD:
+                    self.copies.watch(object_id)
             if name not in item.peers:
                 item.invalid_fields |= {name}
 
@@ -266,7 +271,10 @@ class Compiler:
             declared.client_id = declared.client_id or entry.client_id
         if entry.client_id is not None:
             self._object_ids[entry.client_id] = object_id
+        self.copies.implicit.pop(object_id, None)
         self.graph.update(object_id, values | self._resolve_links(operation, entry, object_id))
+        if TEMPLATE_FIELD in entry.peers:
+            self.copies.watch(object_id)
         return object_id
 
     def _resolve_links(self, operation: Operation, entry: Entry, object_id: str) -> dict[str, Any]:
@@ -328,7 +336,10 @@ class Compiler:
             reference = FriendlyId((reference.id,))  # A name can look like a node id.
         if reference.kind is not None:
             kinds = [kind for kind in self.graph.list_kinds(reference.kind) if kind in kinds]
-        return sorted(set(self.graph.find_by_friendly_id(kinds, reference.parts)))
+        found = set(self.graph.find_by_friendly_id(kinds, reference.parts))
+        if not found and self.copies.add_copies(kinds):
+            found = set(self.graph.find_by_friendly_id(kinds, reference.parts))
+        return sorted(found)
 
     def _require_unique(self, found: Sequence[str], subject: str, next_action: str) -> str | None:
         if len(found) > 1:

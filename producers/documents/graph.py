@@ -65,6 +65,10 @@ class Graph:
             return ()
         return tuple(pointer.id for pointer in node.get_pointers(name) if pointer.id in self.nodes)
 
+    def is_observed(self, kind: str, name: str) -> bool:
+        """Return whether a field of a kind was read from the destination."""
+        return name in self._observed_fields.get(kind, ())
+
     def describe(self, object_id: str) -> str:
         """Return the name of an object in messages, with its plan reference if it has one."""
         node = self.nodes.get(object_id)
@@ -137,7 +141,7 @@ class Graph:
         """Add an object to the peer's end of a link, or remove it from there."""
         peer_kind = self.get_kind(peer).kind
         reverse = self.schema.find_reverse(link, peer_kind)
-        if reverse is None or reverse.name not in self._observed_fields[peer_kind]:
+        if reverse is None or not self.is_observed(peer_kind, reverse.name):
             return
         ids = [other for other in self.get(peer, reverse.name) if other != object_id]
         if is_linked:

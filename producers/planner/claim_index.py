@@ -35,7 +35,7 @@ class ClaimIndex:
         self, source: str, ownership: Ownership | None, mapping: CompiledMapping, destination: DestinationSide
     ) -> None:
         self.is_known = ownership is not None
-        ownership = ownership or Ownership({}, Precedence(), position=0)
+        ownership = (ownership or Ownership({}, Precedence(), position=0)).follow_renames(mapping.schema)
         self.source = source
         self.precedence = resolve_precedence(ownership.precedence, mapping.schema)
         self.own: set[str] = set()

@@ -7,16 +7,21 @@ from dataclasses import replace
 from functools import partial
 
 from ledger.core.errors import Finding
+from ledger.plan.canonical import canonical_operation_id
+from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.errors import DestinationIdentityCollisionError
 from producers.documents.compiler import Compiler, locate, select_fields
 from producers.documents.graph import Graph
 from producers.documents.model import Document, DocumentRefusedError, Operation
+from producers.documents.templates import add_template_fields
 from producers.documents.tenants import check_tenants, find_tenant_links
 from producers.errors import InvalidRowError
+from producers.planner.declared import DeclaredObject
 from producers.planner.declared_planner import DeclaredPlanner
 from producers.planner.model import ComputedPlan, Context, Row
 from producers.planner.request import PlanRequest
 from producers.planner.run import PlannedRun, Run, open_run
+from producers.planner.templates import check_complete_kinds
 
 
 async def make_document_plan(
@@ -45,6 +50,7 @@ async def make_document_plan(
 async def _plan(run: Run, document: Document, tenant: str) -> PlannedRun:
     schema = await run.request.reader.schema()
     fields = select_fields(document.operations, schema)  # What to read from the destination, by kind.
+    add_template_fields(schema, fields)
     tenant_links = find_tenant_links(schema, tenant, fields) if tenant else {}
     for kind, names in tenant_links.items():
         fields.setdefault(kind, set()).update(names, [tenant])
@@ -61,13 +67,19 @@ async def _plan(run: Run, document: Document, tenant: str) -> PlannedRun:
     compiler = await run.reporter.run_in_thread(_compile, planner.context, writes, findings)
     deletes = compiler.locate_deletes()
     findings += check_tenants(compiler.graph, tenant, tenant_links, deletes)
-    computed = await planner.compute(compiler.graph.declared.values(), deletes, compiler.explain_kept)
+    objects = compiler.copies.list_needed()
+    computed = await planner.compute(objects, deletes, compiler.explain_kept)
 
-    findings += _locate_findings(computed, compiler)
+    findings += _locate_findings(computed, objects, compiler)
     if findings:
         raise DocumentRefusedError(findings)
-    if not writes and computed.claims is not None:  # A teardown says nothing about the source's other objects.
-        computed = replace(computed, claims=[])
+    reconciles = [operation for operation in writes if operation.action == "reconcile"]
+    reconciled_kinds = {kind for operation in reconciles for kind in operation.selector.kinds}
+    check_complete_kinds(planner.context, computed.drafts, reconciled_kinds, computed.problems)
+    if computed.claims is not None:
+        # A teardown says nothing about the source's other objects.
+        claims = _drop_claims_on_copies(computed, objects, compiler) if writes else []
+        computed = replace(computed, claims=claims)
     return await planner.save(computed, config_version=document.digest)
 
 
@@ -77,13 +89,32 @@ def _compile(context: Context, operations: Sequence[Operation], findings: list[F
     return compiler
 
 
-def _locate_findings(computed: ComputedPlan, compiler: Compiler) -> list[Finding]:
+def _drop_claims_on_copies(
+    computed: ComputedPlan, objects: Sequence[DeclaredObject], compiler: Compiler
+) -> list[ClaimChange]:
+    """Return the claims without what was copied from templates. The document asserts only its links to the copies."""
+    copies = {}  # By the id of the create.
+    for item, row in zip(objects, computed.matches.rows, strict=True):
+        if item.id in compiler.copies.implicit:
+            copies[canonical_operation_id("create", row.kind, row.ref.identity)] = item
+    claims = []
+    for change in computed.claims or ():
+        if change.node not in copies or change.claim is None:
+            claims.append(change)
+            continue
+        links = {name: peer for name, peer in change.claim.links.items() if name not in copies[change.node].peers}
+        if links:
+            claims.append(change.model_copy(update={"claim": Claim(links=links)}))
+    return claims
+
+
+def _locate_findings(computed: ComputedPlan, objects: Sequence[DeclaredObject], compiler: Compiler) -> list[Finding]:
     """Return the findings of a plan as the author of a document needs them."""
     located = {}
-    for object_id, row in zip(compiler.graph.declared, computed.matches.rows, strict=True):
+    for item, row in zip(objects, computed.matches.rows, strict=True):
         for finding in computed.problems.get_errors(row.record):
             is_collision = finding.code == DestinationIdentityCollisionError.code
-            explanation = compiler.explain_taken_key(object_id) if is_collision else None
+            explanation = compiler.explain_taken_key(item.id) if is_collision else None
             if explanation is not None:
                 problem, next_action = explanation
                 message = f"{row.record.label}: {problem}."

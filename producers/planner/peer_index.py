@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from functools import cache
+from itertools import combinations
 from typing import Any
 
+from ledger.core.schema import TEMPLATE_FIELD
 from ledger.plan.canonical import Identity
 from ledger.plan.describe import is_reference
 from producers.planner.extract.mapping import NAMESPACE_FIELD, CompiledMapping
@@ -132,3 +135,22 @@ class NodeIndex:
 
 def _drop_namespace(identity: Identity) -> Identity:
     return {name: part for name, part in identity.items() if name != NAMESPACE_FIELD}
+
+
+class CopyIndex:
+    """Tells which names can be those of components that Infrahub will copy from a template during this plan."""
+
+    def __init__(self, context: Context, rows: RowIndex, records: Iterable[SourceRecord]) -> None:
+        self._parents: dict[str, set[str]] = defaultdict(set)  # The unique ids of new objects, by component kind.
+        find_component_kinds = cache(context.schema.find_component_kinds)
+        for record in records:
+            ref = rows.get_ref(record) if record.references.get(TEMPLATE_FIELD) else None
+            if ref is not None and not context.destination.find(ref):
+                for kind in find_component_kinds((record.kind,)):
+                    self._parents[kind].add(format_unique_id(context.mapping, ref.kind, ref.identity))
+
+    def is_expected(self, kinds: Iterable[str], text: str) -> bool:
+        """Return whether a unique id contains that of such a new object. A wrong guess fails in the next pass."""
+        parts = text.split("__")
+        names = {"__".join(parts[start:stop]) for start, stop in combinations(range(len(parts) + 1), 2)}
+        return any(not names.isdisjoint(self._parents.get(kind, ())) for kind in kinds)

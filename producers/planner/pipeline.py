@@ -20,6 +20,7 @@ from producers.planner.ownership import resolve_ownership
 from producers.planner.problems import Problems
 from producers.planner.references import resolve_references
 from producers.planner.rejected_values import drop_rejected_values
+from producers.planner.templates import check_complete_kinds, check_templated_creates
 
 
 def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declaration) -> ComputedPlan:
@@ -41,10 +42,13 @@ def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declarati
     resolution = drop_rejected_values(context, resolution)  # Which of those has nobody rejected?
     diff = compute_diff(context, resolution, problems)  # Which of those differ from the destination?
     check_drafts(context, diff.drafts, problems)  # Does the schema accept them?
+    check_templated_creates(context, diff.matches, diff.drafts, problems)  # Can their templates be copied yet?
     ordered = order_changes(context, diff, problems)  # In which order, and with which deletes?
 
     problems.warnings += warn_about_unwritable(resolution.objects.values())
     problems.warnings += warn_about_untracked_renames(context, matches, ordered.drafts)
+    if not isinstance(extracted, Declaration):
+        check_complete_kinds(context, ordered.drafts, context.mapping.kinds, problems)
     deleted_first = extracted.deleted_first if isinstance(extracted, Declaration) else ()
     return ComputedPlan(
         operations=ordered.operations,

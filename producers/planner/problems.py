@@ -58,10 +58,12 @@ class Problems:
 
     Attributes:
         holds: Why the write of a row must wait for a person. The row is planned as usual, and set aside at the end.
+        needs_second_pass: Whether some of the source can be planned only after Infrahub has copied a template.
     """
 
     def __init__(self) -> None:
         self.warnings: list[str] = []
+        self.needs_second_pass = False
         self.holds: dict[SourceRecord, Hold] = {}
         self._errors: dict[SourceRecord, list[Fault]] = {}
         self._blocked: dict[SourceRecord, Fault] = {}

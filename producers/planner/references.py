@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import cache
+from functools import cache, cached_property
 from typing import Any
 
 from producers.errors import InvalidRowError, UnresolvedReferenceError
@@ -21,7 +21,7 @@ from producers.planner.extract.mapping import NAMESPACE_FIELD, FieldMapping, has
 from producers.planner.extract.records import Node, ObjectRef, SourceRecord
 from producers.planner.extract.references import Reference, RowId, UniqueId
 from producers.planner.model import Context, Row
-from producers.planner.peer_index import NodeIndex, RowIndex, format_unique_id
+from producers.planner.peer_index import CopyIndex, NodeIndex, RowIndex, format_unique_id
 from producers.planner.problems import Problems
 
 _MAX_LISTED_KINDS = 10
@@ -91,6 +91,10 @@ class _PeerSkippedError(Exception):
         self.peer = peer
 
 
+class _PeerNotCopiedError(Exception):
+    """The peer seems to be a component that Infrahub will copy from a template while this plan is applied."""
+
+
 class _Resolver:
     """Finds the object that each reference means.
 
@@ -106,6 +110,7 @@ class _Resolver:
         self.renamed_peers: dict[tuple[str, str], Node] = {}
         self._context = context
         self._problems = problems
+        self._records = records
         self._nodes = NodeIndex(context)
         self._unidentifiable: set[SourceRecord] = set()
         self._list_concrete_kinds = cache(context.schema.concrete_kinds)
@@ -225,9 +230,22 @@ class _Resolver:
             except _PeerSkippedError as exc:
                 reason = f"{field.name} refers to {exc.peer.label}, which cannot be planned"
                 self._problems.skip(record, reason, because=exc.peer)
+            except _PeerNotCopiedError:
+                self._postpone(record, field)
             else:
                 peers[field.name] = tuple(sorted(set(refs)) if len(refs) > 1 else refs)
         return peers
+
+    def _postpone(self, record: SourceRecord, field: FieldMapping) -> None:
+        """Leave a link to the second pass, and the row too if it cannot do without the link."""
+        self._problems.needs_second_pass = True
+        is_optional = field.relationship is not None and field.relationship.optional
+        if not is_optional or field.name in self._context.mapping.kinds[record.kind].identifiers:
+            self._problems.skip(record, f"its {field.name} comes from a template, so it waits for a second pass")
+
+    @cached_property
+    def _copies(self) -> CopyIndex:
+        return CopyIndex(self._context, self.rows, self._records)
 
     def _resolve(self, record: SourceRecord, field: FieldMapping, reference: Reference) -> ObjectRef:
         """Return the only object that fits a reference.
@@ -235,6 +253,7 @@ class _Resolver:
         Raises:
             UnresolvedReferenceError: No object fits, or several do.
             _PeerSkippedError: The row that fits has no identity.
+            _PeerNotCopiedError: A template will create the object.
         """
         if isinstance(reference, RowId):
             refs = self._resolve_row_id(record, field, reference)
@@ -267,6 +286,8 @@ class _Resolver:
 
     def _resolve_at_destination(self, record: SourceRecord, field: FieldMapping, name: UniqueId) -> ObjectRef:
         nodes = self._nodes.find(self._get_peer_kinds(record, field), name.text)
+        if not nodes and self._copies.is_expected(self._get_peer_kinds(record, field), name.text):
+            raise _PeerNotCopiedError
         if len(nodes) != 1 or nodes[0].ref is None:
             raise self._build_error(record, field, name, [node.label for node in nodes])
         if not self._nodes.is_current_name(nodes[0].kind, name.text):

@@ -33,6 +33,7 @@ from producers.planner.needs import record_needs
 from producers.planner.progress import ProgressReporter
 from producers.planner.request import PlanRequest
 from producers.planner.root_causes import list_problems, require_no_conflicts
+from producers.planner.templates import order_after_templates
 from producers.planner.triage import PlanPart, triage_changes
 from producers.run_directory import (
     EndpointRows,
@@ -47,6 +48,11 @@ from producers.run_directory import (
 _log = structlog.get_logger(__name__)
 
 _GC_THRESHOLDS = (200_000, 20, 100)
+
+_SECOND_PASS_WARNING = (
+    "This plan creates objects from templates, and needs a second pass for what Infrahub copies from them. "
+    "`sync` makes that pass. After `apply`, plan again."
+)
 
 
 @contextmanager
@@ -78,6 +84,7 @@ class PlannedRun:
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.
         destination_read: Whether the destination was read in full.
+        needs_second_pass: Whether there may be more to plan once Infrahub has copied the templates that the plan uses.
         held: The second plan of the pass, with the changes that wait for a person. If no change is safe, there is no
             second plan, and the manifest of this one has the holds.
         is_repeatable: False for a document that must not be planned twice: it creates or destroys, or is a stream.
@@ -96,6 +103,7 @@ class PlannedRun:
     filtered_rows: Mapping[str, int]
     source_rows: Mapping[str, EndpointRows]
     destination_read: Literal["full", "incremental"]
+    needs_second_pass: bool = False
     held: PlannedRun | None = None
     is_repeatable: bool = True
     duplicate_of: str | None = None
@@ -212,16 +220,20 @@ class Run:
         return record
 
     def _write_plans(self, context: Context, computed: ComputedPlan, header: PlanHeader) -> PlannedRun:
+        computed = order_after_templates(context, computed)
         wanted = record_needs(context, computed)
         parts = [PlanPart(wanted)]
         if not header.reverts:  # Half a revert is of no use, so it waits as a whole if a rule applies.
             parts = triage_changes(context, computed, wanted, self.request)
         self.warnings += computed.warnings
+        if computed.problems.needs_second_pass:
+            self.warnings.append(_SECOND_PASS_WARNING)
         self._write_sidecars(context.mapping)
         created_at = self.request.clock()  # The same for both plans, so that neither makes the other stale.
         problems = [*list_problems(self.name, computed), *parts[0].problems]
         _log_problems(problems)
         first = self._write_plan(self.directory, header, parts[0], created_at, problems)
+        first = replace(first, needs_second_pass=computed.problems.needs_second_pass)
         if len(parts) == 1:
             return first
         held_directory = create_run_directory(self.directory.parent, created_at)

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from ledger.core.schema import POOL_SUFFIX, PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema
+from ledger.core.schema import POOL_SUFFIX, PROFILES_FIELD, TEMPLATE_FIELD, TEMPLATE_PREFIX, DestinationSchema
 from ledger.infrahub.cascades import Link, iter_links
 from ledger.infrahub.nodes import is_readable
 from ledger.infrahub.objects import PeerPointer
@@ -89,7 +89,7 @@ class Inverse:
         return all(link.peer.id in created or link.peer.id in copied_ids for link in references)
 
     def _list_templates(self, kind: str) -> list[RemovedObject]:
-        return [template for template in self.templates if template.kind == f"Template{kind}"]
+        return [template for template in self.templates if template.kind == TEMPLATE_PREFIX + kind]
 
     def _list_added_values(self, item: RemovedObject) -> list[str]:
         """Return the attributes of a new object that neither the run wrote nor Infrahub filled in."""

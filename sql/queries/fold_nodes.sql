@@ -104,6 +104,12 @@ select node_id from ledger.ownership
 where binding_id = $1 and to_position is null and (claims -> $2::text is not null or $2 in (created_by, orphan_of))
 order by node_id;
 
+-- name: fold_nodes_of_kinds
+-- The nodes of the kinds $2 that have an ownership.
+select node_id from ledger.ownership
+where binding_id = $1 and to_position is null and kind = any($2::text[])
+order by node_id;
+
 -- name: fold_nodes_linking_to
 -- The nodes with a claim on a link to one of the nodes $2.
 with linking as materialized (

@@ -12,6 +12,12 @@ select position, body from ledger.event
 where binding_id = $1 and kind = 'policy.changed' and position <= coalesce($2::bigint, 9223372036854775807)
 order by position desc limit 1;
 
+-- name: schema_records
+-- The schema.recorded events up to position $2, or of the whole log if that is null.
+select body from ledger.event
+where binding_id = $1 and kind = 'schema.recorded' and position <= coalesce($2::bigint, 9223372036854775807)
+order by position;
+
 -- name: source_revision
 -- The revision of source $2, leaving out run $3. An effect is a write, or the end of a run that changes claims.
 -- The effects come from the log. ledger.run only narrows down where to look, so it may be behind.

@@ -1,0 +1,69 @@
+"""The names that fields have had, so that ownership follows a field that is renamed in the schema (ADR 0038).
+
+Claims name fields, but Infrahub identifies them by an id that survives a rename. Before a run starts, the writer
+appends ``schema.recorded`` for each of its kinds whose fields are not on record as they are now. The projection then
+renames the fields in all claims. Until that happens, whoever has the schema applies the renames while reading.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+
+from ledger.core.schema import DestinationSchema
+from ledger.events.catalog import SchemaRecorded
+
+
+class FieldHistory:
+    """The ``schema.recorded`` events of one destination. A kind that was renamed is known by all of its names.
+
+    Attributes:
+        count: The number of events.
+    """
+
+    def __init__(self, records: Iterable[SchemaRecorded] = ()) -> None:
+        self.count = 0
+        self._kind_ids: dict[str, str] = {}  # By name.
+        # Both are by the id of a kind.
+        self._fields: dict[str, Mapping[str, str]] = defaultdict(dict)
+        self._former_names: dict[str, dict[str, str | None]] = defaultdict(dict)
+        for record in records:
+            self._add(record)
+
+    def get_former_names(self, kind: str) -> Mapping[str, str | None]:
+        """Return the names that no field of a kind has any more, each with the field's name now, or None if removed."""
+        return self._former_names.get(self._kind_ids.get(kind, ""), {})
+
+    def list_kind_names(self, kind_id: str) -> list[str]:
+        """Return every name under which a kind was recorded."""
+        return [name for name, other_id in self._kind_ids.items() if other_id == kind_id]
+
+    def find_changes(self, schema: DestinationSchema, new_kinds: Iterable[str] = ()) -> list[SchemaRecorded]:
+        """Return the events that bring the recorded kinds up to date with a schema, and that add ``new_kinds``."""
+        names = set(new_kinds)
+        changes = []
+        for name, kind in sorted(schema.kinds.items()):
+            if kind.id is None or (name not in names and kind.id not in self._fields):
+                continue
+            recorded = self._fields.get(kind.id, {})
+            if recorded == kind.field_names and self._kind_ids.get(name) == kind.id:
+                continue
+            renamed = {}
+            for field_id, old_name in recorded.items():
+                new_name = kind.field_names.get(field_id, old_name)
+                if new_name != old_name:
+                    renamed[old_name] = new_name
+            changes.append(SchemaRecorded(kind=name, kind_id=kind.id, fields=dict(kind.field_names), renamed=renamed))
+        return changes
+
+    def _add(self, record: SchemaRecorded) -> None:
+        new_names = {name: record.fields.get(field_id) for field_id, name in self._fields[record.kind_id].items()}
+        former = dict(new_names)
+        for name, last_name in self._former_names[record.kind_id].items():
+            former[name] = new_names.get(last_name or "")
+        for name in record.fields.values():
+            former.pop(name, None)
+        self.count += 1
+        self._kind_ids[record.kind] = record.kind_id
+        self._fields[record.kind_id] = record.fields
+        self._former_names[record.kind_id] = former

@@ -1,0 +1,226 @@
+"""Planning around object templates (ADR 0038).
+
+Infrahub copies a template once, while it creates an object: the template's values, and its *components*, such as the
+interfaces of a device. Two things follow:
+
+* The create must come after every write to the template and to its component templates. Nothing can make up for it.
+* The components are not at the destination while the plan is made. What needs to see them waits for a second pass.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence, Set
+from dataclasses import replace
+
+from ledger.core.schema import TEMPLATE_FIELD, Kind
+from ledger.plan.describe import format_object
+from ledger.plan.model import PlannedOperation
+from ledger.plan.split import find_dependants
+from producers.planner.model import ComputedPlan, Context, Draft, Matches, Need, ObjectId
+from producers.planner.needs import record_needs
+from producers.planner.problems import Problems
+
+
+def _list_templated_creates(drafts: Iterable[Draft]) -> list[Draft]:
+    return [draft for draft in drafts if draft.node is None and draft.links.get(TEMPLATE_FIELD)]
+
+
+def _get_template_id(create: Draft) -> ObjectId:
+    return create.links[TEMPLATE_FIELD][0].id
+
+
+def _list_parent_fields(kind: Kind) -> list[str]:
+    return [name for name, relationship in kind.relationships.items() if relationship.kind == "Parent"]
+
+
+class _TemplateTree:
+    """Tells which templates a component template belongs to, before or after the plan."""
+
+    def __init__(self, context: Context, matches: Matches) -> None:
+        schema = context.schema
+        self.rows = {matches.get_id(row.ref): row for row in matches.rows if schema.is_template(row.kind)}
+        self._parents: dict[ObjectId, list[ObjectId]] = defaultdict(list)
+        for object_id, row in self.rows.items():
+            for name in _list_parent_fields(schema.kinds[row.kind]):
+                self._parents[object_id] += matches.get_ids(row.peers.get(name, ()))
+        for kind in filter(schema.is_template, context.destination.by_id):
+            for name in _list_parent_fields(schema.kinds[kind]):
+                for node in context.destination.get_nodes(kind):
+                    self._parents[node.id] += [pointer.id for pointer in node.get_pointers(name)]
+
+    def find_templates(self, object_ids: Iterable[ObjectId]) -> set[ObjectId]:
+        """Return some templates with their parents at any depth."""
+        found: set[ObjectId] = set()
+        pending = list(object_ids)
+        while pending:
+            object_id = pending.pop()
+            if object_id not in found:
+                found.add(object_id)
+                pending += self._parents.get(object_id, ())
+        return found
+
+
+# What cannot be planned yet
+
+
+def check_templated_creates(context: Context, matches: Matches, drafts: Sequence[Draft], problems: Problems) -> None:
+    """Skip the creates that would copy an incomplete template, and leave what needs the copies to a second pass."""
+    creates = _list_templated_creates(drafts)
+    if not creates:
+        return
+    _skip_creates_from_incomplete_templates(_TemplateTree(context, matches), creates, problems)
+    creates = [draft for draft in creates if not problems.is_skipped(draft.record)]
+    _postpone_duplicate_components(context, creates, drafts, problems)
+    for draft in creates:
+        # A create cannot send an empty single peer, so it gets that of the template.
+        relationships = draft.desired.kind.relationships
+        if any(not peers and relationships[name].cardinality == "one" for name, peers in draft.desired.peers.items()):
+            problems.needs_second_pass = True
+
+
+def _skip_creates_from_incomplete_templates(tree: _TemplateTree, creates: Sequence[Draft], problems: Problems) -> None:
+    skipped_rows = {}  # By template.
+    for object_id, row in tree.rows.items():
+        if problems.is_skipped(row.record):
+            skipped_rows.update(dict.fromkeys(tree.find_templates([object_id]), row))
+    for draft in creates:
+        if skipped := skipped_rows.get(_get_template_id(draft)):
+            problems.skip(
+                draft.record, f"its template needs {skipped.label}, which is left out", because=skipped.record
+            )
+
+
+def _postpone_duplicate_components(
+    context: Context, creates: Sequence[Draft], drafts: Sequence[Draft], problems: Problems
+) -> None:
+    """Skip the rows of components that Infrahub may copy and would then reject as duplicates.
+
+    The create of any other component is an upsert, which finds the copy.
+    """
+    parents = {draft.desired.id for draft in creates}
+    component_kinds = context.schema.find_component_kinds({draft.row.kind for draft in creates})
+    components = [draft for draft in drafts if draft.node is None and draft.row.kind in component_kinds]
+    while children := [draft for draft in components if _has_parent_among(draft, parents)]:  # One level at a time.
+        for draft in children:
+            if draft.desired.kind.keyed_by_constraint_alone:
+                problems.skip(draft.record, "a template may create it, so it waits for a second pass")
+                problems.needs_second_pass = True
+        parents = {draft.desired.id for draft in children}
+        components = [draft for draft in components if draft.desired.id not in parents]
+
+
+def _has_parent_among(draft: Draft, parents: Set[ObjectId]) -> bool:
+    for name in _list_parent_fields(draft.desired.kind):
+        if any(pointer.id in parents for pointer in draft.links.get(name, ())):
+            return True
+    return False
+
+
+def check_complete_kinds(context: Context, drafts: Sequence[Draft], kinds: Iterable[str], problems: Problems) -> None:
+    """Ask for a second pass if a template may add to ``kinds``, of which the source accounts for every object."""
+    templated_kinds = {draft.row.kind for draft in _list_templated_creates(drafts)}
+    if context.schema.find_component_kinds(templated_kinds).intersection(kinds):
+        problems.needs_second_pass = True
+
+
+# Order
+
+
+def order_after_templates(context: Context, computed: ComputedPlan) -> ComputedPlan:
+    """Return a plan in which each create from a template needs and follows all changes to that template.
+
+    This takes the finished plan, because a document's deletes are planned apart from its writes.
+    """
+    creates = _list_templated_creates(computed.drafts)
+    if not creates:
+        return computed
+    changes = _group_changes_by_template(context, computed)
+    needs = []
+    for draft in creates:
+        needs += [Need(draft.operation_id, target) for target in changes.get(_get_template_id(draft), ())]
+    computed = _note_components(context, replace(computed, needs=[*computed.needs, *needs]), creates)
+
+    # A change to a template can itself need one of these creates, and then moves with it. Another round puts the
+    # creates from that template right. If a round helps none, a template needs its own object, and no order works.
+    delays = _find_delays(computed.operations, needs)
+    while delays:
+        computed = _delay(context, computed, delays)
+        remaining = _find_delays(computed.operations, needs)
+        if len(remaining) == len(delays):
+            break
+        delays = remaining
+    return computed
+
+
+def _group_changes_by_template(context: Context, computed: ComputedPlan) -> dict[ObjectId, list[str]]:
+    """Return the targets of the writes and deletes that affect each template."""
+    schema = context.schema
+    changed: dict[str, list[ObjectId]] = {}  # The templates that each target is, or is directly a part of.
+    for draft in computed.drafts:
+        if schema.is_template(draft.row.kind):
+            changed[draft.operation.target] = [draft.desired.id]
+    for operation in computed.operations:
+        if operation.cascade and schema.is_template(operation.kind):
+            links = operation.cascade[0].links
+            changed[operation.target] = []
+            for name in _list_parent_fields(schema.kinds[operation.kind]):
+                changed[operation.target] += links.get(name, ())
+    if not changed:
+        return {}
+
+    tree = _TemplateTree(context, computed.matches)
+    targets: dict[ObjectId, list[str]] = defaultdict(list)
+    for target, object_ids in changed.items():
+        for template_id in tree.find_templates(object_ids):
+            targets[template_id].append(target)
+    return targets
+
+
+def _find_delays(operations: Sequence[PlannedOperation], needs: Sequence[Need]) -> dict[str, int]:
+    """Return the number of tiers by which each create is too early, if it is."""
+    tiers: dict[str, list[int]] = defaultdict(list)
+    for operation in operations:
+        tiers[operation.target].append(operation.tier)
+    delays: dict[str, int] = {}
+    for create, needed in needs:
+        delay = max(tiers[needed]) + 1 - min(tiers[create])
+        if delay > delays.get(create, 0):
+            delays[create] = delay
+    return delays
+
+
+def _delay(context: Context, computed: ComputedPlan, delays: Mapping[str, int]) -> ComputedPlan:
+    """Move some creates to later tiers. All that needs them moves by as much, and so keeps its order."""
+    moved = set(delays)
+    last_write = max(operation.tier for operation in computed.operations if operation.action != "delete")
+    for operation in computed.operations:  # The deletes at the end of the plan stay there, except those of templates.
+        if operation.tier > last_write and not context.schema.is_template(operation.kind):
+            moved.add(operation.target)
+    moved.update(find_dependants(record_needs(context, computed), moved))
+
+    offset = max(delays.values())
+    operations, coverage = [], []
+    for item in computed.operations:
+        operations.append(item.model_copy(update={"tier": item.tier + offset}) if item.target in moved else item)
+    tiers = {operation.operation_id: operation.tier for operation in operations}
+    for line in computed.coverage:
+        coverage.append(line.model_copy(update={"tier": tiers[line.operation_id]}) if line.operation_id else line)
+    return replace(computed, operations=operations, coverage=coverage)
+
+
+def _note_components(context: Context, computed: ComputedPlan, creates: Sequence[Draft]) -> ComputedPlan:
+    """Tell the reviewer about the objects that Infrahub creates although the plan has no operation for them."""
+    notes = {}
+    for draft in creates:
+        components = context.schema.list_component_links(draft.row.kind)
+        copied = [relationship.name for relationship in components if relationship.name not in draft.changed]
+        if copied:
+            (template,) = draft.desired.peers[TEMPLATE_FIELD]
+            name = format_object(template.kind, template.identity)
+            notes[draft.operation_id] = f"Infrahub also creates a copy of the {' and '.join(copied)} of {name}"
+    coverage = []
+    for line in computed.coverage:
+        note = notes.get(line.operation_id or "")
+        coverage.append(line.model_copy(update={"reason": line.reason or note}) if note else line)
+    return replace(computed, coverage=coverage)

@@ -1,0 +1,179 @@
+"""Plans that create objects from templates. The sandbox copies nothing, so ``tests/live`` checks the results."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from ledger.events.policy import ApprovalRules
+from ledger.plan import read_saved_plan
+from producers.planner.run import PlannedRun
+from tests.support.harness.documents import DocumentLab, Operation, reconcile, upsert
+from tests.support.harness.lab import BY_NAME, NAME
+from tests.support.harness.pipeline import Pipeline
+from tests.support.plans.planning import entry, mapped
+from tests.support.plans.sandbox_schema import attribute, kind, relationship
+from tests.support.servers.sandbox import RunningSandbox
+
+COMPONENT: dict[str, Any] = {"cardinality": "many", "kind": "Component", "on_delete": "cascade"}
+PARENT: dict[str, Any] = {"optional": False, "kind": "Parent"}
+PART_NAME = attribute("name", optional=False)
+
+
+def part(name: str, parent: str, *links: dict[str, Any], prefix: str = "", **options: Any) -> dict[str, Any]:
+    """Return a component kind or, with a prefix, its template."""
+    key, field = "template_name" if prefix else "name", parent.lower()
+    attributes = [PART_NAME, attribute("note", regex="^ok"), *([attribute(key, optional=False)] if prefix else [])]
+    parent_link = relationship(field, f"{prefix}Lab{parent}", f"{prefix}{name}", **PARENT)
+    keys = {"hfid": [f"{field}__{key}__value", f"{key}__value"], "constraints": [[field, f"{key}__value"]]}
+    return kind(name, attributes, [parent_link, *links], **keys | options) | {"kind": f"{prefix}Lab{name}"}
+
+
+def components(*names: str, prefix: str = "") -> list[dict[str, Any]]:
+    return [relationship(f"{name.lower()}s", f"{prefix}Lab{name}", f"{prefix}{name}", **COMPONENT) for name in names]
+
+
+HOST_LINKS = [relationship("object_template", "TemplateLabHost", "template"), relationship("uplink", "LabPort", "up")]
+TEMPLATE = kind(
+    "Host",
+    [attribute("template_name", optional=False, unique=True), attribute("note")],
+    components("Port", "Fan", prefix="Template"),
+    hfid=["template_name__value"],
+)
+NODES = [
+    kind("Host", [NAME, attribute("note")], [*HOST_LINKS, *components("Port", "Fan")], hfid=BY_NAME),
+    part("Port", "Host", *components("Lane")),
+    part("Lane", "Port"),
+    part("Fan", "Host", hfid=None),
+    kind("Address", [NAME], [relationship("port", "LabPort", "address")], hfid=BY_NAME),
+    kind("Patch", [NAME], [relationship("lane", "LabLane", "patch", optional=False)], hfid=BY_NAME),
+    TEMPLATE | {"kind": "TemplateLabHost"},
+    part("Port", "Host", *components("Lane", prefix="Template"), prefix="Template"),
+    part("Lane", "Port", prefix="Template"),
+    part("Fan", "Host", prefix="Template"),
+]
+
+HOST = upsert("Host", h={"object_template": "t"})
+HOSTS = entry("LabHost", "hosts", ["name"], mapped("name"), mapped("object_template", "template", "TemplateLabHost"))
+TEMPLATE_PORTS = entry(
+    "TemplateLabPort",
+    "ports",
+    ["host", "template_name"],
+    *(mapped("name"), mapped("template_name", "name"), mapped("note"), mapped("host", reference="TemplateLabHost")),
+)
+
+
+@pytest.fixture(scope="module")
+def template_sandbox() -> Iterator[RunningSandbox]:
+    with RunningSandbox({"main": "templates", "nodes": NODES, "generics": []}, token="template-token") as running:
+        yield running
+
+
+@pytest.fixture
+def lab(template_sandbox: RunningSandbox, tmp_path: Path) -> DocumentLab:
+    """Return a lab with the template ``t``, which has the ports e1 and e2, and the empty template ``other``."""
+    name = f"branch-{len(template_sandbox.store.branches)}"
+    template_sandbox.store.create_branch(name)
+    pipeline = Pipeline(tmp_path, template_sandbox, name)
+    pipeline.add("TemplateLabHost", template_name="other")
+    template = pipeline.add("TemplateLabHost", template_name="t")
+    pipeline.add("TemplateLabPort", template_name="e2", name="e2", host=template)
+    port = pipeline.add("TemplateLabPort", template_name="e1", name="e1", host=template)
+    pipeline.add("TemplateLabLane", template_name="l1", name="l1", port=port)
+    return DocumentLab(pipeline)
+
+
+def template(action: str, name: str, kind_name: str, scope: Any = None, **fields: Any) -> Operation:
+    body = {"template_name": name, "name": name, **fields}
+    operation = {"@type": action, "object": f"TemplateLab{kind_name}", "value": {name: body}}
+    return operation | ({"scope": scope} if scope else {})
+
+
+def list_tiers(run: PlannedRun) -> list[set[str]]:
+    tiers: dict[int, set[str]] = {}
+    for operation in read_saved_plan(run.run_dir).operations:
+        tiers.setdefault(operation.tier, set()).add(f"{operation.action} {operation.kind}")
+    return list(tiers.values())
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        (template("upsert", "e3", "Port", host="t"), "create TemplateLabPort"),
+        (template("upsert", "e1", "Port", host="t", note="ok"), "update TemplateLabPort"),
+        (template("upsert", "l2", "Lane", port=["t", "e2"]), "create TemplateLabLane"),
+        (template("reconcile", "e1", "Port", scope={"host": "t"}), "delete TemplateLabPort"),
+    ],
+)
+async def test_object_follows_changes_to_its_template(lab: DocumentLab, change: Operation, expected: str) -> None:
+    run = await lab.compile(HOST, upsert("Port", p={"host": "#h"}), change, prune=True)
+    assert list_tiers(run) == [{expected}, {"create LabHost"}, {"create LabPort"}]
+    assert not run.needs_second_pass
+
+
+async def test_only_objects_of_a_template_wait_for_its_held_change(lab: DocumentLab) -> None:
+    hosts = upsert("Host", h={"object_template": "t"}, free={"object_template": "other"})
+    change = template("reconcile", "e1", "Port", scope={"host": "t"})
+    run = await lab.compile(hosts, change, approval=ApprovalRules(deletes=True), prune=True)
+    assert run.held is not None
+    assert [item.identity for item in read_saved_plan(run.run_dir).operations] == [{"name": "free"}]
+    assert list_tiers(run.held) == [{"delete TemplateLabPort"}, {"create LabHost"}]
+
+
+async def test_row_follows_the_rows_of_its_template(lab: DocumentLab) -> None:
+    rows = {"hosts": [{"name": "h", "template": "other"}], "ports": [{"name": "e1", "host": "other", "note": "ok"}]}
+    tiers = list_tiers(await lab.pipeline.plan(rows, [HOSTS, TEMPLATE_PORTS]))
+    assert ("create TemplateLabPort" in tiers[0], "create LabHost" in tiers[0]) == (True, False)
+
+
+async def test_object_is_not_created_from_a_template_with_an_invalid_row(lab: DocumentLab) -> None:
+    hosts = [{"name": "h", "template": "t"}, {"name": "free", "template": "other"}]
+    rows = {"hosts": hosts, "ports": [{"name": "e3", "host": "t", "note": "bad"}]}
+    run = await lab.pipeline.plan(rows, [HOSTS, TEMPLATE_PORTS], continue_on_error=True)
+    assert (run.counts["create"], run.findings[0].held_back) == (1, 1)
+
+
+async def test_document_refers_to_components_of_a_template(lab: DocumentLab) -> None:
+    host = upsert("Host", h={"object_template": "t", "uplink": ["h", "e1"]})
+    run = await lab.converge(
+        upsert("Patch", p={"lane": ["e1", "l1"]}), host, upsert("Address", a={"port": ["h", "e1"]})
+    )
+    assert (lab.get_peers("a", "port"), lab.get_peers("h", "uplink")) == ({"e1"}, {"e1"})
+    assert lab.get_peers("p", "lane") == {"l1"}
+    assert lab.list_names("Port") == ["e1"]  # The plan has no operation for e2, to which nothing refers.
+    assert not (await lab.get_state("e1")).claims
+    (line,) = (line for line in read_saved_plan(run.run_dir).coverage or () if line.kind == "LabHost")
+    assert line.reason == "Infrahub also creates a copy of the ports and fans of TemplateLabHost 't'"
+
+
+async def test_document_cannot_refer_to_a_component_that_the_template_lacks(lab: DocumentLab) -> None:
+    (message,) = await lab.refuse(HOST, upsert("Address", a={"port": ["h", "e9"]}))
+    assert "port refers to ['h', 'e9'], which does not exist" in message
+
+
+@pytest.mark.parametrize(
+    ("operation", "creates"),
+    [
+        (reconcile("Port", "e1", scope={"host": "#h"}), 2),
+        (upsert("Fan", f={"host": "#h"}), 1),  # An upsert would not find the copy.
+        ({"@type": "update", "object": "LabHost", "id": "#h", "value": {"uplink": None}}, 1),
+    ],
+)
+async def test_what_must_see_the_copies_needs_second_pass(lab: DocumentLab, operation: Operation, creates: int) -> None:
+    run = await lab.compile(HOST, operation)
+    assert (run.needs_second_pass, run.counts["create"]) == (True, creates)
+    assert any("needs a second pass" in warning for warning in run.warnings)
+
+
+async def test_row_links_to_a_component_in_the_second_pass(lab: DocumentLab) -> None:
+    mapping = [HOSTS, entry("LabAddress", "addresses", ["name"], mapped("name"), mapped("port", reference="LabPort"))]
+    rows = {"hosts": [{"name": "h", "template": "t"}], "addresses": [{"name": "a", "port": "h__e1"}]}
+    first = await lab.pipeline.plan(rows, mapping)
+    assert (first.needs_second_pass, first.counts["create"], first.findings) == (True, 2, ())
+    await lab.apply(first)
+    lab.pipeline.add("LabPort", name="e1", host=lab.find("h").id)  # As Infrahub does during the create.
+    await lab.pipeline.converge(rows, mapping)
+    assert lab.get_peers("a", "port") == {"e1"}
