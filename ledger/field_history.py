@@ -7,7 +7,6 @@ renames the fields in all claims. Until that happens, whoever has the schema app
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterable, Mapping
 
 from ledger.core.schema import DestinationSchema
@@ -25,14 +24,14 @@ class FieldHistory:
         self.count = 0
         self._kind_ids: dict[str, str] = {}  # By name.
         # Both are by the id of a kind.
-        self._fields: dict[str, Mapping[str, str]] = defaultdict(dict)
-        self._former_names: dict[str, dict[str, str | None]] = defaultdict(dict)
+        self._fields: dict[str, dict[str, str]] = {}
+        self._former_names: dict[str, dict[str, str | None]] = {}
         for record in records:
             self._add(record)
 
     def get_former_names(self, kind: str) -> Mapping[str, str | None]:
         """Return the names that no field of a kind has any more, each with the field's name now, or None if removed."""
-        return self._former_names.get(self._kind_ids.get(kind, ""), {})
+        return self._former_names[self._kind_ids[kind]] if kind in self._kind_ids else {}
 
     def list_kind_names(self, kind_id: str) -> list[str]:
         """Return every name under which a kind was recorded."""
@@ -57,9 +56,10 @@ class FieldHistory:
         return changes
 
     def _add(self, record: SchemaRecorded) -> None:
-        new_names = {name: record.fields.get(field_id) for field_id, name in self._fields[record.kind_id].items()}
+        previous = self._fields.get(record.kind_id, {})
+        new_names = {name: record.fields.get(field_id) for field_id, name in previous.items()}
         former = dict(new_names)
-        for name, last_name in self._former_names[record.kind_id].items():
+        for name, last_name in self._former_names.get(record.kind_id, {}).items():
             former[name] = new_names.get(last_name or "")
         for name in record.fields.values():
             former.pop(name, None)

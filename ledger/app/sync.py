@@ -183,6 +183,8 @@ class Pass:
             return False
         if any(earlier.plan_checksum == run.plan_checksum for earlier in self._earlier_runs):  # It has not helped.
             return False
+        if run.state == "applied":
+            return plan.needs_second_pass
         if run.state == "refused":
             return self._is_unattended and run.exit_code is ExitCode.STALE
         is_rejected = run.state in ("failed", "interrupted") and run.failure is not None and run.failure.is_about_write

@@ -49,9 +49,8 @@ _log = structlog.get_logger(__name__)
 
 _GC_THRESHOLDS = (200_000, 20, 100)
 
-_SECOND_PASS_WARNING = (
-    "This plan creates objects from templates, and needs a second pass for what Infrahub copies from them. "
-    "`sync` makes that pass. After `apply`, plan again."
+_TEMPLATE_WARNING = (
+    "This plan needs a second pass for what Infrahub copies from templates. If you use `apply`, plan again afterwards."
 )
 
 
@@ -227,7 +226,7 @@ class Run:
             parts = triage_changes(context, computed, wanted, self.request)
         self.warnings += computed.warnings
         if computed.problems.needs_second_pass:
-            self.warnings.append(_SECOND_PASS_WARNING)
+            self.warnings.append(_TEMPLATE_WARNING)
         self._write_sidecars(context.mapping)
         created_at = self.request.clock()  # The same for both plans, so that neither makes the other stale.
         problems = [*list_problems(self.name, computed), *parts[0].problems]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +11,6 @@ import pytest
 
 from ledger.audit.history import get_blame
 from ledger.core.exit_codes import ExitCode
-from scripts.servers.sandbox.model.model import read_model
 from tests.support.harness.lab import BY_NAME, NAME, Lab, is_settled
 from tests.support.harness.pipeline import Pipeline
 from tests.support.plans.sandbox_schema import attribute, kind
@@ -34,7 +34,8 @@ def lab(tmp_path: Path) -> Iterator[Lab]:
 
 
 def change_schema(lab: Lab, **ids: str) -> None:
-    lab.pipeline.sandbox.store.model = read_model(build_schema(**ids))
+    store = lab.pipeline.sandbox.store
+    store.model = replace(store.model, document=build_schema(**ids))
 
 
 async def test_owner_keeps_a_renamed_field(lab: Lab) -> None:

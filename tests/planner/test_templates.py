@@ -23,13 +23,18 @@ PARENT: dict[str, Any] = {"optional": False, "kind": "Parent"}
 PART_NAME = attribute("name", optional=False)
 
 
-def part(name: str, parent: str, *links: dict[str, Any], prefix: str = "", **options: Any) -> dict[str, Any]:
+def part(name: str, parent: str, *links: dict[str, Any], prefix: str = "", has_hfid: bool = True) -> dict[str, Any]:
     """Return a component kind or, with a prefix, its template."""
     key, field = "template_name" if prefix else "name", parent.lower()
     attributes = [PART_NAME, attribute("note", regex="^ok"), *([attribute(key, optional=False)] if prefix else [])]
     parent_link = relationship(field, f"{prefix}Lab{parent}", f"{prefix}{name}", **PARENT)
-    keys = {"hfid": [f"{field}__{key}__value", f"{key}__value"], "constraints": [[field, f"{key}__value"]]}
-    return kind(name, attributes, [parent_link, *links], **keys | options) | {"kind": f"{prefix}Lab{name}"}
+    hfid = [f"{field}__{key}__value", f"{key}__value"] if has_hfid else None
+    definition = kind(name, attributes, [parent_link, *links], hfid=hfid, constraints=[[field, f"{key}__value"]])
+    return as_template(definition) if prefix else definition
+
+
+def as_template(definition: dict[str, Any]) -> dict[str, Any]:
+    return definition | {"kind": f"Template{definition['kind']}", "namespace": "Template", "name": definition["kind"]}
 
 
 def components(*names: str, prefix: str = "") -> list[dict[str, Any]]:
@@ -47,10 +52,10 @@ NODES = [
     kind("Host", [NAME, attribute("note")], [*HOST_LINKS, *components("Port", "Fan")], hfid=BY_NAME),
     part("Port", "Host", *components("Lane")),
     part("Lane", "Port"),
-    part("Fan", "Host", hfid=None),
+    part("Fan", "Host", has_hfid=False),
     kind("Address", [NAME], [relationship("port", "LabPort", "address")], hfid=BY_NAME),
     kind("Patch", [NAME], [relationship("lane", "LabLane", "patch", optional=False)], hfid=BY_NAME),
-    TEMPLATE | {"kind": "TemplateLabHost"},
+    as_template(TEMPLATE),
     part("Port", "Host", *components("Lane", prefix="Template"), prefix="Template"),
     part("Lane", "Port", prefix="Template"),
     part("Fan", "Host", prefix="Template"),
