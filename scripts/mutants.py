@@ -55,6 +55,20 @@ MUTANTS = (
         "tests/incremental/test_cache.py::test_document_never_deletes_by_a_cached_value",
     ),
     Mutant(
+        "an object is created after the changes to its template",
+        "producers/planner/run.py",
+        "computed = order_after_templates(context, computed)",
+        "pass",
+        "tests/planner/test_templates.py::test_object_follows_changes_to_its_template",
+    ),
+    Mutant(
+        "the writer protects a field that has been renamed",
+        "consumers/writer/ownership.py",
+        "await asyncio.to_thread(recorded.follow_renames, destination.schema)",
+        "recorded",
+        "tests/ownership/test_renamed_fields.py::test_writer_refuses_to_overwrite_a_renamed_field",
+    ),
+    Mutant(
         "an altered plan is not offered for review",
         "ledger/app/reviews.py",
         "raise_for_findings(plan.problems)",

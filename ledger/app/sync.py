@@ -156,7 +156,7 @@ class Pass:
             self._earlier_runs.append(run)
             if plan.held is not None:
                 mark_disposable(plan.held)
-            self.context.reporter.info(f"Run {run.run_id} ended as {run.state}, so the pass plans again.")
+            self.context.reporter.info(f"Run {run.run_id} ended as {run.state}, and the pass plans again.")
 
     @property
     def _is_unattended(self) -> bool:

@@ -50,7 +50,8 @@ _log = structlog.get_logger(__name__)
 _GC_THRESHOLDS = (200_000, 20, 100)
 
 _TEMPLATE_WARNING = (
-    "This plan needs a second pass for what Infrahub copies from templates. If you use `apply`, plan again afterwards."
+    "This plan needs a second pass for what Infrahub copies from templates. "
+    "Plan again after it is applied, unless `sync` does so at once."
 )
 
 

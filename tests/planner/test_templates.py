@@ -27,7 +27,7 @@ def part(name: str, parent: str, *links: dict[str, Any], prefix: str = "", has_h
     """Return a component kind or, with a prefix, its template."""
     key, field = "template_name" if prefix else "name", parent.lower()
     attributes = [PART_NAME, attribute("note", regex="^ok"), *([attribute(key, optional=False)] if prefix else [])]
-    parent_link = relationship(field, f"{prefix}Lab{parent}", f"{prefix}{name}", **PARENT)
+    parent_link = relationship(field, f"{prefix}Lab{parent}", (prefix + name).lower(), **PARENT)
     hfid = [f"{field}__{key}__value", f"{key}__value"] if has_hfid else None
     definition = kind(name, attributes, [parent_link, *links], hfid=hfid, constraints=[[field, f"{key}__value"]])
     return as_template(definition) if prefix else definition
@@ -38,7 +38,9 @@ def as_template(definition: dict[str, Any]) -> dict[str, Any]:
 
 
 def components(*names: str, prefix: str = "") -> list[dict[str, Any]]:
-    return [relationship(f"{name.lower()}s", f"{prefix}Lab{name}", f"{prefix}{name}", **COMPONENT) for name in names]
+    return [
+        relationship(f"{name.lower()}s", f"{prefix}Lab{name}", (prefix + name).lower(), **COMPONENT) for name in names
+    ]
 
 
 HOST_LINKS = [relationship("object_template", "TemplateLabHost", "template"), relationship("uplink", "LabPort", "up")]

@@ -93,7 +93,8 @@ class Lab:
 
     def find(self, name: str) -> Any:
         nodes = self.pipeline.sandbox.store.branches[self.pipeline.branch].nodes
-        (node,) = (node for node in nodes.values() if node.values["name"] == name)
+        objects = [node for node in nodes.values() if not node.kind.name.startswith("Template")]
+        (node,) = (node for node in objects if node.values["name"] == name)
         return node
 
     def get_peers(self, name: str, field: str) -> set[str]:
