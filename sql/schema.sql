@@ -1205,6 +1205,8 @@ begin
         raise exception 'it is not waiting for approval' using errcode = 'LG034';
     elsif v_last.kind = p_kind and v_last.body::jsonb = v_body then
         return;
+    elsif v_last.kind = 'approval.requested' and p_kind = 'rejection.lifted' then
+        raise exception 'its plan is not rejected' using errcode = 'LG034';
     elsif v_last.kind <> v_required_kind then
         raise exception 'its % is already %', split_part(v_last.kind, '.', 1), split_part(v_last.kind, '.', 2)
             using errcode = 'LG034';

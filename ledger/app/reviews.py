@@ -93,7 +93,7 @@ class Reviews:
             **await asyncio.to_thread(_select_page, changes, filters),
         )
         if run.approval is not None:
-            await self._add_decisions(review, run.binding_id, run.approval)
+            review = await self._add_decisions(review, run.binding_id, run.approval)
         if run.started_at:
             await self._add_outcomes(run, [change for change in review.changes if change.ordinals])
         return review
@@ -141,13 +141,12 @@ class Reviews:
         coverage = [line async for line in self._ledger.iter_coverage_lines(checksum)]
         return await asyncio.to_thread(_parse_stored, operations, coverage)
 
-    async def _add_decisions(self, review: PlanReview, binding_id: int, approval: Approval) -> None:
-        review.holds = approval.request.holds
-        if outdated := await describe_outdated_request(self._ledger, binding_id, approval):
-            review.warnings = [outdated]
+    async def _add_decisions(self, review: PlanReview, binding_id: int, approval: Approval) -> PlanReview:
         rejected = await find_rejected_targets(self._ledger, binding_id, approval)
         for change in review.changes:
             change.rejected = change.target in rejected
+        outdated = await describe_outdated_request(self._ledger, binding_id, approval)
+        return review.model_copy(update={"holds": approval.request.holds, "warnings": [outdated] if outdated else []})
 
     async def _add_outcomes(self, run: Run, changes: list[Change]) -> None:
         ordinals = [ordinal for change in changes for ordinal in change.ordinals]

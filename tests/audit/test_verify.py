@@ -399,6 +399,30 @@ def test_start_needs_an_earlier_approval_by_a_second_person(
     assert messages == ([f"Run run-create started without a valid approval: {problem}."] if problem else [])
 
 
+def test_release_by_a_committer_does_not_satisfy_a_rule(log: Log) -> None:
+    checksum = CREATED.checksum
+    request = ApprovalRequested(
+        plan_checksum=checksum,
+        source="netbox",
+        holds=[],
+        needs_approver=True,
+        fingerprint="f" * 64,
+        policy=Policy(),
+        created_at="",
+    )
+    start = log.find("run-create", "run.started")
+    log.insert(
+        start,
+        "plan.approved",
+        PlanDecided(plan_checksum=checksum, actor="jo", token_id=None, reason="ok"),
+        "run-create",
+    )
+    log.insert(start, "approval.requested", request, "run-create")
+
+    (problem,) = log.rechain().verify().problems
+    assert "no approver decided" in problem.message
+
+
 @pytest.mark.rules("G8")
 async def test_untouched_database_passes_with_the_reader_role(ledger: Ledger) -> None:
     report = await verify_binding(ledger, BINDING)

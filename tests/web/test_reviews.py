@@ -33,15 +33,24 @@ async def test_review_explains_the_request_and_pages_its_changes(writable: Writa
     assert (found["matches"], rest["matches"], len(rest["changes"])) == (1, 60, 2)
 
 
-async def test_approver_rejects_and_reopens(writable: WritableSite) -> None:
+async def test_approver_rejects_and_lifts_the_rejection(writable: WritableSite) -> None:
     path = await _request_approval(writable, "run-rejected")
     async with visitor(writable.server, Role.APPROVER) as user:
         form = await user.form(path) | {"reason": "not today", "decision": "reject"}
         other_plan = await user.send(path, form | {"expected_checksum": "0" * 64})
         assert (other_plan.status_code, "not today" in other_plan.text) == (409, True)
-        for decision, result in (("reject", "Rejected by"), ("reopen", "Reopened by")):
+        for decision, result in (("reject", "Rejected by"), ("approve", "rejection was lifted by")):
             assert (await user.send(path, form | {"decision": decision})).status_code == 303
             assert result in (await user.get(path)).text
+
+
+async def test_selection_must_fit_the_decision(writable: WritableSite) -> None:
+    path = await _request_approval(writable, "run-selected")
+    async with visitor(writable.server, Role.APPROVER) as user:
+        form = await user.form(path) | {"reason": "no"}
+        for fields in ({"decision": "approve", "selected": tag("tag-0").target}, {"decision": "reject_selected"}):
+            assert "selected" in (await user.send(path, form | fields)).text
+        assert (await user.get(BASE + path)).json()["run"]["state"] == "waiting"
 
 
 async def test_local_mode_decides_only_with_an_approvers_token(writable: WritableSite) -> None:

@@ -16,7 +16,7 @@ from pydantic import SecretStr
 from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.app.context import Context
-from ledger.app.decisions import approve_plan
+from ledger.app.decisions import approve_plan, reject_plan
 from ledger.app.settings import Settings
 from ledger.app.tokens import Role, generate_token, hash_token, revoke_token
 from ledger.core.errors import UsageError
@@ -30,7 +30,7 @@ from ledger.store.ledger import Ledger
 from tests.support.harness.lab import SCHEMA, Lab
 from tests.support.harness.pipeline import Pipeline, open_branch
 from tests.support.ledgers.store import connection_to
-from tests.support.plans.committed import commit_of, cover, save
+from tests.support.plans.committed import commit_of, cover, in_order, save
 from tests.support.plans.operations import create
 from tests.support.servers.sandbox import RunningSandbox, build_settings_lookup
 from tests.support.web.api import BASE, served
@@ -71,7 +71,7 @@ class Site:
         return (await writer.drain(run, actor="worker")).ending
 
     async def decide(self, commit: PlanCommit, state: str = "approved", *, token: str = "", reason: str = "ok") -> None:
-        kind, checksum = f"plan.{state}", commit.plan_checksum
+        kind, checksum = "rejection.lifted" if state == "lifted" else f"plan.{state}", commit.plan_checksum
         await self.ledger.decide_plan(
             1, commit.run_id, kind, checksum, reason=reason, by=SecretStr(token or self.token)
         )
@@ -131,13 +131,13 @@ async def test_old_snapshot_does_not_revive_a_revoked_token(site: Site) -> None:
     await site.assert_unwritten()
 
 
-async def test_resume_starts_no_waiting_rejected_or_reopened_plan(site: Site) -> None:
+async def test_resume_starts_no_waiting_or_rejected_plan(site: Site) -> None:
     commit = await site.request()
     with pytest.raises(errors.ApprovalMissingError):
         await site.resume(by="grace")
-    with pytest.raises(errors.CommandRefusedError, match="has not been rejected"):
-        await site.decide(commit, "reopened")
-    for state in ("rejected", "reopened"):
+    with pytest.raises(errors.CommandRefusedError, match="is not rejected"):
+        await site.decide(commit, "lifted")
+    for state in ("rejected", "lifted"):
         await site.decide(commit, state)
         with pytest.raises(errors.CommandRefusedError):
             await site.resume()
@@ -160,6 +160,22 @@ async def test_nobody_approves_what_they_committed_or_resumed(site: Site) -> Non
     await site.decide(commit, "rejected")
 
 
+async def test_nobody_approves_the_remainder_of_what_they_resumed(site: Site) -> None:
+    operations = in_order([create("LabHost", {"name": name}, {"name": name}) for name in "ab"])
+    root, binding = site.pipeline.root, site.pipeline.binding
+    run_dir = save(root, "run", operations, binding=binding, coverage=cover(operations, {}))
+    await site.ledger.submit_commit(1, commit_of(root, run_dir, binding=binding, actor="mallory", ledger_position=None))
+    await site.ledger.submit_stop(1, run_id="run", actor="mallory", reason="")
+    await site.assert_unwritten("plan.refused")
+    await site.resume(by="grace")
+    await site.assert_unwritten()
+    context = site.build_context(approver_token=site.token)
+    remainder = str((await reject_plan(context, "run", reason="no", only=["a"])).remainder)
+    for token in (site.token, await site.create_token("mallory")):
+        with pytest.raises(errors.DecisionForbiddenError, match="own commit"):
+            await approve_plan(context, remainder, reason="ok", token=SecretStr(token))
+
+
 async def test_approval_covers_only_its_binding_run_and_checksum(site: Site) -> None:
     first = await site.request("first")
     other = await site.admin.register_binding(first.binding.model_copy(update={"branch": "other"}))
@@ -173,8 +189,6 @@ async def test_approval_covers_only_its_binding_run_and_checksum(site: Site) -> 
     replay = await site.request("replay", policy=Policy(allow_stale=True))
     assert replay.plan_checksum == first.plan_checksum
     later = await site.request("later", "b", policy=Policy(allow_stale=True))
-    with pytest.raises(errors.CommandRefusedError, match="already superseded"):
-        await site.decide(replay)
     with pytest.raises(errors.CommandRefusedError):
         await site.ledger.submit_commit(1, later.model_copy(update={"run_id": "first"}))
     assert len(site.pipeline.mutations()) == 1

@@ -19,7 +19,6 @@ from ledger.events.commit import Policy
 from ledger.events.policy import ApprovalRules, Precedence
 from ledger.events.refusals import StalePlanError
 from ledger.store.errors import ApprovalMissingError, CommandRefusedError
-from ledger.store.ledger import Ledger
 from producers.planner.run import PlannedRun
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.lab import SCHEMA, Inventory, Lab
@@ -106,7 +105,7 @@ async def test_rules_select_plans(
     run = await submit(lab, inventory, **options)
     assert get_states(lab, run) == ["waiting" if reasons else "applied"]
     if reasons:
-        assert lab.pipeline.body("approval.requested")["reasons"] == reasons
+        assert [hold["reason"] for hold in lab.pipeline.body("approval.requested")["holds"]] == reasons
         assert len(lab.pipeline.mutations()) == 2
         assert await approve(lab, run) is ExitCode.DONE
 
@@ -132,8 +131,8 @@ async def test_only_an_explicit_setting_lifts_the_policy(lab: Lab) -> None:
     lab.pipeline.require_approval = "never"
     with pytest.raises(ApprovalMissingError):
         await resume(lab, second)
-    third = await submit(lab, hosts(a="3"))
-    assert get_states(lab, first, second, third) == ["superseded", "superseded", "applied"]
+    third = await submit(lab, hosts(a="4"))
+    assert get_states(lab, first, second, third) == ["waiting", "waiting", "applied"]
     assert [body["require_approval"] for body in lab.pipeline.events("policy.changed")] == [
         "always",
         "always",
@@ -171,50 +170,17 @@ async def test_equal_plan_makes_no_second_request_unless_observed_values_differ(
     assert get_states(lab, first, second) == ["waiting", "superseded"]
     assert len(lab.pipeline.events("approval.requested")) == 1
     lab.pipeline.sandbox.store.update(lab.find("a").id, {"note": "by hand"}, branch=lab.pipeline.branch)
-    assert get_states(lab, first, await submit(lab, hosts(a="2"))) == ["superseded", "waiting"]
+    assert get_states(lab, first, await submit(lab, hosts(a="2"))) == ["waiting", "waiting"]
 
 
-async def test_older_plan_does_not_replace_a_newer_request(lab: Lab) -> None:
-    older = await lab.plan("netbox", hosts(a="1"), **PRUNE)
-    newer = await submit(lab, hosts(a="2", b="1"))
-    await drain(lab, await commit(lab, older))
-    assert get_states(lab, older.run_id, newer) == ["superseded", "waiting"]
-
-
-async def test_returned_row_survives_an_approved_delete_that_has_not_started(lab: Lab) -> None:
-    delete = await submit(lab, hosts(a="1"), **PRUNE)
-    await lab.pipeline.decide("plan.approved", delete)
-    empty = await submit(lab, hosts(a="1", b="1"), **PRUNE)
-    assert await drain(lab, delete) is ExitCode.STALE
-    assert (get_states(lab, delete, empty), lab.pipeline.count("LabHost")) == (["superseded", "applied"], 2)
-
-
-@pytest.mark.parametrize(("kind", "state"), [("plan.approved", "superseded"), ("plan.rejected", "rejected")])
-async def test_decision_races_with_a_later_plan(
-    lab: Lab, kind: str, state: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    run = await submit(lab, hosts(a="2"))
-    store_plan = Ledger.store_plan
-
-    async def decide_and_store(*arguments: Any, **options: Any) -> None:
-        await lab.pipeline.decide(kind, run)
-        await store_plan(*arguments, **options)
-
-    with monkeypatch.context() as patch:
-        patch.setattr(Ledger, "store_plan", decide_and_store)
-        await submit(lab, hosts(a="1", b="1"))
-    await drain(lab, run)
-    assert (get_states(lab, run), get_note(lab)) == ([state], "1")
-
-
-async def test_rejected_change_is_refused_in_any_plan_until_reopened(lab: Lab) -> None:
+async def test_rejected_change_is_refused_in_any_plan_until_the_rejection_is_lifted(lab: Lab) -> None:
     run = await submit(lab, hosts(a="2", b="2"))
     await lab.pipeline.decide("plan.rejected", run)
     lab.pipeline.require_approval = "never"
     again = await submit(lab, hosts(a="2", b="3"))
     findings = lab.pipeline.body("plan.refused")["findings"]
     assert ["was rejected by grace" in finding["message"] for finding in findings] == [True]
-    await lab.pipeline.decide("plan.reopened", run)
+    await lab.pipeline.decide("rejection.lifted", run)
     with pytest.raises(CommandRefusedError):
         await resume(lab, run)
     assert await resume(lab, again) is ExitCode.DONE
@@ -225,14 +191,14 @@ async def test_no_option_skips_freshness_after_approval(lab: Lab) -> None:
     lab.find("a").values["note"] = "by hand"
     assert await approve(lab, run) is await resume(lab, run, freshness="none") is ExitCode.STALE
     lab.find("a").values["note"] = "1"
-    assert get_states(lab, run, await submit(lab, hosts(a="2"))) == ["superseded", "waiting"]
+    assert get_states(lab, run, await submit(lab, hosts(a="2"))) == ["refused", "waiting"]
 
 
 async def test_plan_without_coverage_waits_with_a_warning(lab: Lab) -> None:
     change = update("LabHost", {"name": "a"}, {"name": "a", "note": "2"}, destination_id=lab.find("a").id)
     outcome = await lab.pipeline.apply(save(lab.pipeline.root, "bare", [change], source="netbox", binding=None))
     assert outcome.exit_code is WAITING
-    assert "freshness cannot be checked" in lab.pipeline.body("approval.requested")["reasons"][-1]
+    assert "freshness cannot be checked" in lab.pipeline.body("approval.requested")["warnings"][-1]
     assert await approve(lab, "bare") is ExitCode.DONE
 
 
@@ -263,7 +229,7 @@ async def test_request_warns_about_a_misnamed_node(lab: Lab) -> None:
     await lab.pipeline.apply(
         save(lab.pipeline.root, "x", changes, source="netbox", binding=None, coverage=coverage, partial_updates=True)
     )
-    assert node in lab.pipeline.body("approval.requested")["reasons"][-1]
+    assert node in lab.pipeline.body("approval.requested")["warnings"][-1]
 
 
 async def test_resume_of_an_approved_run_cannot_allow_a_stale_plan(lab: Lab) -> None:
