@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-from collections.abc import AsyncIterator, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Literal
 
@@ -16,6 +16,7 @@ from ledger.app.context import Context, describe_ledger, get_embedded_server, is
 from ledger.app.destinations import build_infrahub_settings, list_credentials, open_infrahub_connector
 from ledger.app.inputs import ResolvedSource, Source, get_scheduled_source, resolve_source
 from ledger.app.notifications import create_client
+from ledger.app.scaffold import report_on_mapping
 from ledger.app.settings import DestinationSettings, NotificationSettings
 from ledger.approvals import validate_approval_kinds
 from ledger.core.errors import ApplyLedgerError, SafeText, format_sentence
@@ -27,11 +28,12 @@ from ledger.infrahub.gateway import InfrahubGateway, open_gateway
 from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership import resolve_precedence
 from ledger.plan.remote import ObjectStore
+from producers import sources
 from producers.config.loader import LoadedConfiguration
 from producers.documents.parser import parse_document
 from producers.documents.reader import read_files
-from producers.planner.extract.mapping import compile_mapping
-from producers.sources import close_source, open_configured_source
+from producers.planner.extract.mapping import CompiledMapping, compile_mapping
+from producers.scaffold.report import Report
 from producers.sources.context import SourceContext
 
 TESTED_SERIES = (1, 11)
@@ -57,7 +59,8 @@ Results = AsyncIterator[CheckResult]
 async def check_installation(context: Context, source: Source | None = None) -> Results:
     """Yield the result of each check as soon as it is known.
 
-    With ``source``, check that sync instead of all the destinations, syncs and receivers in the settings.
+    With ``source``, check that sync instead of all the destinations, syncs and receivers in the settings. It is then
+    read in full, to report what its mapping leaves out.
     """
     for subject, checks in _list_subjects(context, source):
         try:
@@ -73,7 +76,7 @@ def _list_subjects(context: Context, source: Source | None) -> list[tuple[str, R
     settings = context.settings
     subjects: list[tuple[str, Results]] = []
     if source is not None:
-        subjects.append(("Sync", _check_sync(context, source, with_destination=True)))
+        subjects.append(("Sync", _check_sync(context, source, is_selected=True)))
     else:
         subjects.append(("Settings", _check_settings(context)))
         for destination in settings.destination:
@@ -144,11 +147,11 @@ def _check_version(version: str) -> CheckResult:
     return _fail(f"Infrahub {version} is not supported.", f"Use Infrahub {tested}.")
 
 
-async def _check_sync(context: Context, source: Source, *, with_destination: bool = False) -> Results:
+async def _check_sync(context: Context, source: Source, *, is_selected: bool = False) -> Results:
     resolved = resolve_source(context.settings, source)
     yield _ok(f"Source {resolved.name!r} writes to {resolved.destination.binding}.")
     async with open_gateway(resolved.build_infrahub_settings(context.settings)) as gateway:
-        if with_destination:
+        if is_selected:
             async for result in _check_server(context, gateway, resolved.destination):
                 yield result
         schema = await InfrahubReader(gateway).schema()
@@ -156,10 +159,16 @@ async def _check_sync(context: Context, source: Source, *, with_destination: boo
             document = await asyncio.to_thread(parse_document, read_files(resolved.content), schema)
             yield _ok(f"The document matches the schema and has {format_count(len(document.operations), 'operation')}.")
             return
-        kinds = sorted(compile_mapping(resolved.content.config, schema).kinds)
+        mapping = compile_mapping(resolved.content.config, schema)
+        kinds = sorted(mapping.kinds)
         yield _ok(f"The mapping of {format_count(len(kinds), 'kind')} matches the schema.")
         yield await _check_permissions(context, gateway, kinds)
-    yield await _check_endpoints(context, resolved, resolved.content, schema)
+        async with _open_source(context, resolved, resolved.content, schema) as opened:
+            yield await _check_endpoints(opened, mapping)
+            if is_selected:
+                reader = InfrahubReader(gateway, schema=schema)
+                for result in _judge_report(await report_on_mapping(resolved.content.config, mapping, opened, reader)):
+                    yield result
 
 
 async def _check_permissions(context: Context, gateway: InfrahubGateway, kinds: Sequence[str]) -> CheckResult:
@@ -179,24 +188,43 @@ async def _check_permissions(context: Context, gateway: InfrahubGateway, kinds: 
     return _ok(f"The account may {', '.join(needed)} all mapped kinds.")
 
 
-async def _check_endpoints(
+@asynccontextmanager
+async def _open_source(
     context: Context, resolved: ResolvedSource, loaded: LoadedConfiguration, schema: DestinationSchema
-) -> CheckResult:
-    """Check that the source has every mapped endpoint. Rows are counted but not read."""
+) -> AsyncIterator[sources.Source]:
     config = loaded.config
-    names = dict.fromkeys(entry.endpoint for entry in compile_mapping(config, schema).entries)
     async with open_infrahub_connector(resolved.build_infrahub_settings(context.settings)) as connector:
         credentials = list_credentials(context.settings, config)
-        source_context = SourceContext(os.environ, config.schema_mapping, connector, credentials)
-        source = open_configured_source(loaded, source_context, schema)
+        source_context = SourceContext(
+            os.environ, config.schema_mapping, connector, credentials, needs_all_columns=True
+        )
+        source = sources.open_configured_source(loaded, source_context, schema)
         try:
-            counts = {name: await asyncio.to_thread(source.count, name) for name in names}
+            yield source
         finally:
-            close_source(source)
+            sources.close_source(source)
+
+
+async def _check_endpoints(source: sources.Source, mapping: CompiledMapping) -> CheckResult:
+    """Check that the source has every mapped endpoint. Rows are counted but not read."""
+    names = dict.fromkeys(entry.endpoint for entry in mapping.entries)
+    counts = {name: await asyncio.to_thread(source.count, name) for name in names}
     empty = [name for name, count in counts.items() if count == 0]
     if empty:
         return _warn(f"The source has no rows in {', '.join(empty)}.", "Check that these endpoints should be empty.")
     return _ok(f"The source has {format_count(len(counts), 'mapped endpoint')}.")
+
+
+def _judge_report(report: Report) -> Iterator[CheckResult]:
+    yield _ok(report.summary)
+    for sentence in report.list_omissions():
+        yield _warn(sentence, "")
+    for problem in report.problems:
+        yield _warn(f"{problem.message} {problem.extent}".rstrip(), format_sentence(problem.next_action))
+    if report.unmapped:
+        columns = "; ".join(f"{endpoint}: {', '.join(names)}" for endpoint, names in report.unmapped.items())
+        advice = "To see how init would map them, run it with --config-file in another folder, and compare."
+        yield _warn(f"Columns with data that are not mapped: {columns}.", advice)
 
 
 async def _check_receiver(receiver: NotificationSettings) -> Results:

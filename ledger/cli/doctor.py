@@ -29,7 +29,8 @@ def register(app: typer.Typer) -> None:
 def doctor(context: typer.Context, selection: SourceOptions, output: OutputOption = OutputFormat.TABLE) -> int:
     """Check the destinations, syncs, receivers, ledger and Kafka. Nothing is written, and no secret is shown.
 
-    With --name or --config-file, check only that sync and the ledger. The exit code is 1 if a check fails.
+    With --name or --config-file, check only that sync and the ledger, and read both ends to report the objects and
+    columns that the mapping leaves out. The exit code is 1 if a check fails.
     """
     source = _select_source(context, selection)
     results: list[CheckResult] = []

@@ -79,7 +79,7 @@ class SourceSelection:
             return self._to_document(self.document)
         if self.url is not None:
             raise build_unused_option_error("--url", "without --document")
-        return ConfigSource(self._find_config_file(), self.branch, _parse_source_settings(self.source_setting or []))
+        return ConfigSource(self._find_config_file(), self.branch, parse_source_settings(self.source_setting or []))
 
     def _to_document(self, path: Path) -> DocumentSource:
         unused = {
@@ -107,7 +107,8 @@ class SourceSelection:
         return self.config_file
 
 
-def _parse_source_settings(pairs: list[str]) -> dict[str, str]:
+def parse_source_settings(pairs: list[str]) -> dict[str, str]:
+    """Return the values of ``--source-setting`` by name, or raise ``UsageError``."""
     advice = "give each setting once, as in --source-setting directory=../data/day0"
     settings: dict[str, str] = {}
     for pair in pairs:

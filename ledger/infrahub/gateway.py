@@ -72,9 +72,21 @@ class InfrahubGateway:
 
     async def get(self, path: str) -> httpx.Response:
         """Get a JSON object from the REST API, or raise ``FailedExchange``."""
-        token = self.settings.token
-        headers = {} if token is None else {"X-INFRAHUB-KEY": token.get_secret_value()}
+        headers = self._build_headers()
         return await self._retry_read(lambda: self.transport(f"{self.settings.url}{path}", "GET", headers))
+
+    async def post(self, path: str, payload: dict[str, Any]) -> Exchange:
+        """Send JSON to a path of the REST API that changes nothing, and return the outcome of the last attempt."""
+        url, headers = f"{self.settings.url}{path}", self._build_headers() | {"content-type": "application/json"}
+        try:
+            await self._retry_read(lambda: self.transport(url, "POST", headers, payload=payload))
+        except FailedExchange as failure:  # The transport takes any other answer than GraphQL data for a failure.
+            return failure.exchange
+        return Exchange(Ending.RESPONDED, status=200)
+
+    def _build_headers(self) -> dict[str, str]:
+        token = self.settings.token
+        return {} if token is None else {"X-INFRAHUB-KEY": token.get_secret_value()}
 
     async def fetch_schema_document(self) -> Mapping[str, Any]:
         """Fetch the schema in the format of ``GET /api/schema``, or raise ``DestinationReadError``."""

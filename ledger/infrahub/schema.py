@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
-from ledger.core.errors import ConfigurationError
+from ledger.core.errors import ConfigurationError, format_sentence
 from ledger.core.schema import DestinationSchema, parse_schema
 from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.gateway import InfrahubGateway
@@ -89,6 +89,25 @@ async def fetch_schema(gateway: InfrahubGateway, cache: SchemaCache | None = Non
     if cache is not None:
         cache.add(binding.url, document, schema)
     return schema
+
+
+async def check_schema_file(gateway: InfrahubGateway, content: Mapping[str, Any]) -> bool:
+    """Ask whether the branch would accept a schema file. Return False if the server or the account cannot tell.
+
+    Raises:
+        ConfigurationError: The server would refuse the file.
+        DestinationReadError: The request failed.
+    """
+    query = urlencode({"branch": gateway.settings.branch})
+    exchange = await gateway.post(f"/api/schema/check?{query}", {"schemas": [content]})
+    if exchange.status == 422:
+        raise ConfigurationError(
+            format_sentence(f"Infrahub would refuse the schema extension: {gateway.describe(exchange)}"),
+            next_action="run init with --no-extension, which fits the schema as it is",
+        )
+    if exchange.status not in (200, 202, 401, 403, 404):
+        raise gateway.build_read_error(exchange, "the schema check")
+    return exchange.status in (200, 202)
 
 
 async def _fetch_hash(gateway: InfrahubGateway) -> str | None:

@@ -9,6 +9,7 @@ A plug-in is a class or function that takes ``settings`` and ``base_directory`` 
 - ``VERIFIES_READS = True`` declares that ``rows`` detects missing rows itself, so ``count`` only drives progress.
 - ``YIELDS_TEXT = True`` has text converted to the types of the mapped fields, as for CSV.
 - ``incomplete_read`` on the source says, after the last read, why rows may be missing. Deletes are then held.
+- ``list_endpoints()`` returns the names of all endpoints, so that ``doctor`` can report those that are not mapped.
 - ``close()`` is called after the last read.
 
 The adapters of infrahub-sync are not plug-ins. :mod:`producers.sources.bridge` runs them.

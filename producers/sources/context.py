@@ -91,6 +91,7 @@ class SourceContext:
     entries: Collection[EntryTable] = ()
     infrahub: InfrahubConnector | None = None
     credentials: Collection[SecretStr] = ()
+    needs_all_columns: bool = False
 
     def find_paths(self, endpoint: str) -> set[tuple[str, ...]] | None:
         """Return the paths that the mapping reads from an endpoint's rows, or None if they cannot be determined."""

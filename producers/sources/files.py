@@ -40,6 +40,10 @@ class FileSource:
         """The absolute path of the directory."""
         return str(self._directory)
 
+    def list_endpoints(self) -> list[str]:
+        """Return the names of the directory's files, without their suffix."""
+        return [path.stem for path in self._directory.glob(f"*{self.SUFFIX}")]
+
     def _resolve_path(self, endpoint: str) -> Path:
         path = (self._directory / f"{endpoint}{self.SUFFIX}").resolve()
         if not path.is_relative_to(self._directory):

@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, ClassVar
 
+from producers.errors import SourceUnreadableError
 from producers.sources.context import SourceContext
 from producers.sources.http import RestClient, RestSettings
 from producers.sources.pager import Pager, Row, SourcePage
+
+_NOT_APPS = ("status", "graphql", "installed-plugins")
+"""What the root of a Django REST framework API lists besides the groups of endpoints."""
 
 
 def _build_preset(prefix: str) -> dict[str, Any]:
@@ -94,6 +99,28 @@ class _DjangoSource(RestSource):
         """Return the current number of rows."""
         return self._create_pager(endpoint, {}).fetch({"limit": 1}).hints.total
 
+    def list_endpoints(self) -> list[str]:
+        """Return the endpoints that the API's root lists, including those of plug-ins, as in ``dcim.sites``."""
+        endpoints = []
+        for app in self._list_names("").difference(_NOT_APPS):
+            for name in self._list_names(f"{app}/").difference(_NOT_APPS):
+                if app != "plugins":
+                    endpoints.append(f"{app}.{name}")
+                    continue
+                with suppress(SourceUnreadableError):  # A plug-in need not list its endpoints.
+                    endpoints += [f"plugins.{name}.{item}" for item in self._list_names(f"plugins/{name}/")]
+        # In a dotted name, an underscore stands for a hyphen.
+        return [name.replace(".", "/") if "_" in name else name for name in endpoints]
+
+    def _list_names(self, path: str) -> set[str]:
+        try:
+            links = self._client.get(path, {}).json()
+        except ValueError:
+            links = None
+        if not isinstance(links, dict):
+            raise self._client.build_error(path, "the response does not list endpoints", "check the source's url")
+        return {name for name, link in links.items() if isinstance(link, str) and link.startswith("http")}
+
     def _build_path(self, endpoint: str) -> str:
         path, separator, query = endpoint.partition("?")
         if "/" not in path:
@@ -119,7 +146,8 @@ class NetBoxSource(_DjangoSource):
     def rows(self, endpoint: str) -> Iterator[Row]:
         """Yield all rows in order of id, with only the fields that the mapping reads."""
         params = {"ordering": "id"}
-        if paths := self._context.find_paths(endpoint):
+        paths = self._context.find_paths(endpoint)
+        if paths and not self._context.needs_all_columns:
             params["fields"] = ",".join(sorted({"id", "url", *(path[0] for path in paths)}))
         return self._create_pager(endpoint, params).read_by_id()
 

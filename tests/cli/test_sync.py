@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from producers.config.loader import load_configuration
 from tests.support.harness.cli import (
     CONFIGURATION,
     PLAN,
@@ -82,13 +81,6 @@ def test_address_in_the_environment_overrides_the_file_with_a_warning(cli: Comma
     text = CONFIGURATION.replace("infrahub\n", "infrahub\n  settings: {url: 'http://other.invalid'}\n")
     (cli.folder / "config.yml").write_text(text)
     assert "although the file has http://other.invalid" in cli.expect(0, *PLAN)
-
-
-def test_init_writes_a_valid_configuration_once(cli: CommandLine) -> None:
-    cli.expect(0, "init")
-    assert "already exists" in cli.expect(1, "init", "--source", "nautobot")
-    loaded = load_configuration(cli.folder / "config.yml")
-    assert (loaded.config.source.name, loaded.warnings) == ("netbox", ())
 
 
 def test_revert_needs_only_the_ledger(cli: CommandLine) -> None:

@@ -6,11 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from producers.config.loader import load_configuration
-from producers.config.transforms import apply_transforms, compile_transform
 from producers.errors import PlanRefusedError
 from producers.planner.extract.object_types import is_same_type
-from scripts.paths import ROOT
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import entry, mapped, operations, plan, write_config
 from tests.support.servers.rest_source import load_recording
@@ -61,14 +58,3 @@ async def test_entry_with_only_static_fields_makes_one_object(tmp_path: Path) ->
     mapping = [entry("LocationSite", "dcim.racks", ["name"], {"name": "name", "static": "unknown"})]
     run = await plan(write_config(tmp_path, load_recording("netbox"), mapping), FakeDestination(), tmp_path)
     assert [operation.identity for operation in operations(run)] == [{"name": "unknown"}]
-
-
-@pytest.mark.parametrize("name", ["netbox", "nautobot"])
-def test_example_reads_only_columns_that_the_source_has(name: str) -> None:
-    loaded, recording = load_configuration(ROOT / "examples" / name / "config.yml"), load_recording(name)
-    assert loaded.warnings == ()
-    for table in loaded.config.schema_mapping:
-        transforms = tuple(map(compile_transform, table.transforms))
-        columns = {field.mapping.partition(".")[0] for field in table.fields if field.mapping}
-        for row in recording.get(str(table.mapping), ()):
-            assert columns <= apply_transforms(transforms, row).keys()

@@ -18,6 +18,7 @@ from scripts.servers.sandbox.server import serve
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m scripts.servers.sandbox", description=__doc__)
     parser.add_argument("--schema", type=Path, required=True, help="a saved response to GET /api/schema")
+    parser.add_argument("--extension", type=Path, help="a schema extension that `apply-ledger init` has written")
     parser.add_argument("--host", default="127.0.0.1")
     parser.add_argument("--port", type=int, default=8000, help="0 picks a free port")
     arguments = parser.parse_args()
@@ -32,7 +33,7 @@ def main() -> None:
             print(f"next: export INFRAHUB_ADDRESS={url} INFRAHUB_API_TOKEN={token}", file=sys.stderr)
 
     try:
-        serve(arguments.host, arguments.port, arguments.schema, token, started=announce)
+        serve(arguments.host, arguments.port, arguments.schema, token, extension=arguments.extension, started=announce)
     except ConfigurationError as error:
         sys.exit(str(error))
 

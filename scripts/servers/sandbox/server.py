@@ -15,6 +15,8 @@ from starlette.types import ASGIApp
 
 from ledger.core.errors import ConfigurationError
 from ledger.core.http_server import get_listener_url, open_listener
+from producers.config.loader import read_yaml_document
+from producers.scaffold.schema import apply_extension
 from scripts.servers.sandbox.app import create_app
 
 _KEEP_ALIVE_SECONDS = 5
@@ -44,6 +46,7 @@ def serve(
     token: str,
     *,
     seed: str | None = None,
+    extension: Path | None = None,
     started: Callable[[str], None] = lambda _url: None,
 ) -> None:
     """Serve a sandbox until SIGINT or SIGTERM, calling ``started`` with its URL once it accepts requests.
@@ -51,7 +54,10 @@ def serve(
     Raises:
         ConfigurationError: The schema document is invalid, or the address is not available.
     """
-    sandbox = create_app(load_schema_document(schema_path), token=token, seed=seed)
+    document = load_schema_document(schema_path)
+    if extension is not None:
+        document = apply_extension(document, read_yaml_document(extension))
+    sandbox = create_app(document, token=token, seed=seed)
     listener = open_listener(host, port)
     _ForegroundServer(sandbox, lambda: started(get_listener_url(listener))).run(sockets=[listener])
 

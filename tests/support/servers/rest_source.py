@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import json
+import lzma
 import ssl
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any
@@ -26,9 +27,15 @@ def load_recording(name: str) -> dict[str, list[dict[str, Any]]]:
     return {path.stem: [json.loads(line) for line in path.read_bytes().splitlines()] for path in paths}
 
 
+def load_inventory(name: str) -> dict[str, list[dict[str, Any]]]:
+    """Return the rows of all endpoints of the demo inventory, as ``tests.live.sources`` has recorded them."""
+    rows: dict[str, list[dict[str, Any]]] = json.loads(lzma.decompress((RECORDINGS / f"{name}.json.xz").read_bytes()))
+    return rows
+
+
 @dataclass
 class RestServer:
-    """The server's state. Pages are silently capped at three rows, and ``next`` links name another host.
+    """The server's state. Pages are silently capped at ``max_page_size``, and ``next`` links name another host.
 
     Attributes:
         responses: Sent first, one per request, instead of pages.
@@ -39,6 +46,7 @@ class RestServer:
     url: str = ""
     version: str = "3.2"
     filters_by_id: bool = True
+    max_page_size: int = 3
     requests: list[httpx.Request] = field(default_factory=list)
     responses: list[httpx.Response] = field(default_factory=list)
     edit_page: Callable[[dict[str, Any]], object] = lambda page: None
@@ -49,26 +57,38 @@ class RestServer:
             return self.responses.pop(0)
         if request.headers.get("authorization") != f"Token {TOKEN}":
             return httpx.Response(403, json={"detail": "Invalid token"})
-        rows = self.rows.get(request.url.path.removeprefix("/api/").strip("/").replace("/", "."))
+        endpoint = request.url.path.removeprefix("/api/").strip("/").replace("/", ".")
+        rows = self.rows.get(endpoint)
         if rows is None:
-            return httpx.Response(404, html="<!DOCTYPE html>")
+            return self._list_names(f"{endpoint}.".lstrip("."))
         query = request.url.params
         if "id__gt" in query and self.filters_by_id:
             rows = [row for row in rows if row["id"] > int(query["id__gt"])]
         if "fields" in query:
             rows = [{name: row[name] for name in query["fields"].split(",") if name in row} for row in rows]
         start = int(query.get("offset", 0))
-        end = start + min(int(query.get("limit", 50)), 3)
+        end = start + min(int(query.get("limit", 50)), self.max_page_size)
         link = f"http://other.invalid{request.url.path}?{query.set('offset', end)}" if end < len(rows) else None
         page = {"count": len(rows), "next": link, "results": rows[start:end]}
         self.edit_page(page)
         return httpx.Response(200, json=page, headers={"API-Version": self.version})
 
+    def _list_names(self, prefix: str) -> httpx.Response:
+        """Answer as the root of the API, or of one of its apps, does."""
+        names = [name.removeprefix(prefix).partition(".")[0] for name in self.rows if name.startswith(prefix)]
+        if not names:
+            return httpx.Response(404, html="<!DOCTYPE html>")
+        return httpx.Response(200, json={name: f"http://other.invalid/{name}/" for name in names})
+
+
+def serve_recording(name: str, *, tls: bool = False) -> AbstractContextManager[RestServer]:
+    """Serve the recording of ``netbox`` or ``nautobot`` in a thread."""
+    return serve_rows(RestServer(load_recording(name)), tls=tls)
+
 
 @contextmanager
-def serve_recording(name: str, *, tls: bool = False) -> Iterator[RestServer]:
-    """Serve the recording of ``netbox`` or ``nautobot`` in a thread."""
-    state = RestServer(load_recording(name))
+def serve_rows(state: RestServer, *, tls: bool = False) -> Iterator[RestServer]:
+    """Run a server in a thread."""
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:

@@ -1,0 +1,148 @@
+"""Writing the first configuration of a sync, and reporting what a configuration leaves out."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from ledger.app.destinations import build_infrahub_settings, select_destination
+from ledger.app.settings import Settings
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ConfigurationError, UsageError
+from ledger.infrahub.gateway import open_gateway
+from ledger.infrahub.reader import InfrahubReader
+from ledger.infrahub.schema import check_schema_file
+from producers.config.model import SyncConfiguration
+from producers.config.settings import find_secret_settings
+from producers.planner.extract.mapping import CompiledMapping
+from producers.scaffold.catalog import KNOWN_SOURCES, load_catalog
+from producers.scaffold.inventory import Inventory
+from producers.scaffold.pipeline import build_scaffold
+from producers.scaffold.report import Report, build_report, read_objects
+from producers.scaffold.schema import Schema
+from producers.sources import Source, close_source, get_location, open_source
+from producers.sources.context import SourceContext
+
+EXTENSION_FILE = "schema-extension.yml"
+SCHEMA_LIBRARY = "https://github.com/opsmill/schema-library"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class InitOptions:
+    """What to read, and where to write.
+
+    Attributes:
+        source: The name of a built-in source that can list its endpoints.
+        settings: The source's settings. They are written to the file, so they must not include credentials.
+        config_file: The file to create. The extension is created beside it.
+        url, branch: The destination. The defaults are those of a document.
+        can_extend: Whether the configuration may depend on a schema extension.
+    """
+
+    source: str
+    settings: Mapping[str, str] = field(default_factory=dict)
+    config_file: Path
+    url: str | None = None
+    branch: str | None = None
+    can_extend: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class InitResult:
+    """The extension's file, if one is needed, whether Infrahub could check it, and what a sync would do."""
+
+    binding: DestinationBinding
+    extension_file: Path | None
+    is_checked: bool
+    report: Report
+
+
+async def write_scaffold(settings: Settings, options: InitOptions) -> InitResult:
+    """Read the source and the destination, and create the configuration and its schema extension.
+
+    Raises:
+        ConfigurationError: A file exists, Infrahub has no schema or refuses the extension, or nothing fits its schema.
+        UsageError: A setting is a credential.
+        ApplyLedgerError: The source or the destination cannot be read.
+    """
+    extension_file = options.config_file.with_name(EXTENSION_FILE)
+    _require_new(options.config_file)
+    destination = select_destination(settings, options.url, options.branch)
+    source = _open_source(options)
+    try:
+        infrahub = build_infrahub_settings(settings, destination)
+        async with open_gateway(infrahub, timeout=infrahub.read_timeout) as gateway:
+            schema = Schema(await gateway.fetch_schema_document())
+            if schema.is_empty:
+                raise ConfigurationError(
+                    f"Infrahub at {destination.binding} has no schema yet.",
+                    next_action=f"get OpsMill's schema library from {SCHEMA_LIBRARY}, load its base and the "
+                    "extensions that you need with `infrahubctl schema load`, and run init again",
+                )
+            header = _build_header(options, source, destination.binding)
+            inventory = await asyncio.to_thread(Inventory, source, load_catalog(options.source))
+            scaffold = await build_scaffold(header, inventory, schema, gateway, can_extend=options.can_extend)
+            is_checked = False
+            if scaffold.extension is not None:
+                _require_new(extension_file)
+                is_checked = await check_schema_file(gateway, yaml.safe_load(scaffold.extension))
+    finally:
+        close_source(source)
+
+    options.config_file.parent.mkdir(parents=True, exist_ok=True)
+    options.config_file.write_text(scaffold.configuration, encoding="utf-8")
+    if scaffold.extension is None:
+        return InitResult(destination.binding, None, is_checked, scaffold.report)
+    extension_file.write_text(scaffold.extension, encoding="utf-8")
+    return InitResult(destination.binding, extension_file, is_checked, scaffold.report)
+
+
+def _require_new(path: Path) -> None:
+    if os.path.lexists(path):
+        raise ConfigurationError(
+            f"{path} already exists.", next_action="remove it, or choose another folder with --config-file"
+        )
+
+
+def _open_source(options: InitOptions) -> Source:
+    if secrets := find_secret_settings(options.settings):
+        raise UsageError(
+            f"The source setting {min(secrets)!r} is a credential, which must not be written to a file.",
+            next_action=f"set {options.source.upper()}_TOKEN instead",
+        )
+    return open_source(
+        options.source,
+        settings=options.settings,
+        base_directory=Path.cwd(),
+        overridden=options.settings,
+        context=SourceContext(os.environ),
+    )
+
+
+def _build_header(options: InitOptions, source: Source, binding: DestinationBinding) -> dict[str, Any]:
+    settings = dict(options.settings)
+    if options.source in KNOWN_SOURCES:
+        settings["url"] = str(get_location(source)).removesuffix("/api")
+    for name in settings.keys() & {"directory", "ca_file"}:  # In the file, a path starts at the file's folder.
+        if not Path(settings[name]).is_absolute():
+            settings[name] = os.path.relpath(settings[name], options.config_file.parent)
+    return {
+        "name": f"from-{options.source}",
+        "source": {"name": options.source, "settings": dict(sorted(settings.items()))},
+        "destination": {"name": "infrahub", "settings": {"url": binding.url}},
+    }
+
+
+async def report_on_mapping(
+    config: SyncConfiguration, mapping: CompiledMapping, source: Source, reader: InfrahubReader
+) -> Report:
+    """Read both ends in full, and return what a sync would bring and leave out. Nothing is saved."""
+    inventory = await asyncio.to_thread(Inventory, source, load_catalog(config.source.name))
+    destination = await read_objects(reader, mapping)
+    return await asyncio.to_thread(build_report, config, mapping, inventory, destination, {})

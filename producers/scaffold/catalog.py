@@ -1,0 +1,176 @@
+"""The format of the files in ``data``: the vocabulary, and a catalog for each source that is known."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from fnmatch import fnmatchcase
+from functools import cache
+from importlib.resources import files
+from typing import Any
+
+import yaml
+from pydantic import BaseModel, ConfigDict
+
+KNOWN_SOURCES = ("netbox", "nautobot")
+
+
+class _Data(BaseModel):
+    model_config = ConfigDict(frozen=True, extra="forbid")
+
+
+class Vocabulary(_Data):
+    """Names that mean the same. ``vocabulary.yml`` explains each part."""
+
+    kinds: dict[str, list[str]]
+    fields: list[list[str]]
+    choices: dict[str, list[str]]
+    near_choices: dict[str, list[str]]
+    units: dict[str, dict[str, float]]
+
+
+class Column(_Data):
+    """A value of a table's rows.
+
+    Attributes:
+        value: A dotted path or a Jinja expression. The default is the column's name.
+        fields: Further names of the fields that it can fill. Of several links, the first with a peer wins.
+        choices: The values that it can take besides those in the rows. None if it is no choice.
+        peers: The endpoints that a link refers to.
+        many: Whether it is a list.
+        peer_type: The path of the type of a link's peer: in the row or, for a list, in each peer.
+        placeholder: An expression for the name of a placeholder, for rows that lack this link.
+        required: Whether rows without this link are rather left out than given a placeholder.
+        quantity: What it measures, as a key of ``Vocabulary.units``.
+        unit, unit_column: Its unit, or the path of the unit in the row.
+        fractional: Whether a number can have a fraction.
+        guess: What the value is, if it is only a guess.
+        custom_type, label: The type and label of a custom field.
+    """
+
+    name: str
+    value: str = ""
+    fields: tuple[str, ...] = ()
+    choices: tuple[str, ...] | None = None
+    peers: tuple[str, ...] = ()
+    many: bool = False
+    peer_type: str = ""
+    placeholder: str = ""
+    required: bool = False
+    quantity: str = ""
+    unit: str = ""
+    unit_column: str = ""
+    fractional: bool = False
+    guess: str = ""
+    custom_type: str = ""
+    label: str = ""
+
+    def list_names(self) -> set[str]:
+        """Return the stems of all names of the fields that this column can fill."""
+        return {*find_synonyms(self.name), *map(stem, self.fields)}
+
+
+class Selection(_Data):
+    """The rows in which ``column`` has one of the ``values``, or ``contains`` a value.
+
+    With neither, it selects the rows that no other table of the endpoint takes.
+    """
+
+    column: str
+    values: tuple[str, ...] = ()
+    contains: str = ""
+
+
+class Table(_Data):
+    """The rows of an endpoint that describe one sort of object.
+
+    Attributes:
+        name: What one object is called. ``Vocabulary.kinds`` has its synonyms.
+        guesses: The names of kinds that can serve if no synonym does.
+        shares_kind: Whether its kind may also be that of another table.
+        unnamed: An expression for the name of a row that has none.
+        qualified: Expressions that make ``$name`` unique, best first.
+        qualifies_all: Whether twins are so usual that all names are qualified as soon as there are some.
+    """
+
+    name: str
+    endpoint: str
+    where: Selection | None = None
+    columns: tuple[Column, ...] = ()
+    guesses: tuple[str, ...] = ()
+    shares_kind: bool = False
+    unnamed: str = ""
+    qualified: tuple[str, ...] = ()
+    qualifies_all: bool = False
+
+
+class Catalog(_Data):
+    """What is known about a source. The ignored names are patterns for what is not inventory, or only derived."""
+
+    title: str = "the source"
+    ignored_endpoints: tuple[str, ...] = ()
+    ignored_columns: tuple[str, ...] = ("id",)
+    tables: tuple[Table, ...] = ()
+
+    def is_inventory(self, endpoint: str) -> bool:
+        """Return whether an endpoint's rows count as objects, unlike users or logs."""
+        is_known = any(table.endpoint == endpoint and table.where is None for table in self.tables)
+        return is_known or not _matches_any(endpoint, self.ignored_endpoints)
+
+    def is_ignored(self, column: str) -> bool:
+        """Return whether a column holds nothing of its own, like a count or a URL."""
+        return _matches_any(column, self.ignored_columns)
+
+
+def _matches_any(name: str, patterns: Iterable[str]) -> bool:
+    return any(fnmatchcase(name, pattern) for pattern in patterns)
+
+
+@cache
+def load_catalog(source: str) -> Catalog:
+    """Return the catalog of a source. That of an unknown source has no tables."""
+    if source not in KNOWN_SOURCES:
+        return Catalog()
+    document = _read_data(source)
+    shared = document.pop("columns")
+    for table in document["tables"]:
+        columns = []
+        for name, definition in table["columns"].items():
+            columns.append({"name": name, **(shared.get(name, {}) if definition is None else definition)})
+        table["columns"] = columns
+    return Catalog.model_validate(document)
+
+
+@cache
+def load_vocabulary() -> Vocabulary:
+    """Return the vocabulary."""
+    return Vocabulary.model_validate(_read_data("vocabulary"))
+
+
+def _read_data(name: str) -> Any:
+    return yaml.safe_load(files("producers.scaffold").joinpath(f"data/{name}.yml").read_text(encoding="utf-8"))
+
+
+@cache
+def stem(name: str) -> str:
+    """Return what the spellings of a name share. Both ``IPAddress`` and ``ip-addresses`` give ``ipaddr``."""
+    letters = re.sub(r"[\W_]", "", name.lower())
+    return letters.rstrip("eisy") or letters
+
+
+@cache
+def find_synonyms(name: str) -> frozenset[str]:
+    """Return the stems of a field's name and of its synonyms."""
+    stems = {stem(name)}
+    for group in load_vocabulary().fields:
+        if stem(name) in map(stem, group):
+            stems.update(map(stem, group))
+    return frozenset(stems)
+
+
+def list_nouns(name: str) -> list[str]:
+    """Return the stems of a table's name and of its synonyms, best first."""
+    for noun, synonyms in load_vocabulary().kinds.items():
+        if stem(noun) == stem(name):
+            return [stem(name), *map(stem, synonyms)]
+    return [stem(name)]

@@ -1,0 +1,196 @@
+# What scaffolding knows about Nautobot 2 and 3. See Catalog in catalog.py. Other endpoints and columns are matched by
+# name.
+title: Nautobot
+
+ignored_endpoints: [users.*, extras.*, ui.*, dcim.connected-device, "*-connections", dcim.location-types,
+                    "*-assignments", ipam.ip-address-to-interface, dcim.cables-to-cable-terminations]
+ignored_columns: [id, url, display, object_type, natural_slug, notes_url, created, last_updated, "*_count", tree_depth,
+                  tagged_items, content_types, location_type, cable, cable_peer*, connected_endpoint*, ip_addresses,
+                  termination*, circuit_termination_*, host, mask_length, ip_version, network, broadcast,
+                  prefix_length, nat_outside_list, prefixes, "*_unit"]
+
+# The definition of a column that a table lists without one.
+columns:
+  tags: {peers: [extras.tags], many: true}
+  status: {peers: [extras.statuses], choices: []}
+  role: {peers: [extras.roles], choices: []}
+  tenant: {peers: [tenancy.tenants]}
+  manufacturer: {peers: [dcim.manufacturers]}
+  platform: {peers: [dcim.platforms]}
+  provider: {peers: [circuits.providers]}
+  location: {peers: [dcim.locations], peer_type: location.location_type.id, fields: [site, parent, scope]}
+  locations: {peers: [dcim.locations], peer_type: location_type.id, many: true, fields: [site, scope]}
+  device: {peers: [dcim.devices]}
+  primary_ip: {value: primary_ip4 or primary_ip6, peers: [ipam.ip-addresses]}
+  namespace: {peers: [ipam.namespaces], fields: [ip_namespace]}
+  untagged_vlan: {peers: [ipam.vlans]}
+  tagged_vlans: {peers: [ipam.vlans], many: true}
+  mode: {choices: [access, tagged, tagged-all], fields: [l2_mode, switchport_mode]}
+  type: {choices: [], fields: [port_type, interface_type]}
+
+tables:
+  - {name: tag, endpoint: extras.tags, columns: {name, description}}
+  - name: tenant group
+    endpoint: tenancy.tenant-groups
+    columns: {name, description, parent: {peers: [tenancy.tenant-groups], fields: [parent_group]}}
+  - name: tenant
+    endpoint: tenancy.tenants
+    columns: {name, description, tags, tenant_group: {peers: [tenancy.tenant-groups], fields: [group]}}
+  - {name: manufacturer, endpoint: dcim.manufacturers, columns: {name, description}}
+  - {name: provider, endpoint: circuits.providers, columns: {name, tags}}
+  - {name: rir, endpoint: ipam.rirs, columns: {name, description, is_private}}
+
+  # There is one such table for each location type, with the name of that type.
+  - name: location
+    endpoint: dcim.locations
+    where: {column: location_type.name}
+    guesses: [site, location]
+    qualified: ["(parent.name ~ '/' if parent else '') ~ $name"]
+    columns:
+      {name, description, facility, time_zone, status, tenant, tags, physical_address: {fields: [address]},
+       parent: {peers: [dcim.locations], peer_type: parent.location_type.id, fields: [region, site]}}
+  - name: rack
+    endpoint: dcim.racks
+    qualifies_all: true
+    qualified: ["location.name ~ '/' ~ $name"]
+    columns: {name, facility_id, serial, asset_tag, u_height, status, role, location, tenant, tags}
+
+  - {name: platform, endpoint: dcim.platforms, columns: {name, description, manufacturer}}
+  - name: device type
+    endpoint: dcim.device-types
+    qualified: ["manufacturer.name ~ ' ' ~ $name"]
+    columns: {model: {fields: [name]}, part_number, u_height, is_full_depth, manufacturer, tags}
+  - name: device role
+    endpoint: extras.roles
+    where: {column: content_types, contains: dcim.device}
+    columns: {name, description, color}
+  - {name: virtual chassis, endpoint: dcim.virtual-chassis, columns: {name, domain, tags}}
+  - name: device
+    endpoint: dcim.devices
+    unnamed: "'device-' ~ id"
+    qualified: ["$name ~ ' (' ~ location.name ~ ')'"]
+    columns:
+      {name, serial, asset_tag, status, platform, rack: {peers: [dcim.racks], fields: [location]}, location,
+       primary_ip, tenant, tags, device_type: {peers: [dcim.device-types], fields: [model, type]},
+       role: {peers: [extras.roles], choices: [], fields: [device_role, function]},
+       position: {fields: [rack_position, rack_unit]}, face: {choices: [front, rear]},
+       virtual_chassis: {peers: [dcim.virtual-chassis]}}
+
+  - {name: vlan group, endpoint: ipam.vlan-groups, columns: {name, description, location}}
+  - name: vlan
+    endpoint: ipam.vlans
+    qualifies_all: true
+    qualified:
+      - "(vlan_group.name if vlan_group else locations | map(attribute='name') | min | default('global')) ~ '/' ~ $name"
+    columns:
+      {name, vid: {fields: [number]}, description, status, role, locations, tenant, tags,
+       vlan_group: {peers: [ipam.vlan-groups], fields: [group, l2domain, vlan_domain, domain],
+                    placeholder: "'site-' ~ locations | map(attribute='name') | min if locations else 'global'"}}
+
+  - name: lag interface
+    endpoint: dcim.interfaces
+    where: {column: type.value, values: [lag]}
+    guesses: [virtual interface]
+    shares_kind: true
+    columns:
+      <<: &interface
+        {name, device, label, description, type, enabled, mgmt_only, mtu, mac_address, mode, untagged_vlan,
+         tagged_vlans, role, tags, speed: {quantity: speed, unit: kbps}, vrf: {peers: [ipam.vrfs]}, status,
+         parent_interface: {peers: [dcim.interfaces]}}
+      bundle_number:
+        value: "name | select('in', '0123456789') | join | int"
+        fields: [lag_id, lag_number]
+        guess: the digits of the name
+  - name: virtual interface
+    endpoint: dcim.interfaces
+    where: {column: type.value, values: [virtual, bridge]}
+    guesses: [interface l3]
+    shares_kind: true
+    columns: *interface
+  - name: physical interface
+    endpoint: dcim.interfaces
+    where: {column: type.value}
+    guesses: [interface l2]
+    columns:
+      <<: *interface
+      # Schemas usually require a LAG's members to be on its own device.
+      lag:
+        value: "lag if lag and lag.device and device and lag.device.id == device.id else none"
+        peers: [dcim.interfaces]
+        fields: [bundle]
+  - {name: console port, endpoint: dcim.console-ports, columns: &port {name, device, label, description, type, tags}}
+  - {name: power port, endpoint: dcim.power-ports, columns: *port}
+  - {name: power outlet, endpoint: dcim.power-outlets, columns: *port}
+  - {name: rear port, endpoint: dcim.rear-ports, columns: *port}
+  - {name: front port, endpoint: dcim.front-ports, columns: {<<: *port, rear_port: {peers: [dcim.rear-ports]}}}
+
+  - name: cluster
+    endpoint: virtualization.clusters
+    columns:
+      {name, location, tenant, tags, cluster_group: {peers: [virtualization.cluster-groups], fields: [group]},
+       cluster_type: {peers: [virtualization.cluster-types], choices: [], fields: [type, technology]}}
+  - name: virtual machine
+    endpoint: virtualization.virtual-machines
+    qualified: ["$name ~ ' (' ~ cluster.name ~ ')'"]
+    columns:
+      {name, status, role, platform, primary_ip, tenant, tags, vcpus, memory: {quantity: memory, unit: MB},
+       disk: {quantity: storage, unit: GB}, cluster: {peers: [virtualization.clusters], fields: [host]}}
+  - name: vm interface
+    endpoint: virtualization.interfaces
+    shares_kind: true
+    columns:
+      {name, description, enabled, mtu, mac_address, mode, untagged_vlan, tagged_vlans, status, tags,
+       virtual_machine: {peers: [virtualization.virtual-machines], fields: [device, vm]}}
+
+  - {name: route target, endpoint: ipam.route-targets, columns: {name, description, tenant, tags}}
+  - {name: namespace, endpoint: ipam.namespaces, columns: {name, description}}
+  - name: vrf
+    endpoint: ipam.vrfs
+    qualified: ["namespace.name ~ '/' ~ $name"]
+    columns:
+      {name, description, rd, namespace, tenant, tags, import_targets: {peers: [ipam.route-targets], many: true},
+       export_targets: {peers: [ipam.route-targets], many: true}}
+  - name: prefix
+    endpoint: ipam.prefixes
+    columns:
+      {prefix: {fields: [network, cidr]}, description, status, role, namespace, locations, tenant, tags,
+       is_pool: {value: "type.value == 'pool'"}, vlan: {peers: [ipam.vlans]}, vrfs: {peers: [ipam.vrfs], many: true},
+       parent: {peers: [ipam.prefixes]}}
+  - name: ip address
+    endpoint: ipam.ip-addresses
+    columns:
+      {address: {fields: [ip]}, description, dns_name, status, role, tenant, tags,
+       namespace: {value: parent.namespace, peers: [ipam.namespaces], fields: [ip_namespace]},
+       interface: {value: interfaces + vm_interfaces, peers: [dcim.interfaces, virtualization.interfaces],
+                   peer_type: object_type, many: true, fields: [port, assigned_to]}}
+
+  - {name: circuit type, endpoint: circuits.circuit-types, columns: {name, description}}
+  - name: circuit
+    endpoint: circuits.circuits
+    qualified: ["provider.name ~ '/' ~ $name"]
+    columns:
+      {cid: {fields: [name]}, description, status, provider, tenant, tags, commit_rate: {quantity: speed, unit: kbps},
+       circuit_type: {peers: [circuits.circuit-types], choices: [], fields: [type]}}
+  - name: circuit termination
+    endpoint: circuits.circuit-terminations
+    columns:
+      {description, xconnect_id, tags, circuit: {peers: [circuits.circuits]}, port_speed: {quantity: speed, unit: kbps},
+       term_side: {value: term_side, choices: [A, Z], fields: [side, name]},
+       location: {peers: [dcim.locations], fields: [site], required: true}}
+  - name: cable
+    endpoint: dcim.cables
+    unnamed: "'#' ~ id"
+    columns:
+      {label: {fields: [name]}, status, tags,
+       color: {value: color,
+               choices: [aa1409, f44336, e91e63, ffe4e1, ff66ff, 9c27b0, 673ab7, 3f51b5, 2196f3, 03a9f4, 00bcd4, "009688",
+                         00ffff, 2f6a31, 4caf50, 8bc34a, cddc39, ffeb3b, ffc107, ff9800, ff5722, "795548", c0c0c0,
+                         9e9e9e, 607d8b, "111111", ffffff]},
+       type: {fields: [cable_type],
+              choices: [cat3, cat5, cat5e, cat6, cat6a, cat7, cat7a, cat8, mrj21-trunk, dac-active, dac-passive, coaxial,
+                        mmf, mmf-om1, mmf-om2, mmf-om3, mmf-om4, mmf-om5, smf, smf-os1, smf-os2, aoc, power]},
+       length: {quantity: length, unit_column: length_unit.value}, length_unit: {choices: [km, m, cm, mi, ft, in]},
+       terminations: {value: "[termination_a, termination_b] | select | list", many: true, peer_type: object_type,
+                      fields: [connected_endpoints, endpoints, ends],
+                      peers: [dcim.interfaces, dcim.front-ports, dcim.rear-ports, dcim.console-ports, dcim.power-ports,
+                              dcim.power-outlets, circuits.circuit-terminations]}}

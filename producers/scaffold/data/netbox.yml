@@ -1,0 +1,251 @@
+# What scaffolding knows about NetBox 4. See Catalog in catalog.py. Other endpoints and columns are matched by name.
+title: NetBox
+
+ignored_endpoints: [core.*, users.*, extras.*, dcim.connected-device, dcim.cable-terminations,
+                    dcim.module-type-profiles]
+ignored_columns: [id, url, display, display_url, slug, created, last_updated, _*, "*_count", count_*, family, children,
+                  scope_type, scope_id, assigned_object_*, termination_*, cable, cable_end, link_peers*, members,
+                  connected_endpoints*, config_context, primary_ip4, primary_ip6, primary_mac_address, mac_addresses,
+                  bridge_interfaces, nat_outside, allocated_*, utilization, tagged_items, total_vlan_ids, "*_unit"]
+
+# The definition of a column that a table lists without one.
+columns:
+  tags: {peers: [extras.tags], many: true}
+  tenant: {peers: [tenancy.tenants]}
+  manufacturer: {peers: [dcim.manufacturers]}
+  platform: {peers: [dcim.platforms]}
+  provider: {peers: [circuits.providers]}
+  rir: {peers: [ipam.rirs]}
+  rack: {peers: [dcim.racks], fields: [location]}
+  location: {peers: [dcim.locations], fields: [parent, room, row]}
+  site: {peers: [dcim.sites], fields: [location, parent]}
+  scope:
+    peers: [dcim.sites, dcim.locations, dcim.regions, dcim.site-groups, dcim.racks]
+    peer_type: scope_type
+    fields: [site, location]
+  device: {peers: [dcim.devices]}
+  device_type: {peers: [dcim.device-types], fields: [model, type]}
+  primary_ip: {peers: [ipam.ip-addresses]}
+  vrf: {peers: [ipam.vrfs], fields: [ip_namespace]}
+  vlan: {peers: [ipam.vlans]}
+  untagged_vlan: {peers: [ipam.vlans]}
+  tagged_vlans: {peers: [ipam.vlans], many: true}
+  mode: {choices: [access, tagged, tagged-all, q-in-q], fields: [l2_mode, switchport_mode]}
+  type: {choices: [], fields: [port_type, interface_type]}
+  u_height: {fractional: true}
+  weight: {quantity: weight, unit_column: weight_unit.value}
+
+tables:
+  - {name: tag, endpoint: extras.tags, columns: {name, description}}
+  - name: tenant group
+    endpoint: tenancy.tenant-groups
+    columns: {name, slug, description, parent: {peers: [tenancy.tenant-groups], fields: [parent_group]}}
+  - name: tenant
+    endpoint: tenancy.tenants
+    columns: {name, slug, description, tags, group: {peers: [tenancy.tenant-groups], fields: [tenant_group]}}
+  - {name: manufacturer, endpoint: dcim.manufacturers, columns: {name, slug, description, tags}}
+  - {name: provider, endpoint: circuits.providers, columns: {name, slug, description, tags}}
+  - {name: rir, endpoint: ipam.rirs, columns: {name, slug, description, is_private, tags}}
+  - {name: asn, endpoint: ipam.asns, columns: {asn: {fields: [number]}, description, rir, tenant, tags}}
+
+  - name: region
+    endpoint: dcim.regions
+    columns: {name, slug, description, tags, parent: {peers: [dcim.regions]}}
+  - {name: site group, endpoint: dcim.site-groups, columns: {name, slug, description, tags}}
+  - name: site
+    endpoint: dcim.sites
+    guesses: [location]
+    columns:
+      {name, slug, description, facility, time_zone, tenant, tags, physical_address: {fields: [address]},
+       status: {choices: [planned, staging, active, decommissioning, retired]},
+       region: {peers: [dcim.regions], fields: [parent]}, group: {peers: [dcim.site-groups], fields: [site_group]},
+       asns: {peers: [ipam.asns], many: true}}
+  - name: location
+    endpoint: dcim.locations
+    qualified: ["site.slug ~ '/' ~ $name"]
+    columns:
+      {name, slug, description, parent: {peers: [dcim.locations]}, site, tenant, tags,
+       status: {choices: [planned, staging, active, decommissioning, retired]}}
+  - {name: rack role, endpoint: dcim.rack-roles, columns: {name, slug, description, color}}
+  - name: rack
+    endpoint: dcim.racks
+    qualifies_all: true
+    qualified: ["site.slug ~ '/' ~ $name", "site.slug ~ '/' ~ (location.slug ~ '/' if location else '') ~ $name"]
+    columns:
+      {name, description, facility_id, serial, asset_tag, u_height: {}, weight, location, site, tenant, tags,
+       status: {choices: [reserved, available, planned, active, deprecated]},
+       role: {peers: [dcim.rack-roles], choices: [], fields: [rack_role]}}
+
+  - name: platform
+    endpoint: dcim.platforms
+    qualified: ["(manufacturer.name ~ ' ' if manufacturer else '') ~ $name"]
+    columns: {name, slug, description, manufacturer, tags}
+  - name: device type
+    endpoint: dcim.device-types
+    qualified: ["manufacturer.name ~ ' ' ~ $name"]
+    columns:
+      {model: {fields: [name]}, slug, description, part_number, u_height, is_full_depth, weight, manufacturer, tags,
+       weight_unit: {choices: [kg, g, lb, oz]}, default_platform: {peers: [dcim.platforms], fields: [platform]}}
+  - {name: device role, endpoint: dcim.device-roles, columns: {name, slug, description, color}}
+  - {name: virtual chassis, endpoint: dcim.virtual-chassis, columns: {name, description, domain, tags}}
+  - name: device
+    endpoint: dcim.devices
+    unnamed: "'device-' ~ id"
+    qualified: ["$name ~ ' (' ~ site.slug ~ ')'"]
+    columns:
+      {name, description, serial, asset_tag, device_type, platform, rack, location, site, primary_ip, tenant, tags,
+       manufacturer: {value: device_type.manufacturer, peers: [dcim.manufacturers]},
+       position: {fractional: true, fields: [rack_position, rack_unit]}, face: {choices: [front, rear]},
+       status: {choices: [offline, active, planned, staged, failed, inventory, decommissioning]},
+       role: {peers: [dcim.device-roles], choices: [], fields: [device_role, function]},
+       virtual_chassis: {peers: [dcim.virtual-chassis]}, parent_device: {peers: [dcim.devices]}}
+
+  - {name: vlan group, endpoint: ipam.vlan-groups, columns: {name, slug, description, scope, tenant, tags}}
+  - {name: ipam role, endpoint: ipam.roles, columns: {name, slug, description}}
+  - name: vlan
+    endpoint: ipam.vlans
+    qualifies_all: true
+    qualified:
+      - "(group.slug if group else site.slug if site else 'global') ~ '/' ~ $name"
+      - "(group.slug if group else site.slug if site else 'global') ~ '/' ~ vid ~ ' ' ~ $name"
+    columns:
+      {name, vid: {fields: [number]}, description, tenant, tags,
+       status: {choices: [active, reserved, deprecated]}, role: &ipam_role {peers: [ipam.roles], choices: []},
+       group: {peers: [ipam.vlan-groups], fields: [vlan_group, l2domain, vlan_domain, domain],
+               placeholder: "'site-' ~ site.slug if site else 'global'"},
+       site: {peers: [dcim.sites], fields: [location, vlan_group, l2domain, vlan_domain, domain]}}
+
+  - name: lag interface
+    endpoint: dcim.interfaces
+    where: {column: type.value, values: [lag]}
+    guesses: [virtual interface]
+    shares_kind: true
+    columns:
+      <<: &interface
+        {name, device, label, description, type, enabled, mgmt_only, mtu, mac_address, mode, untagged_vlan,
+         tagged_vlans, tags, speed: {quantity: speed, unit: kbps}, vrf: {peers: [ipam.vrfs]},
+         status: &enabled {value: "'active' if enabled else 'disabled'", choices: [active, disabled]},
+         parent: {peers: [dcim.interfaces], fields: [parent_interface]}}
+      bundle_number:
+        value: "name | select('in', '0123456789') | join | int"
+        fields: [lag_id, lag_number]
+        guess: the digits of the name
+  - name: virtual interface
+    endpoint: dcim.interfaces
+    where: {column: type.value, values: [virtual, bridge]}
+    guesses: [interface l3]
+    shares_kind: true
+    columns: *interface
+  - name: physical interface
+    endpoint: dcim.interfaces
+    where: {column: type.value}
+    guesses: [interface l2]
+    columns:
+      <<: *interface
+      # Schemas usually require a LAG's members to be on its own device.
+      lag: {value: "lag if lag and lag.device.id == device.id else none", peers: [dcim.interfaces], fields: [bundle]}
+  - {name: console port, endpoint: dcim.console-ports, columns: &port {name, device, label, description, type, tags}}
+  - {name: power port, endpoint: dcim.power-ports, columns: *port}
+  - {name: power outlet, endpoint: dcim.power-outlets, columns: *port}
+  - {name: rear port, endpoint: dcim.rear-ports, columns: *port}
+  - name: front port
+    endpoint: dcim.front-ports
+    columns:
+      <<: *port
+      # NetBox 4.5 replaced rear_port by a list.
+      rear_port:
+        value: "rear_port if rear_port is defined else {'id': rear_ports[0].rear_port} if rear_ports else none"
+        peers: [dcim.rear-ports]
+      rear_port_position:
+        value: >-
+          rear_port_position if rear_port is defined else rear_ports[0].rear_port_position if rear_ports else none
+
+  - name: cluster
+    endpoint: virtualization.clusters
+    columns:
+      {name, description, scope, tenant, tags,
+       status: {choices: [planned, staging, active, decommissioning, offline]},
+       type: {peers: [virtualization.cluster-types], choices: [], fields: [cluster_type, technology]},
+       group: {peers: [virtualization.cluster-groups], fields: [cluster_group]}}
+  - name: virtual machine
+    endpoint: virtualization.virtual-machines
+    qualified: ["$name ~ ' (' ~ (cluster.name if cluster else 'VM') ~ ')'"]
+    columns:
+      {name, description, platform, primary_ip, tenant, tags, vcpus: {fractional: true},
+       memory: {quantity: memory, unit: MB}, disk: {quantity: storage, unit: MB},
+       status: {choices: [offline, active, planned, staged, failed, decommissioning, paused]},
+       role: {peers: [dcim.device-roles], choices: []}, site: {peers: [dcim.sites], fields: [location]},
+       device: {peers: [dcim.devices], fields: [host]}, cluster: {peers: [virtualization.clusters], fields: [host]}}
+  - name: vm interface
+    endpoint: virtualization.interfaces
+    shares_kind: true
+    columns:
+      {name, description, enabled, mtu, mac_address, mode, untagged_vlan, tagged_vlans, tags, status: *enabled,
+       virtual_machine: {peers: [virtualization.virtual-machines], fields: [device, vm]}}
+
+  - {name: route target, endpoint: ipam.route-targets, columns: {name, description, tenant, tags}}
+  # Addresses are unique within a VRF in NetBox, and within a namespace in Infrahub.
+  - {name: namespace, endpoint: ipam.vrfs, columns: {name}}
+  - name: vrf
+    endpoint: ipam.vrfs
+    columns:
+      {name, description, rd, enforce_unique, tenant, tags,
+       namespace: {value: "{'id': id, 'url': url}", peers: [ipam.vrfs], fields: [ip_namespace]},
+       import_targets: {peers: [ipam.route-targets], many: true},
+       export_targets: {peers: [ipam.route-targets], many: true}}
+  - {name: aggregate, endpoint: ipam.aggregates, columns: {prefix, description, date_added, rir, tenant, tags}}
+  - name: prefix
+    endpoint: ipam.prefixes
+    columns:
+      {prefix: {fields: [network, cidr]}, description, is_pool, vrf, scope, vlan, tenant, tags, role: *ipam_role,
+       status: {choices: [container, active, reserved, deprecated]}}
+  - name: ip range
+    endpoint: ipam.ip-ranges
+    columns:
+      {start_address, end_address, description, vrf, tenant, tags, role: *ipam_role,
+       status: {choices: [active, reserved, deprecated]}}
+  - name: ip address
+    endpoint: ipam.ip-addresses
+    columns:
+      {address: {fields: [ip]}, description, dns_name, vrf, tenant, tags,
+       status: {choices: [active, reserved, deprecated, dhcp, slaac]},
+       role: {choices: [loopback, secondary, anycast, vip, vrrp, hsrp, glbp, carp]},
+       assigned_object: {peers: [dcim.interfaces, virtualization.interfaces], peer_type: assigned_object_type,
+                         fields: [interface, port, assigned_to]}}
+
+  - {name: circuit type, endpoint: circuits.circuit-types, columns: {name, slug, description}}
+  - name: circuit
+    endpoint: circuits.circuits
+    qualified: ["provider.slug ~ '/' ~ $name"]
+    columns:
+      {cid: {fields: [name]}, description, provider, tenant, tags, commit_rate: {quantity: speed, unit: kbps},
+       status: {choices: [planned, provisioning, active, offline, deprovisioning, decommissioned]},
+       type: {peers: [circuits.circuit-types], choices: [], fields: [circuit_type]}}
+  - name: circuit termination
+    endpoint: circuits.circuit-terminations
+    columns:
+      {description, xconnect_id, tags, circuit: {peers: [circuits.circuits]},
+       term_side: {value: term_side, choices: [A, Z], fields: [side, name]},
+       port_speed: {quantity: speed, unit: kbps},
+       termination: {peers: [dcim.sites, dcim.locations, circuits.provider-networks], peer_type: termination_type,
+                     fields: [location, site]}}
+  - name: cable
+    endpoint: dcim.cables
+    unnamed: "'#' ~ id"
+    columns:
+      {label: {fields: [name]}, description, tenant, tags,
+       color: {value: color,
+               choices: [aa1409, f44336, e91e63, ffe4e1, ff66ff, 9c27b0, 673ab7, 3f51b5, 2196f3, 03a9f4, 00bcd4, "009688",
+                         00ffff, 2f6a31, 4caf50, 8bc34a, cddc39, ffeb3b, ffc107, ff9800, ff5722, "795548", c0c0c0,
+                         9e9e9e, 607d8b, "111111", ffffff]},
+       type: {value: type, fields: [cable_type],
+              choices: [cat3, cat5, cat5e, cat6, cat6a, cat7, cat7a, cat8, mrj21-trunk, dac-active, dac-passive, coaxial,
+                        mmf, mmf-om1, mmf-om2, mmf-om3, mmf-om4, mmf-om5, smf, smf-os1, smf-os2, aoc, power, usb]},
+       status: {choices: [connected, planned, decommissioning]},
+       length: {quantity: length, unit_column: length_unit.value}, length_unit: {choices: [km, m, cm, mi, ft, in]},
+       terminations: {value: a_terminations + b_terminations, fields: [connected_endpoints, endpoints, ends],
+                      <<: &ends {many: true, peer_type: object_type,
+                                 peers: [dcim.interfaces, dcim.front-ports, dcim.rear-ports, dcim.console-ports,
+                                         dcim.power-ports, dcim.power-outlets, circuits.circuit-terminations]}},
+       a_terminations: {<<: *ends, fields: [a_end, side_a, endpoint_a, interface_a]},
+       b_terminations: {<<: *ends, fields: [b_end, side_b, endpoint_b, interface_b, z_end, side_z]}}

@@ -1,0 +1,126 @@
+"""The mapping while it is being drafted."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from ledger.core.schema import Kind
+from producers.config.filters import compile_filter
+from producers.config.model import FilterTable, TransformTable
+from producers.config.transforms import compile_transform
+from producers.planner.extract.source import ABSENT, get_path_value
+from producers.scaffold.catalog import Column, Table
+
+Row = Mapping[str, Any]
+
+
+class UnmappableError(Exception):
+    """A column or a table cannot be mapped. The message is the reason, as a clause."""
+
+
+@dataclass(frozen=True, slots=True)
+class Expression:
+    """A dotted path in a row, or a Jinja expression without its braces."""
+
+    text: str
+    is_path: bool = False
+
+    @classmethod
+    def parse(cls, text: str) -> Expression:
+        """Return the path or the Jinja expression that a catalog spells."""
+        return cls(text, is_path=re.fullmatch(r"[\w.]+", text) is not None)
+
+    @classmethod
+    def from_column(cls, column: Column) -> Expression:
+        """Return the value of a column."""
+        return cls.parse(column.value) if column.value else cls(column.name, is_path=True)
+
+    def __str__(self) -> str:
+        """Return Jinja that can be a part of another expression, or raise ``UnmappableError``."""
+        guard, operand = self.split_guard()
+        return f"({guard}{operand})" if guard else operand
+
+    def split_guard(self) -> tuple[str, str]:
+        """Return ``("site and ", "site.name")`` for ``site.name``. Unlike a path, Jinja fails below a null."""
+        if not self.is_path:
+            return "", f"({self.text})"
+        column, *keys = self.text.split(".")
+        if not column.isidentifier():
+            raise UnmappableError("it needs a transform, which cannot read a column of that name")
+        guard, operand = "", column
+        for key in keys:
+            if operand != "custom_fields":
+                guard += f"{operand} and "
+            is_plain = key.isidentifier() and not hasattr(dict, key)
+            operand += f".{key}" if is_plain else f"[{key!r}]"
+        return guard, operand
+
+    def evaluate(self, rows: Iterable[Row]) -> list[Any]:
+        """Return the value for each row, as a sync would compute it.
+
+        Raises:
+            InvalidRowError: The expression fails for a row.
+        """
+        if self.is_path:
+            path = tuple(self.text.split("."))
+            values = (get_path_value(row, path) for row in rows)
+            return [None if value is ABSENT else value for value in values]
+        transform = compile_transform(TransformTable(field="result", expression=f"{{{{ {self.text} }}}}"))
+        results = []
+        for row in rows:
+            changed = dict(row)
+            transform.apply(changed)
+            results.append(changed["result"])
+        return results
+
+
+@dataclass(slots=True)
+class Field:
+    """A mapped field.
+
+    Attributes:
+        value: Where the value comes from. If None, it is ``static``.
+        column: The column that ``value`` is based on.
+        reference: The kind of a relationship's peers.
+        comments: What the reader of the file should know, such as a guess.
+        new_choices: The choices that the extension must add to the attribute.
+    """
+
+    name: str
+    value: Expression | None = None
+    static: Any = None
+    column: Column | None = None
+    reference: str | None = None
+    comments: list[str] = field(default_factory=list)
+    new_choices: Sequence[str] = ()
+
+
+@dataclass(slots=True)
+class Entry:
+    """A mapping entry, with the rows that its filters select."""
+
+    table: Table
+    kind: Kind
+    rows: Sequence[Row]
+    filters: list[FilterTable] = field(default_factory=list)
+    fields: dict[str, Field] = field(default_factory=dict)
+    identifiers: tuple[str, ...] = ()
+    comments: list[str] = field(default_factory=list)
+
+    def add_filter(self, condition: FilterTable) -> None:
+        """Add a filter, and drop the rows that it excludes."""
+        self.filters.append(condition)
+        self.rows = list(filter(compile_filter(condition).matches, self.rows))
+
+    def evaluate(self, name: str) -> list[Any]:
+        """Return a field's value for each row."""
+        mapped = self.fields[name]
+        return [mapped.static] * len(self.rows) if mapped.value is None else mapped.value.evaluate(self.rows)
+
+
+def has_data(value: Any) -> bool:
+    """Return whether a value is neither null nor empty. Zero and false are data."""
+    return value not in (None, "", [], {})

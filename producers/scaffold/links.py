@@ -1,0 +1,245 @@
+"""Filling relationships: find the links for each, and derive the peers that a mandatory one needs."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from ledger.core.schema import Kind, Relationship
+from ledger.plan.validation.keying import get_candidate_keys
+from producers.config.model import FilterTable
+from producers.scaffold.catalog import Column
+from producers.scaffold.draft import Entry, Expression, Field, UnmappableError, has_data
+from producers.scaffold.schema import Schema
+
+_SYSTEM_RELATIONSHIPS = ("Group", "Profile", "Template")
+_MAX_PLACEHOLDER_DEPTH = 6
+
+
+@dataclass(frozen=True, slots=True)
+class _Link:
+    """A column that can fill a relationship, the kinds of its peers, and the types of peers that do not fit."""
+
+    column: Column
+    kinds: set[str]
+    misfits: list[str]
+
+
+class LinkMapper:
+    """Maps the relationships of entries. With ``by_name``, a column of text can name a peer, as in a file."""
+
+    def __init__(self, schema: Schema, entries: Sequence[Entry], *, by_name: bool) -> None:
+        self._schema = schema
+        self._by_name = by_name
+        self._mapped_kinds = {entry.kind.kind for entry in entries}
+        self._kinds_by_endpoint: dict[str, set[str]] = defaultdict(set)
+        self._kinds_by_url: dict[str, set[str]] = defaultdict(set)
+        for entry in entries:
+            self._kinds_by_endpoint[entry.table.endpoint].add(entry.kind.kind)
+            for row in entry.rows:
+                self._kinds_by_url[str(row.get("url"))].add(entry.kind.kind)
+
+    def map_relationships(self, entry: Entry) -> list[Entry]:
+        """Add a field for each relationship that can be filled, and return the entries of the peers that it derives.
+
+        Raises:
+            UnmappableError: A mandatory relationship cannot be filled.
+        """
+        derived = []
+        for relationship in _list_writable(entry.kind):
+            links = self._find_links(entry, relationship)
+            if links:
+                entry.fields[relationship.name] = _build_field(entry, relationship, links)
+            elif self._by_name:
+                derived += self._map_by_name(entry, relationship)
+            if not relationship.optional:
+                derived += self._fill_mandatory(entry, relationship, links)
+        return derived
+
+    def _find_links(self, entry: Entry, relationship: Relationship) -> list[_Link]:
+        """Return the links that fit a relationship by name and kind or, for a mandatory one, the only one by kind."""
+        allowed = set(self._schema.parsed.concrete_kinds(relationship.peer))
+        links = []
+        for column in entry.table.columns:
+            kinds = allowed & {kind for endpoint in column.peers for kind in self._kinds_by_endpoint[endpoint]}
+            if kinds:
+                links.append(_Link(column, kinds, self._find_misfits(entry, column, allowed)))
+
+        names = self._schema.list_field_names(entry.kind, relationship.name)
+        named = [link for link in links if not names.isdisjoint(link.column.list_names())]
+        standard = [link for link in named if not link.column.custom_type]
+        if named:
+            return standard or named[:1]
+        unnamed = [link for link in links if not link.column.custom_type]
+        if len(unnamed) == 1 and not relationship.optional:
+            column = unnamed[0].column.model_copy(update={"guess": "the only link to that kind"})
+            return [_Link(column, unnamed[0].kinds, unnamed[0].misfits)]
+        return []
+
+    def _find_misfits(self, entry: Entry, column: Column, allowed: set[str]) -> list[str]:
+        """Return the types of which a link has peers, but none of an allowed kind."""
+        if not column.peer_type:
+            return []
+        peer_type = Expression(column.peer_type, is_path=True)
+        values = Expression.from_column(column).evaluate(entry.rows)
+        peers = [peer for value in values for peer in value or ()] if column.many else values
+        types = peer_type.evaluate(peers if column.many else entry.rows)
+        fits: dict[str, bool] = defaultdict(bool)
+        for peer, name in zip(peers, types, strict=True):
+            if peer and name:
+                url = (peer.get("object") or peer).get("url")  # A cable's termination wraps its peer.
+                fits[name] |= not allowed.isdisjoint(self._kinds_by_url[url])
+        return sorted(name for name, is_fitting in fits.items() if not is_fitting)
+
+    def _map_by_name(self, entry: Entry, relationship: Relationship) -> list[Entry]:
+        """Map a column that has a relationship's name. If no table has the peers, they are derived from the column."""
+        names = self._schema.list_field_names(entry.kind, relationship.name)
+        column = next((item for item in entry.table.columns if not names.isdisjoint(item.list_names())), None)
+        if column is None:
+            return []
+        value = Expression.from_column(column)
+        sample = next(filter(has_data, value.evaluate(entry.rows)), "")
+        is_mapped = not self._mapped_kinds.isdisjoint(self._schema.parsed.concrete_kinds(relationship.peer))
+        is_name = isinstance(sample[0] if isinstance(sample, list) else sample, str)
+        if is_mapped or is_name:
+            entry.fields[relationship.name] = Field(relationship.name, value, reference=relationship.peer)
+        peer = self._schema.parsed.node(relationship.peer)
+        if is_mapped or not is_name or peer is None or relationship.cardinality == "many":
+            return []
+        derived = self._derive(entry, peer, Field("", value), f"One for each {column.name}.")
+        if not derived:
+            return []  # The names must exist in Infrahub.
+        derived[-1].add_filter(FilterTable(field=column.name, operation="is_not_empty"))
+        return derived
+
+    def _fill_mandatory(self, entry: Entry, relationship: Relationship, links: Sequence[_Link]) -> list[Entry]:
+        """Give the rows that have no peer a placeholder or, if that would change what they are, leave them out."""
+        field = entry.fields.get(relationship.name)
+        column = links[0].column if links else None
+        if column is not None and column.placeholder:
+            return self._add_named_placeholders(entry, relationship, links)
+        if field is not None and all(map(has_data, entry.evaluate(relationship.name))):
+            return []
+
+        key_fields = {path.field for key in get_candidate_keys(entry.kind) for path in key}
+        is_required = relationship.name in key_fields or (column is not None and column.required)
+        derived = [] if is_required else self._derive_placeholder(entry, relationship, links, depth=0)
+        if derived:
+            _add_placeholder(entry, relationship, derived[-1])
+        elif field is None:
+            raise UnmappableError(f"{entry.kind.kind} needs a {relationship.name}, which the source does not give")
+        elif field.value is not None and field.value.is_path:
+            entry.add_filter(FilterTable(field=field.value.text, operation="is_not_empty"))
+            entry.comments.append(f"Rows without a {field.value.text} are left out, because the schema needs one.")
+        return derived
+
+    def _add_named_placeholders(self, entry: Entry, relationship: Relationship, links: Sequence[_Link]) -> list[Entry]:
+        """Add the placeholders that the catalog names, such as a VLAN group for each site."""
+        name = Expression(links[0].column.placeholder)
+        peer = self._schema.parsed.kinds[min(links[0].kinds)]
+        comment = f"Guess: placeholders, because each {entry.kind.kind} needs a {relationship.name}."
+        derived = self._derive(entry, peer, Field("", name), comment)
+        if derived:
+            for link in links:
+                derived[-1].add_filter(FilterTable(field=link.column.name, operation="is_empty"))
+            field = entry.fields[relationship.name]
+            field.value = Expression(f"{field.value} or {name}")
+        return derived
+
+    def _derive_placeholder(
+        self, entry: Entry, relationship: Relationship, links: Sequence[_Link], *, depth: int
+    ) -> list[Entry]:
+        """Return the entries of one placeholder and of those that it needs itself, or none if it cannot be made."""
+        comment = f"Guess: a placeholder, because each {entry.kind.kind} needs a {relationship.name}."
+        linked = [kind for link in reversed(links) for kind in sorted(link.kinds)]
+        for name in (*linked, *self._schema.parsed.concrete_kinds(relationship.peer)):
+            kind = self._schema.parsed.kinds[name]
+            label = Field("", static=f"unassigned-{name.removeprefix(self._schema.get_namespace(kind)).lower()}")
+            derived = self._derive(entry, kind, label, comment, depth=depth) if kind in self._schema.kinds else []
+            if derived:
+                return derived
+        return []
+
+    def _derive(self, origin: Entry, kind: Kind, name: Field, comment: str, *, depth: int = 0) -> list[Entry]:
+        """Return the entries that make objects of which only a name is known. The one for ``kind`` is the last."""
+        key = next(iter(get_candidate_keys(kind)), ())
+        mandatory = [item for item in kind.attributes.values() if not item.optional and not item.read_only]
+        is_named = len(key) == 1 and key[0].relationship is None
+        if (
+            not is_named
+            or depth > _MAX_PLACEHOLDER_DEPTH
+            or any(item.kind != "Text" or item.enum for item in mandatory)
+        ):
+            return []
+        entry = Entry(origin.table, kind, origin.rows, list(origin.filters), comments=[comment])
+        entry.identifiers = (key[0].field,)
+        for attribute in (key[0].field, *(item.name for item in mandatory)):
+            entry.fields[attribute] = Field(attribute, name.value, name.static)
+
+        needed: list[Entry] = []
+        for relationship in _list_writable(kind):
+            if not relationship.optional:
+                parents = self._derive_placeholder(entry, relationship, (), depth=depth + 1)
+                if not parents:
+                    return []
+                _add_placeholder(entry, relationship, parents[-1])
+                needed += parents
+        return [*needed, entry]
+
+
+def _list_writable(kind: Kind) -> list[Relationship]:
+    relationships = []
+    for relationship in kind.relationships.values():
+        is_system = relationship.read_only or relationship.kind in _SYSTEM_RELATIONSHIPS
+        if not is_system and relationship.name not in kind.closed_ends:
+            relationships.append(relationship)
+    return relationships
+
+
+def _build_field(entry: Entry, relationship: Relationship, links: Sequence[_Link]) -> Field:
+    """Return the field that takes the first peer of some links. Peers that do not fit are left out."""
+    kinds = {kind for link in links for kind in link.kinds}
+    field = Field(relationship.name, reference=kinds.pop() if len(kinds) == 1 else relationship.peer)
+    field.comments += [f"Guess: {link.column.guess}." for link in links if link.column.guess]
+    first = links[0]
+    if first.misfits and len(links) == 1 and not first.column.many and not relationship.optional:
+        entry.add_filter(FilterTable(field=first.column.peer_type, operation="not in", value=first.misfits))
+        entry.comments.append(f"Rows are left out if their {first.column.name} cannot be the {relationship.name}.")
+        field.value = Expression.from_column(first.column)
+        return field
+
+    values = [_select_peers(entry, relationship, link, field) for link in links]
+    field.value = values[0] if len(values) == 1 else Expression(" or ".join(map(str, values)))
+    return field
+
+
+def _select_peers(entry: Entry, relationship: Relationship, link: _Link, field: Field) -> Expression:
+    column = link.column
+    value = Expression.from_column(column)
+    if link.misfits:
+        field.comments.append("Peers of the listed types are left out, because they do not fit.")
+        if column.many:
+            value = Expression(f"{value} | rejectattr({column.peer_type!r}, 'in', {link.misfits!r}) | list")
+        else:
+            value = Expression(f"none if {Expression.parse(column.peer_type)} in {link.misfits!r} else {value}")
+    if column.many and relationship.cardinality == "one" and any(map(_has_several, value.evaluate(entry.rows))):
+        field.comments.append("The schema takes one peer, so the field stays empty for a row that has several.")
+        value = Expression(f"{value} if ({value} or []) | length == 1 else none")
+    return value
+
+
+def _has_several(peers: Sequence[Mapping[str, Any]] | None) -> bool:
+    return peers is not None and len(peers) > 1
+
+
+def _add_placeholder(entry: Entry, relationship: Relationship, placeholder: Entry) -> None:
+    name = placeholder.fields[placeholder.identifiers[0]].static
+    field = entry.fields.get(relationship.name)
+    if field is None:
+        entry.fields[relationship.name] = Field(relationship.name, static=name, reference=placeholder.kind.kind)
+        return
+    field.value = Expression(f"{field.value} or {name!r}")
+    if field.reference != placeholder.kind.kind:
+        field.reference = relationship.peer

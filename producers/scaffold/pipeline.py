@@ -1,0 +1,132 @@
+"""The stages of scaffolding, in order."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+import yaml
+
+from ledger.core.errors import ConfigurationError
+from ledger.core.schema import DestinationSchema
+from ledger.infrahub.gateway import InfrahubGateway
+from ledger.infrahub.objects import FieldSelection, ObservedObject
+from ledger.infrahub.reader import InfrahubReader
+from producers.config.model import SyncConfiguration
+from producers.planner.extract.mapping import compile_mapping
+from producers.scaffold.catalog import Table
+from producers.scaffold.entries import Draft, draft_entries
+from producers.scaffold.extension import Extension, complete_extension, propose_fields, propose_nodes
+from producers.scaffold.inventory import Inventory, describe_columns, list_tables
+from producers.scaffold.kinds import Pair, pair_tables
+from producers.scaffold.render import render_configuration, render_extension
+from producers.scaffold.report import Report, build_report, read_objects
+from producers.scaffold.schema import Schema, apply_extension
+from producers.scaffold.twins import qualify_twins
+
+
+@dataclass(frozen=True, slots=True)
+class Scaffold:
+    """The text of the two files, and what a sync with them would do. ``extension`` is None if none is needed."""
+
+    configuration: str
+    extension: str | None
+    report: Report
+
+
+async def build_scaffold(
+    header: Mapping[str, Any], inventory: Inventory, schema: Schema, gateway: InfrahubGateway, *, can_extend: bool
+) -> Scaffold:
+    """Return the configuration for a source and a destination. The same rows and schema give the same text.
+
+    Args:
+        header: The configuration's keys ``name``, ``source`` and ``destination``.
+        inventory: The source.
+        schema: The destination's schema.
+        gateway: The destination. It is only read.
+        can_extend: Whether the configuration may depend on a schema extension.
+
+    Raises:
+        ConfigurationError: Nothing in the source fits the schema.
+        ApplyLedgerError: One of the two cannot be read.
+    """
+    draft, extension = await asyncio.to_thread(_draft_mapping, inventory, schema, can_extend=can_extend)
+    extended = _extend(schema, extension).parsed
+
+    # Names do not decide which objects are read, so the draft serves before its twins are qualified.
+    mapping = compile_mapping(_parse(render_configuration(header, draft.entries)), extended)
+    destination = await read_objects(_ExtendedReader(gateway, schema.parsed), mapping)
+    if inventory.catalog.tables:  # Twins in a file are more likely a mistake, so the report shows them instead.
+        await asyncio.to_thread(qualify_twins, draft.entries, extended, destination)
+
+    text = render_configuration(header, draft.entries)
+    config = _parse(text)
+    mapped = {entry.table.endpoint for entry in draft.entries}
+    reasons = {name: "the schema has no kind for them" for name in inventory.counts if name not in mapped}
+    report = await asyncio.to_thread(
+        build_report, config, compile_mapping(config, extended), inventory, destination, reasons | draft.reasons
+    )
+    return Scaffold(text, render_extension(extension) if extension else None, report)
+
+
+def _draft_mapping(inventory: Inventory, schema: Schema, *, can_extend: bool) -> tuple[Draft, Extension]:
+    tables = list_tables(inventory)
+    proposed = Extension()
+    if can_extend:
+        proposed = Extension(nodes=propose_nodes(inventory, pair_tables(tables, schema), schema))
+        with_nodes = _extend(schema, proposed)
+        proposed = replace(
+            proposed, additions=propose_fields(inventory, _pair(inventory, tables, with_nodes), with_nodes)
+        )
+
+    extended = _extend(schema, proposed)
+    draft = draft_entries(inventory, _pair(inventory, tables, extended), extended, can_extend=can_extend)
+    if not draft.entries:
+        reasons = "".join(f" For {endpoint}, {reason}." for endpoint, reason in draft.reasons.items())
+        raise ConfigurationError(
+            f"Nothing in the source fits a kind of the schema.{reasons}",
+            next_action="load a schema for this data, or name each file after its kind, as in devices.csv",
+        )
+    return draft, complete_extension(proposed, draft.entries, extended)
+
+
+def _pair(inventory: Inventory, tables: Sequence[Table], schema: Schema) -> list[Pair]:
+    """Pair the tables with kinds. Only those that get one are read."""
+    return [replace(pair, table=describe_columns(inventory, pair.table)) for pair in pair_tables(tables, schema)]
+
+
+def _extend(schema: Schema, extension: Extension) -> Schema:
+    return Schema(apply_extension(schema.document, extension.to_document())) if extension else schema
+
+
+def _parse(text: str) -> SyncConfiguration:
+    return SyncConfiguration.model_validate(yaml.safe_load(text))
+
+
+class _ExtendedReader(InfrahubReader):
+    """Reads a branch as if the extension were loaded: its new kinds have no objects, and its new fields are empty."""
+
+    def __init__(self, gateway: InfrahubGateway, present: DestinationSchema) -> None:
+        super().__init__(gateway, schema=present)
+        self._present = present
+
+    async def counts(self, kinds: Sequence[str]) -> Mapping[str, int]:
+        counts = await super().counts([kind for kind in kinds if kind in self._present.kinds])
+        return {kind: counts.get(kind, 0) for kind in kinds}
+
+    async def read(self, kind: str, fields: FieldSelection) -> AsyncIterator[ObservedObject]:
+        definition = self._present.kinds[kind]
+        present = FieldSelection(
+            attributes=[name for name in fields.attributes if name in definition.attributes],
+            one=[name for name in fields.one if name in definition.relationships],
+            many=[name for name in fields.many if name in definition.relationships],
+        )
+        async for item in super().read(kind, present):
+            yield replace(
+                item,
+                attributes={name: item.attributes.get(name) for name in fields.attributes},
+                one={name: item.one.get(name) for name in fields.one},
+                many={name: item.many.get(name, ()) for name in fields.many},
+            )

@@ -1,0 +1,121 @@
+"""The text of the two files. It is written line by line, because a YAML library would drop the comments."""
+
+from __future__ import annotations
+
+import json
+import math
+import textwrap
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+import yaml
+
+from ledger.core.text import escape_text
+from producers.scaffold.draft import Entry, Field
+from producers.scaffold.extension import Extension
+
+_WIDTH = 120
+
+
+def render_configuration(header: Mapping[str, Any], entries: Sequence[Entry]) -> str:
+    """Return the configuration file. ``header`` has its keys ``name``, ``source`` and ``destination``."""
+    lines = [
+        '# Written by `apply-ledger init`. Review it, above all the comments that start with "Guess".',
+        "# `apply-ledger doctor --config-file FILE` reports what it leaves out. Tokens come from the environment.",
+        yaml.safe_dump(dict(header), sort_keys=False, allow_unicode=True),
+        "# Ignore the objects that only Infrahub has, unless this source had them before.",
+        "ignore_unclaimed: true",
+        "",
+        "schema_mapping:",
+    ]
+    for entry in entries:
+        lines += [*_render_entry(entry), ""]
+    return "\n".join(lines)
+
+
+def _render_entry(entry: Entry) -> Iterator[str]:
+    yield from _render_comments(entry.comments, indent=2)
+    yield f"  - name: {entry.kind.kind}"
+    yield f"    mapping: {_render_scalar(entry.table.endpoint)}"
+    yield f"    identifiers: {_render_inline(list(entry.identifiers))}"
+    if entry.filters:
+        yield "    filters:"
+    for condition in entry.filters:
+        yield f"      - {_render_inline(condition.model_dump(exclude_none=True))}"
+
+    fields = sorted(
+        entry.fields.values(), key=lambda field: (field.name not in entry.identifiers, bool(field.reference))
+    )
+    transformed = {field.name: field.value.text for field in fields if field.value and not field.value.is_path}
+    if transformed:
+        yield "    transforms:"
+    for name, text in transformed.items():
+        yield from _render_comments(entry.fields[name].comments, indent=6)
+        yield f"      - field: {_get_result_column(name)}"
+        yield _render_expression(f"{{{{ {text} }}}}")
+    yield "    fields:"
+    for field in fields:
+        if field.name not in transformed:
+            yield from _render_comments(field.comments, indent=6)
+        yield f"      - {_render_inline(_describe_field(field))}"
+
+
+def _render_expression(expression: str) -> str:
+    line = f"        expression: {json.dumps(expression, ensure_ascii=False)}"
+    if len(line) <= _WIDTH:
+        return line
+    folded = yaml.safe_dump(expression, default_style=">", width=_WIDTH - 30, allow_unicode=True)
+    first, _, others = folded.rstrip().partition("\n")
+    return f"        expression: {first}\n{textwrap.indent(others, ' ' * 8)}".rstrip()
+
+
+def _get_result_column(field: str) -> str:
+    """Return the column for a transform's result. It is a new one, because later transforms read the original."""
+    return f"infrahub_{field}"
+
+
+def _describe_field(field: Field) -> dict[str, Any]:
+    description: dict[str, Any] = {"name": field.name}
+    if field.value is None:
+        description["static"] = field.static
+    else:
+        description["mapping"] = field.value.text if field.value.is_path else _get_result_column(field.name)
+    if field.reference is not None:
+        description["reference"] = field.reference
+    return description
+
+
+def render_extension(extension: Extension) -> str:
+    """Return the schema file."""
+    lines = [
+        "# Written by `apply-ledger init`. It adds what the source has and the schema lacks, and removes nothing.",
+        "# Load it before the first sync, with `infrahubctl schema load FILE`, and keep it with your schema.",
+        'version: "1.0"',
+    ]
+    if extension.nodes:
+        lines += ["", "nodes:", textwrap.indent(yaml.safe_dump(list(extension.nodes), sort_keys=False), "  ").rstrip()]
+    if extension.additions:
+        lines += ["", "extensions:", "  nodes:"]
+    for kind, sections in extension.group_additions().items():
+        lines.append(f"    - kind: {kind}")
+        for section, additions in sections.items():
+            lines.append(f"      {section}:")
+            for addition in additions:
+                text = yaml.safe_dump([addition.definition], sort_keys=False, allow_unicode=True)
+                lines += _render_comments([addition.comment], indent=8)
+                lines.append(textwrap.indent(text, " " * 8).rstrip())
+    return "\n".join([*lines, ""])
+
+
+def _render_comments(comments: Iterable[str], *, indent: int) -> Iterator[str]:
+    prefix = " " * indent + "# "
+    for comment in comments:
+        yield from textwrap.wrap(escape_text(comment), _WIDTH, initial_indent=prefix, subsequent_indent=prefix)
+
+
+def _render_inline(value: Mapping[str, Any] | list[Any]) -> str:
+    return yaml.safe_dump(value, default_flow_style=True, sort_keys=False, allow_unicode=True, width=math.inf).strip()
+
+
+def _render_scalar(text: str) -> str:
+    return _render_inline([text])[1:-1]

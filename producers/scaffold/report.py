@@ -1,0 +1,172 @@
+"""The report on a mapping: how many objects arrive, which do not and why, and which data is not mapped.
+
+It comes from a trial of the real planner, which saves nothing and knows nothing of the ledger.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from ledger.core.text import format_count
+from ledger.infrahub.reader import InfrahubReader
+from ledger.plan.coverage import Providers
+from ledger.plan.problems import Problem
+from producers.config.model import SyncConfiguration
+from producers.planner.claim_index import ClaimIndex
+from producers.planner.extract.cache import CachingReader
+from producers.planner.extract.destination import DestinationSide, load_destination
+from producers.planner.extract.mapping import CompiledMapping
+from producers.planner.extract.records import SourceRecord
+from producers.planner.extract.snapshots import SnapshotSet
+from producers.planner.extract.source import load_source
+from producers.planner.model import ComputedPlan, Context
+from producers.planner.pipeline import compute_plan
+from producers.planner.request import PlanOptions
+from producers.planner.root_causes import list_problems
+from producers.scaffold.draft import Row, has_data
+from producers.scaffold.inventory import Inventory
+from producers.sources.context import SourceContext
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """What a sync would bring to Infrahub.
+
+    Attributes:
+        total: The number of objects in the source.
+        arriving: The number of those that Infrahub has or would get.
+        left_out: The number of the others, by reason and endpoint. A reason is a clause.
+        problems: What the plan would report.
+        has_invalid_rows: Whether the plan would be refused without ``--continue-on-error``.
+        unmapped: The columns that hold data and are not mapped, by endpoint.
+        unreadable: The error for each endpoint that could not be read. Their objects are not counted.
+    """
+
+    total: int
+    arriving: int
+    left_out: Mapping[str, Mapping[str, int]]
+    problems: Sequence[Problem]
+    has_invalid_rows: bool
+    unmapped: Mapping[str, Sequence[str]]
+    unreadable: Mapping[str, str]
+
+    @property
+    def summary(self) -> str:
+        """The sentence with the totals. The share is rounded down, so that 100% means all."""
+        share = self.arriving * 100 // self.total if self.total else 100
+        return f"{self.arriving:,} of {format_count(self.total, 'object')} will arrive ({share}%)."
+
+    def list_omissions(self) -> list[str]:
+        """Return a sentence for each reason why objects are left out, and one about what could not be read."""
+        sentences = []
+        for reason, counts in self.left_out.items():
+            endpoints = ", ".join(f"{endpoint} ({count:,})" for endpoint, count in counts.items())
+            sentences.append(f"Left out, because {reason}: {endpoints}.")
+        if self.unreadable:
+            sentences.append(f"Not counted: {', '.join(self.unreadable)}. {next(iter(self.unreadable.values()))}")
+        return sentences
+
+
+@contextmanager
+def _discard_snapshots(mapping: CompiledMapping) -> Iterator[SnapshotSet]:
+    with (
+        TemporaryDirectory() as folder,
+        SnapshotSet(Path(folder), mapping, extracted_at=datetime.now(UTC)) as snapshots,
+    ):
+        yield snapshots
+        snapshots.close()
+
+
+def _ignore_progress(*_: object) -> None:
+    return
+
+
+async def read_objects(reader: InfrahubReader, mapping: CompiledMapping) -> DestinationSide:
+    """Read the objects that a plan of this mapping would compare."""
+    with _discard_snapshots(mapping) as snapshots:
+        return await load_destination(CachingReader(reader), mapping, snapshots, _ignore_progress)
+
+
+def build_report(
+    config: SyncConfiguration,
+    mapping: CompiledMapping,
+    inventory: Inventory,
+    destination: DestinationSide,
+    reasons: Mapping[str, str],
+) -> Report:
+    """Plan a sync, and return its report. This blocks. ``reasons`` says why endpoints have no entry, where known."""
+    with _discard_snapshots(mapping) as snapshots:
+        records = load_source(inventory, mapping, snapshots, _ignore_progress).records
+    computed = compute_plan(_build_context(config, mapping, destination), records)
+    mapped = {entry.endpoint: inventory.find_name(entry.endpoint) for entry in mapping.entries}
+    counts = inventory.counts | {name: inventory.count(endpoint) for endpoint, name in mapped.items()}
+    selected, skipped = _count_rows(records, computed, mapped)
+
+    left_out: dict[str, dict[str, int]] = defaultdict(dict)
+    for endpoint, count in sorted(counts.items()):
+        unselected = "a filter excludes them" if endpoint in mapped.values() else "the mapping has no entry for them"
+        if count > selected[endpoint]:
+            left_out[reasons.get(endpoint, unselected)][endpoint] = count - selected[endpoint]
+        if skipped[endpoint]:
+            left_out["of the problems below"][endpoint] = skipped[endpoint]
+
+    unmapped = {name: _list_unmapped(config, inventory, endpoint) for endpoint, name in sorted(mapped.items())}
+    return Report(
+        total=sum(counts.values()),
+        arriving=selected.total() - skipped.total(),
+        left_out=left_out,
+        problems=list_problems(config.name, computed),
+        has_invalid_rows=bool(computed.findings),
+        unmapped={endpoint: columns for endpoint, columns in unmapped.items() if columns},
+        unreadable=inventory.unreadable,
+    )
+
+
+def _build_context(config: SyncConfiguration, mapping: CompiledMapping, destination: DestinationSide) -> Context:
+    return Context(
+        source=config.name,
+        mapping=mapping,
+        destination=destination,
+        claims=ClaimIndex(config.name, None, mapping, destination),
+        options=PlanOptions(continue_on_error=True),
+        providers=Providers(source=config.source.name, destination=config.destination.name),
+        progress=_ignore_progress,
+        ignore_unclaimed=True,
+    )
+
+
+def _count_rows(
+    records: Sequence[SourceRecord], computed: ComputedPlan, names: Mapping[str, str]
+) -> tuple[Counter[str], Counter[str]]:
+    """Return how many rows of each endpoint an entry selects, and how many of those cannot be planned."""
+    selected = {(names[record.entry.endpoint], record.row_number) for record in records}
+    failed = filter(computed.problems.is_skipped, records)
+    skipped = {(names[record.entry.endpoint], record.row_number) for record in failed}
+    return Counter(endpoint for endpoint, _ in selected), Counter(endpoint for endpoint, _ in skipped)
+
+
+def _list_unmapped(config: SyncConfiguration, inventory: Inventory, endpoint: str) -> list[str]:
+    """Return the columns of an endpoint that hold data, and that no field or transform reads."""
+    entries = [entry.model_copy(update={"filters": []}) for entry in config.schema_mapping]
+    paths = SourceContext(entries=entries).find_paths(endpoint)
+    if paths is None:
+        return []
+    read = {".".join(path[:2]) if path[0] == "custom_fields" else path[0] for path in paths}
+    filled = {name for row in inventory.read(endpoint) for name in _list_filled_columns(row)}
+    return sorted(
+        name for name in filled - read if name.startswith("custom_fields.") or not inventory.catalog.is_ignored(name)
+    )
+
+
+def _list_filled_columns(row: Row) -> Iterator[str]:
+    for name, value in row.items():
+        if name == "custom_fields" and isinstance(value, Mapping):
+            yield from (f"{name}.{key}" for key, item in value.items() if has_data(item))
+        elif has_data(value) and value is not False:
+            yield name
