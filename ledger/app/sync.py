@@ -289,7 +289,7 @@ class Pass:
 
 async def _find_duplicate(context: Context, source: ResolvedSource, held: Plan) -> str | None:
     """Return the run whose pending request a held plan would only repeat."""
-    if held.duplicate_of or held.counts["create"] or held.counts["update"] or held.deletes_count:
+    if held.has_changes:
         return held.duplicate_of
     # The planner recognises requests by their writes, so compare a plan that changes only owners as a whole.
     ledger = await context.get_ledger()
