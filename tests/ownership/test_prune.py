@@ -147,6 +147,20 @@ async def test_prune_of_most_of_a_kind_is_held_unless_allowed(lab: Lab) -> None:
     assert (await prune(lab, replaced, allow_rowcount_drop=True)).deletes_count == 3
 
 
+@pytest.mark.parametrize(("confirmed", "reason"), [({"token": "old"}, "the token of a changed"), (None, "not know")])
+async def test_prune_is_held_until_the_settings_are_confirmed(
+    lab: Lab, confirmed: dict[str, str] | None, reason: str
+) -> None:
+    first = await lab.sync("a", {"Tag": {"p": {}, "q": {}}})
+    current = first.manifest.source_fingerprints or {}
+    earlier = current | confirmed if confirmed else {}
+    run = await lab.plan("a", {"Tag": {"p": {}, "new": {}}}, prune=True, fingerprints=earlier)
+    assert run.held is not None
+    [hold] = run.held.manifest.holds or []
+    assert (list_writes(run), list_writes(run.held), reason in hold.reason) == (["create new"], ["delete q"], True)
+    assert (run.manifest.source_fingerprints or {}, run.held.manifest.source_fingerprints) == (earlier, current)
+
+
 async def test_foreign_child_blocks_its_parent_and_what_that_needs(lab: Lab) -> None:
     inventory = HOST | {"Tag": {"t": {}, "free": {}}, "Host": {"h": {"tags": ["t"]}}}
     await load(lab, inventory)

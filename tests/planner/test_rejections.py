@@ -154,3 +154,20 @@ async def test_destroy_that_needs_a_rejected_update_is_skipped(lab: DocumentLab)
     await lab.run(*BASE)
     rejected = await reject(lab, await lab.compile(BASE[0], *DOCUMENTS["unlink"][1:]))
     assert get_skips(await lab.compile(*DOCUMENTS["unlink"], rejected=rejected)).keys() == {"s", "h"}
+
+
+@pytest.mark.parametrize(
+    ("hosts", "is_ended"),
+    [
+        ({"h": {"note": "1"}}, True),
+        ({"h": {"note": ["invalid"]}, "new": {"note": ["invalid"]}}, False),
+        ({"h": {"name": None, "note": "2"}}, False),
+    ],
+)
+async def test_bad_row_ends_no_rejection(lab: DocumentLab, hosts: dict[str, Any], is_ended: bool) -> None:
+    await lab.sync("git", {"Host": {"h": {"note": "1"}}})
+    first = await lab.plan("git", {"Host": {"h": {"note": "2"}, "new": {"note": "2"}}})
+    rejected = await reject(lab, first)
+    run = await lab.plan("git", {"Host": hosts}, rejected=rejected, continue_on_error=True)
+    ended = {first.run_id: sorted(change.target for change in rejected)}
+    assert run.manifest.withdraws == (ended if is_ended else None)

@@ -1,0 +1,205 @@
+"""Guards and earlier decisions over several passes, with a real ledger and the sandbox."""
+
+from __future__ import annotations
+
+import json
+import uuid
+
+import pytest
+from pydantic import SecretStr
+
+from ledger.app import PlanOptions
+from ledger.app.tokens import Role, create_token
+from ledger.approvals import HeldChange
+from ledger.core.exit_codes import ExitCode
+from tests.schedules.installation import Installation
+from tests.support.harness.cli import CONFIGURATION, SYNC, make_tags
+
+
+def write_filtered(site: Installation, names: str, *, hidden: str, description: str = "old") -> None:
+    """Give the source a tag for each letter, and a filter that excludes one name."""
+    site.write(names, description)
+    filters = f'    filters: [{{field: name, operation: "!=", value: {hidden}}}]\n'
+    (site.cli.folder / "config.yml").write_text(CONFIGURATION + filters)
+
+
+async def list_waiting(site: Installation) -> list[HeldChange]:
+    return await (await site.app.get_ledger()).list_waiting_changes(1, "tags")
+
+
+async def describe_waiting(site: Installation) -> dict[str, str | None]:
+    """Return the cause for which each waiting change is held, by name."""
+    changes = await list_waiting(site)
+    return {item.operation.identity["name"]: item.hold.cause if item.hold else None for item in changes}
+
+
+async def list_rejected(site: Installation) -> list[str]:
+    changes = await (await site.app.get_ledger()).list_rejected_changes(1, "tags")
+    return [change.operation.identity["name"] for change in changes]
+
+
+async def decide(site: Installation, *, approve: bool) -> None:
+    """Decide on the only request as an approver."""
+    [run] = {change.approval.run_id for change in await list_waiting(site)}
+    token = SecretStr((await create_token(site.app, f"grace-{uuid.uuid4().hex[:6]}", Role.APPROVER)).text)
+    if approve:
+        await site.app.approve(run, reason="checked", token=token)
+        assert (await site.app.wait(run)).state == "applied"
+    else:
+        await site.app.reject(run, reason="in use", token=token)
+
+
+# Guards
+
+
+async def test_changed_settings_hold_only_deletes_until_they_are_approved(site: Installation) -> None:
+    site.write("abcde")
+    await site.sync(approve_deletes=False)
+    write_filtered(site, "abcde", hidden="e", description="new")
+    await site.sync(approve_deletes=False, prune=False)  # This releases the hidden row, and must confirm nothing.
+    assert (site.read()["a"], await describe_waiting(site)) == ("new", {})
+
+    await site.sync(approve_deletes=False)
+    assert await describe_waiting(site) == {"e": "source_changed"}
+    await decide(site, approve=True)
+    write_filtered(site, "abc", hidden="e", description="new")
+    await site.sync(approve_deletes=False)
+    assert sorted(site.read()) == ["a", "b", "c"]
+
+
+async def test_pass_that_sees_every_known_row_confirms_new_settings(site: Installation) -> None:
+    await site.sync(approve_deletes=False)
+    for names in ("abc", "ab"):
+        write_filtered(site, names, hidden="z")
+        await site.sync(approve_deletes=False)
+    assert sorted(site.read()) == ["a", "b"]
+
+
+@pytest.mark.slow
+async def test_no_option_takes_a_delete_past_the_rule_of_a_schedule(site: Installation) -> None:
+    await site.sync()
+    write_filtered(site, "abc", hidden="c")
+    await site.sync()
+    site.cli.expect(ExitCode.APPROVAL_MISSING, *SYNC, "--prune", "--allow-rowcount-drop")
+    [change] = await list_waiting(site)
+    assert {hold.cause for hold in change.approval.request.holds} == {"approval_rule", "source_changed"}
+    assert len(site.read()) == 3
+
+
+@pytest.mark.slow
+async def test_wrong_export_is_held_and_withdrawn_when_the_right_one_is_back(site: Installation) -> None:
+    await site.sync(approve_deletes=False)
+    site.write("xyz")
+    await site.sync(approve_deletes=False)
+    assert await describe_waiting(site) == dict.fromkeys("abcxyz", "mass_delete")
+    site.write("abc")
+    status = await site.sync(approve_deletes=False)
+    assert (status.state, await describe_waiting(site), sorted(site.read())) == ("in_sync", {}, ["a", "b", "c"])
+
+
+@pytest.mark.rules("C55")
+async def test_mass_delete_stays_held_below_the_threshold_until_the_option_releases_it(site: Installation) -> None:
+    await site.sync(approve_deletes=False)
+    site.write("a")
+    await site.sync(approve_deletes=False)
+    site.write("ab")
+    await site.sync(approve_deletes=False)
+    assert await describe_waiting(site) == {"c": "mass_delete"}
+    await site.app.sync(site.cli.folder / "config.yml", PlanOptions(prune=True, allow_rowcount_drop=True))
+    assert (await describe_waiting(site), sorted(site.read())) == ({}, ["a", "b"])
+
+
+@pytest.mark.slow
+async def test_delete_of_a_document_is_held_without_prune(site: Installation) -> None:
+    await site.sync(approve_deletes=False)
+    document = site.cli.folder / "tags.ndjson"
+    document.write_text(json.dumps({"@type": "destroy", "object": "BuiltinTag", "value": {"name": "c"}}))
+    command = ("sync", "--document", document.name, "--name", "tags", "--yes")
+    site.cli.expect(ExitCode.APPROVAL_MISSING, *command)
+    assert await describe_waiting(site) == {"c": "unconfirmed_delete"}
+    site.cli.expect(ExitCode.DONE, *command, "--prune")
+    assert (await describe_waiting(site), sorted(site.read())) == ({}, ["a", "b"])
+
+
+async def test_runs_that_the_ledger_lacks_hold_the_whole_pass(site: Installation, ledger_dsns: dict[str, str]) -> None:
+    site.cli.expect(ExitCode.DONE, *SYNC, APPLY_LEDGER_DSN=ledger_dsns["writer"])  # The ledger that is then lost.
+    claims_only = await site.sync()
+    assert claims_only.state == "waiting"
+    assert (await site.sync()).last_run == claims_only.last_run
+
+    site.write("abcd")
+    await site.sync()
+    assert await describe_waiting(site) == {"d": "ledger_behind"}
+    await decide(site, approve=True)
+    site.write("abcde")
+    await site.sync()
+    assert len(site.read()) == 5
+
+
+@pytest.mark.slow
+async def test_guards_ignore_what_was_applied_to_another_destination(
+    site: Installation, ledger_dsns: dict[str, str]
+) -> None:
+    other = f"{site.cli.branch}-other"
+    site.cli.sandbox.store.create_branch(other)
+    site.cli.expect(ExitCode.DONE, *SYNC, APPLY_LEDGER_DSN=ledger_dsns["writer"], INFRAHUB_DEFAULT_BRANCH=other)
+    site.write("a")
+    assert ((await site.sync()).state, list(site.read())) == ("in_sync", ["a"])
+
+
+# Earlier decisions
+
+
+async def test_updates_flow_while_a_delete_waits_and_after_it_is_rejected(site: Installation) -> None:
+    await site.sync()
+    site.write("ab")
+    request = (await site.sync()).waiting_run
+    site.write("ab", description="urgent")
+    assert ((await site.sync()).waiting_run, site.read()["a"]) == (request, "urgent")
+
+    await decide(site, approve=False)
+    site.edit("c", "still in service")
+    site.write("ab", description="later")
+    assert (await site.sync()).state == "in_sync"
+    assert site.read() == {"a": "later", "b": "later", "c": "still in service"}
+
+
+async def test_request_is_withdrawn_when_its_row_is_back_beside_a_bad_one(site: Installation) -> None:
+    await site.sync()
+    site.write("ab")
+    await site.sync()
+    await site.sync(prune=False)
+    assert list(await describe_waiting(site)) == ["c"]
+    site.cli.source(*make_tags("abc"), {"name": None})
+    await site.sync()
+    assert await describe_waiting(site) == {}
+
+
+async def test_rejection_ends_only_when_a_pass_sees_the_row_again(site: Installation) -> None:
+    await site.sync()
+    site.write("ab")
+    await site.sync()
+    await decide(site, approve=False)
+    await site.sync(prune=False)
+    site.cli.source(*make_tags("ab"), {"name": None})
+    await site.sync()
+    assert await list_rejected(site) == ["c"]
+
+    site.write("abc")
+    await site.sync()
+    assert await list_rejected(site) == []
+    site.write("ab")
+    await site.sync()
+    assert list(await describe_waiting(site)) == ["c"]
+
+
+@pytest.mark.slow
+async def test_further_held_change_joins_the_request(site: Installation) -> None:
+    site.write("abcde")
+    await site.sync()
+    for names in ("abcd", "abc"):
+        site.write(names)
+        await site.sync()
+    assert len(await list_waiting(site)) == 2
+    await decide(site, approve=True)
+    assert sorted(site.read()) == ["a", "b", "c"]
