@@ -405,6 +405,27 @@ MUTANTS = (
         "tests/writer/test_approval_bypass.py::test_only_the_secret_of_an_active_approver_decides",
     ),
     Mutant(
+        "a committer cannot decide what a rule holds",
+        "sql/schema.sql",
+        "elsif v_request -> 'needs_approver' is distinct from 'false' then",
+        "elsif false then",
+        "tests/writer/test_holds.py::test_committer_cannot_decide_what_a_rule_holds",
+    ),
+    Mutant(
+        "a plan with holds waits",
+        "consumers/writer/approval.py",
+        "_combine_holds(artifact.manifest.holds or (), reasons)",
+        "_combine_holds((), reasons)",
+        "tests/writer/test_holds.py::test_held_plan_waits_until_its_own_committer_releases_it",
+    ),
+    Mutant(
+        "a release does not count against a newer rule",
+        "consumers/writer/approval.py",
+        "if approved is not None and approved.needs_approver:",
+        "if approved is not None:",
+        "tests/writer/test_holds.py::test_release_does_not_count_against_a_newer_rule",
+    ),
+    Mutant(
         "a plan that needs approval waits",
         "consumers/writer/run.py",
         "if gate.request is not None:",

@@ -154,7 +154,7 @@ def _resolve_names(names: Sequence[str], changes: Sequence[HeldChange], run: str
         matches = changes_by_name.get(name, [])
         if not matches:
             raise UsageError(
-                f"The plan has no change to {with_close_match(name, changes_by_name)}.",
+                f"The plan changes no object named {with_close_match(name, changes_by_name)}.",
                 next_action=f"use a name or an id from `apply-ledger show {run}`; "
                 "an object in a cascade goes with the one whose delete removes it",
             )

@@ -44,20 +44,36 @@ def test_waiting_plan_is_applied_by_its_approval(cli: CommandLine, waiting: str,
 
     # On a host without the plan's files, the run is only queued.
     elsewhere = {"INFRAHUB_SYNC_CACHE_DIR": str(cli.folder / "empty")}
-    assert f"/runs/{waiting}/review" in cli.expect(1, "show", waiting, **elsewhere)
+    assert "Held because it deletes 1 object" in cli.expect(0, "show", waiting, **elsewhere)
     assert (cli.read(0, *approve, **approver, **elsewhere)["state"], cli.mutations()) == ("approved", 3)
     assert (cli.read(0, *approve, **approver)["state"], cli.mutations()) == ("applied", 4)
 
 
-def test_rejected_change_is_skipped_until_it_is_reopened(
+def test_rejected_change_is_skipped_until_the_rejection_is_lifted(
     cli: CommandLine, waiting: str, approver: dict[str, str]
 ) -> None:
     assert cli.read(0, "reject", waiting, "--reason", "in use", **approver)["state"] == "rejected"
     assert cli.sync(*PRUNE)["outcome"] == "unchanged"
-    assert cli.read(0, "reopen", waiting, "--reason", "retired", **approver)["state"] == "reopened"
+    assert cli.read(0, "approve", waiting, "--reason", "retired", **approver)["state"] == "lifted"
     run = cli.sync(*PRUNE, code=7)["run"]["run_id"]
     cli.expect(0, "approve", run, "--reason", "CHG-1", "--no-wait", **approver)
     assert cli.sync(*PRUNE)["run"]["state"] == "applied"
+
+
+def test_committer_rejects_one_change_and_releases_the_rest(cli: CommandLine) -> None:
+    cli.source(*make_tags("abc"))
+    cli.sync()
+    cli.source(*make_tags("a"))
+    run = cli.sync(*PRUNE, code=7)["run"]["run_id"]
+    reject = ("reject", run, "--reason", "in use", "--only")
+    assert "changes no object named" in cli.expect(64, *reject, "a")
+    remainder = cli.read(0, *reject, "BuiltinTag 'b'")["remainder"]
+
+    assert "BuiltinTag 'b'  rejected" in cli.expect(0, "show", run)
+    review = cli.expect(0, "show", remainder, "--output", "markdown")
+    assert ("(mass delete)" in review, "BuiltinTag 'c'" in review, "BuiltinTag 'b'" in review) == (True, True, False)
+    applied = cli.read(0, "approve", remainder, "--reason", "retired", "--actor", "ada")
+    assert (applied["state"], applied["approved_by"], cli.mutations()) == ("applied", "ada", 4)
 
 
 def test_pass_without_writes_supersedes_a_waiting_delete(cli: CommandLine, waiting: str) -> None:

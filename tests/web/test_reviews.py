@@ -29,7 +29,7 @@ async def test_review_explains_the_request_and_pages_its_changes(writable: Writa
         page = (await user.get(path)).text
         found = (await user.get(BASE + path, params={"text": '"tag-5"'})).json()
         rest = (await user.get(f"{BASE}{path}?start=58")).json()
-    assert all(text in page for text in ("because it is risky", "not authenticated", "Only an approver"))
+    assert all(text in page for text in ("it is risky", "not authenticated", "Only an approver"))
     assert (found["matches"], rest["matches"], len(rest["changes"])) == (1, 60, 2)
 
 
