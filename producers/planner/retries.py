@@ -26,7 +26,9 @@ _Item = TypeVar("_Item", PlannedOperation, CoverageLine)
 _MAX_ORDERED = 10
 """The number of retries that are put in order. One pass does not get past more failures than this."""
 
-_RETRY_ADVICE = "Later passes try again with a growing delay; `syncs trigger`, or `sync` at a terminal, does so at once"
+_RETRY_ADVICE = (
+    "Later passes try again with a growing delay, or at once if you trigger the sync or run it without --yes"
+)
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from tests.live.program import LiveProgram
@@ -16,6 +18,8 @@ _LIST_OLD_PORTS = '{ InterfacePhysical(description__value: "old") { edges { node
 
 
 def test_address_in_use_does_not_block_the_other_ports(live_program: LiveProgram) -> None:
+    timeouts = {"APPLY_LEDGER_WRITER__LEASE_TTL": "300", "APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "240"}
+    live_program = replace(live_program, variables=timeouts)
     branch = live_program.branch
     live_program.sync(write_ports(live_program.folder, "old", with_address=False))
     [address] = branch.query(_FIND_ADDRESS, {"text": ADDRESS})["IpamIPAddress"]["edges"]

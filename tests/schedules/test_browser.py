@@ -24,7 +24,7 @@ async def test_problem_appears_and_disappears(site: Installation, private_dsns: 
     ):
         await window.log_in(server.tokens[Role.OPERATOR], "/")
         page, state = window.page, window.page.locator("#syncs .chip")
-        problem = page.locator("#attention li", has_text="has had a problem since")
+        problem = page.locator("#attention li", has_text="has a problem, first seen")
         await expect(state).to_have_text("in sync", timeout=TIMEOUT)
 
         site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, contains="poison", count=None))
