@@ -34,6 +34,13 @@ class Mutant:
 
 MUTANTS = (
     Mutant(
+        "sync releases only the changes that it has shown",
+        "ledger/app/sync.py",
+        "return run.run_id == shown.run_id or run.approval.covers(await _compute_fingerprint(shown))",
+        "return True",
+        "tests/cli/test_sync.py::test_second_question_does_not_release_other_changes_than_it_shows",
+    ),
+    Mutant(
         "a pass does not undo a revert",
         "ledger/app/schedules.py",
         "return not (status.paused or status.applying)",

@@ -24,7 +24,6 @@ from ledger.approvals import Approval
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, Finding, NotFoundError, SafeText
 from ledger.core.text import format_count, format_duration
-from ledger.events.commit import Policy
 from ledger.plan import SavedPlan, read_saved_plan
 from ledger.plan.holds import Hold
 from ledger.plan.manifest import APPLICABLE_FORMATS, PlanManifest
@@ -100,14 +99,6 @@ class Plan(BaseModel):
     def needs_apply(self) -> bool:
         """Whether applying the plan would change the destination or the source's claims."""
         return self.has_changes or bool(self.claims_count)
-
-    def needs_approval(self, policy: Policy = Policy()) -> bool:
-        """Return whether the plan will wait for approval if it is committed with ``policy``."""
-        if self.approval_reasons or self.holds:
-            return True
-        if policy.require_approval == "always":
-            return self.has_changes
-        return policy.require_approval == "deletes" and self.deletes_count > 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -267,9 +267,7 @@ class Pass:
             if run.is_pending:  # It has been approved, and may need this process as its writer.
                 run = await wait_for_run(self.context, run.run_id, self.wait)
 
-        if run.state != "waiting" or run.approval is None or run.approval.request.needs_approver:
-            return run
-        if self.prompts.release is None or not self.prompts.release(review):
+        if self.prompts.release is None or not await _can_release(run, held) or not self.prompts.release(review):
             return run
         reason = self.reason or "Confirmed during sync"
         await approve_plan(self.committer, run.run_id, reason=reason, expected_checksum=run.plan_checksum)
@@ -297,8 +295,20 @@ async def _find_duplicate(context: Context, source: ResolvedSource, held: Plan) 
     pending = await ledger.list_pending_approvals(row.id, source.name) if row else []
     if not pending:
         return None
-    fingerprint = await asyncio.to_thread(lambda: fingerprint_plan(load_plan_artifact(held.run_dir)))
+    fingerprint = await _compute_fingerprint(held)
     return next((request.run_id for request in pending if request.covers(fingerprint)), None)
+
+
+async def _can_release(run: Run, shown: Plan) -> bool:
+    """Return whether a run waits, needs no approver, and has exactly the changes that its committer was shown."""
+    if run.state != "waiting" or run.approval is None or run.approval.request.needs_approver:
+        return False
+    # The request of an earlier pass can have more changes, such as the deletes of a prune.
+    return run.run_id == shown.run_id or run.approval.covers(await _compute_fingerprint(shown))
+
+
+async def _compute_fingerprint(plan: Plan) -> str:
+    return await asyncio.to_thread(lambda: fingerprint_plan(load_plan_artifact(plan.run_dir)))
 
 
 async def _has_news(context: Context, source: ResolvedSource, plan: Plan, saved: SavedPlan) -> bool:

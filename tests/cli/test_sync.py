@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import shutil
+import subprocess
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
@@ -40,10 +42,57 @@ def test_repeated_sync_writes_and_records_nothing(cli: CommandLine) -> None:
 
 def test_sync_applies_only_after_confirmation(cli: CommandLine) -> None:
     cli.source(*make_tags("ab"))
-    for answer, terminal, code, mutations in (("y\n", False, 64, 0), ("\n", True, 3, 0), ("y\n", True, 0, 2)):
-        result = run_main(SYNC[:-1], cwd=cli.folder, env=cli.environment, stdin=answer, terminal=terminal)
+    for typed, terminal, code, mutations in (("y\n", False, 64, 0), ("\n", True, 3, 0), ("y\n", True, 0, 2)):
+        result = run_main(SYNC[:-1], cwd=cli.folder, env=cli.environment, stdin=typed, terminal=terminal)
         assert (result.returncode, cli.mutations()) == (code, mutations)
     assert "  + a\n  + b\n" in result.stdout
+
+
+def answer(cli: CommandLine, answers: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+    """Run a command at a terminal, and type one letter for each question."""
+    return run_main(arguments, cwd=cli.folder, env=cli.environment, stdin="\n".join(answers), terminal=True)
+
+
+def test_second_question_releases_what_a_guard_holds(cli: CommandLine) -> None:
+    cli.source(*make_tags("abc"))
+    cli.sync()
+    cli.source(*make_tags("a", "new"))
+    assert (answer(cli, "yn", *SYNC[:-1], "--prune").returncode, cli.mutations()) == (7, 4)
+    unattended = cli.sync("--prune", code=7)
+    assert (unattended["outcome"], unattended["held_run"]["state"]) == ("duplicate", "waiting")
+
+    assert (answer(cli, "y", *SYNC[:-1], "--prune", "--actor", "ada").returncode, cli.mutations()) == (0, 6)
+    assert cli.read(0, "runs", "show", unattended["held_run"]["run_id"])["approved_by"] == "ada"
+
+
+def test_second_question_is_not_asked_for_what_a_rule_holds(cli: CommandLine) -> None:
+    cli.declare("require_approval = { deletes = true }")
+    cli.source(*make_tags("abc"))
+    cli.sync()
+    cli.source(*make_tags("ab", "new"))
+    result = answer(cli, "yy", *SYNC[:-1], "--prune")
+    assert (result.returncode, result.stderr.count("[y/N]"), cli.mutations()) == (7, 1, 5)
+
+
+def test_second_question_does_not_release_other_changes_than_it_shows(cli: CommandLine) -> None:
+    cli.source(*make_tags("abcde"))
+    cli.sync()
+    cli.source(*make_tags("ab"))
+    waiting = cli.sync("--prune", code=7)["held_run"]["run_id"]
+    with mock.patch("ledger.app.sync._find_duplicate", return_value=waiting):
+        cli.source(*make_tags("a"))
+        result = answer(cli, "yy", *SYNC[:-1], "--prune")
+    assert (result.returncode, "held changes to" in result.stderr, cli.mutations()) == (7, False, 5)
+
+
+@pytest.mark.parametrize(("options", "code", "mutations"), [((), 7, 1), (("--prune",), 0, 2)])
+def test_document_deletes_only_with_prune(
+    cli: CommandLine, options: tuple[str, ...], code: int, mutations: int
+) -> None:
+    cli.sandbox.store.create("BuiltinTag", {"name": "old"}, branch=cli.branch)
+    (cli.folder / "tags.yml").write_text('- {"@type": reconcile, object: BuiltinTag, value: {new: {name: new}}}')
+    cli.expect(code, "sync", "--document", "tags.yml", "--name", "tags", "--yes", *options)
+    assert cli.mutations() == mutations
 
 
 def test_deletes_need_room_in_the_limit(cli: CommandLine) -> None:

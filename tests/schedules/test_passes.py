@@ -12,15 +12,17 @@ from typing import Any
 import pytest
 from pydantic import SecretStr
 
-from ledger.app import Application, ApplyLedgerError, Policy
+from ledger.app import Application, ApplyLedgerError, Policy, WaitOptions
 from ledger.app.reviews import Reviews
 from ledger.app.schedules import (
     Scheduler,
+    SyncStatus,
     declare_sync,
     forget_sync,
     list_syncs,
     pause_sync,
     record_sync_error,
+    run_pass,
     trigger_sync,
     unpause_sync,
 )
@@ -32,6 +34,7 @@ from ledger.events.policy import ApprovalRules
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.schedules.conftest import NAME
 from tests.schedules.installation import Installation
+from tests.support.harness.cli import SYNC
 from tests.support.web.api import BASE, served
 from tests.support.web.visitors import visitor
 
@@ -87,6 +90,28 @@ async def test_schedule_makes_the_deletes_of_a_manual_sync_wait(site: Installati
     _, policy = await (await site.app.get_ledger()).get_last_policy(1)
     assert policy.approve_deletes == ["tags"]
     assert policy.get_approval_policy("another source") == "never"
+
+
+async def test_changed_source_holds_only_deletes_and_no_command_gets_around_the_approval(site: Installation) -> None:
+    await site.sync()
+    config = site.cli.folder / "config.yml"
+
+    async def sync_without(name: str, description: str) -> SyncStatus:
+        site.write(description=description)
+        config.write_text(config.read_text() + f'    filters: [{{field: name, operation: "!=", value: {name}}}]\n')
+        return await site.sync()
+
+    assert (await sync_without("x", "new")).state == "in_sync"  # It has seen every known row.
+    status = await sync_without("c", "newer")
+    assert (status.state, status.error, site.read()) == ("waiting", None, {"a": "newer", "b": "newer", "c": "new"})
+    assert "as an approver" in site.cli.expect(7, *SYNC, "--prune", "--allow-rowcount-drop")
+    site.cli.expect(3, "approve", str(status.waiting_run), "--reason", "mine")
+    assert len(site.read()) == 3
+
+
+async def test_child_process_never_becomes_the_writer(site: Installation) -> None:
+    await run_pass(site.app, site.app.settings.sync[0], WaitOptions(timeout=0.05, may_write=False))
+    assert ((await site.get_status()).applying, site.read()) == (True, {})
 
 
 async def test_status_says_why_run_was_refused(site: Installation) -> None:
