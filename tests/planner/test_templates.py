@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -11,6 +12,7 @@ import pytest
 from ledger.events.policy import ApprovalRules
 from ledger.plan import read_saved_plan
 from producers.planner.run import PlannedRun
+from tests.support.harness.cli import TOKEN, CommandLine
 from tests.support.harness.documents import DocumentLab, Operation, reconcile, upsert
 from tests.support.harness.lab import BY_NAME, NAME
 from tests.support.harness.pipeline import Pipeline
@@ -75,7 +77,7 @@ TEMPLATE_PORTS = entry(
 
 @pytest.fixture(scope="module")
 def template_sandbox() -> Iterator[RunningSandbox]:
-    with RunningSandbox({"main": "templates", "nodes": NODES, "generics": []}, token="template-token") as running:
+    with RunningSandbox({"main": "templates", "nodes": NODES, "generics": []}, token=TOKEN) as running:
         yield running
 
 
@@ -136,6 +138,17 @@ async def test_row_follows_the_rows_of_its_template(lab: DocumentLab) -> None:
     assert ("create TemplateLabPort" in tiers[0], "create LabHost" in tiers[0]) == (True, False)
 
 
+async def test_row_follows_the_prune_of_a_component_template(lab: DocumentLab) -> None:
+    ports = [{"name": name, "host": "other", "note": "ok"} for name in ("e1", "e2", "e3")]
+    first = await lab.pipeline.plan({"ports": ports}, [TEMPLATE_PORTS], ownership=await lab.read_ownership())
+    await lab.apply(first)
+    rows = {"hosts": [{"name": "h", "template": "other"}], "ports": ports[1:]}
+    run = await lab.pipeline.plan(rows, [HOSTS, TEMPLATE_PORTS], ownership=await lab.read_ownership(), prune=True)
+    deletes = [item for item in read_saved_plan(run.run_dir).operations if item.is_executed_delete]
+    (create,) = (item for item in read_saved_plan(run.run_dir).operations if item.action == "create")
+    assert [item.tier < create.tier for item in deletes] == [True]
+
+
 async def test_object_is_not_created_from_a_template_with_an_invalid_row(lab: DocumentLab) -> None:
     hosts = [{"name": "h", "template": "t"}, {"name": "free", "template": "other"}]
     rows = {"hosts": hosts, "ports": [{"name": "e3", "host": "t", "note": "bad"}]}
@@ -184,3 +197,11 @@ async def test_row_links_to_a_component_in_the_second_pass(lab: DocumentLab) -> 
     lab.pipeline.add("LabPort", name="e1", host=lab.find("h").id)  # As Infrahub does during the create.
     await lab.pipeline.converge(rows, mapping)
     assert lab.get_peers("a", "port") == {"e1"}
+
+
+def test_sync_makes_the_second_pass(lab: DocumentLab, cli_database: Path) -> None:
+    pipeline = lab.pipeline
+    cli = CommandLine(pipeline.folder, pipeline.sandbox, pipeline.branch, cli_database)
+    (cli.folder / "hosts.json").write_text(json.dumps([HOST, upsert("Fan", f={"host": "#h"})]))
+    result = cli.read(0, "sync", "--document", "hosts.json", "--name", "hosts", "--yes")
+    assert (len(result["earlier_runs"]), lab.list_names("Fan")) == (1, ["f"])
