@@ -690,9 +690,19 @@ class DeleteCheck:
         written = members.intersection(self._history.node_ids.values())  # A create can upsert an existing node.
         changes += [f"this run has written {graph.get_label(node_id)}" for node_id in sorted(written)]
         for link in graph.find_references(members):
-            if link.holder.id not in self._removed and not self._will_write(link):
+            goes_anyway = link.holder.id in self._removed or self._will_write(link)
+            if not goes_anyway and not self._is_reviewed_loss(link, reviewed.get(link.peer.id)):
                 changes.append(graph.describe_link(link))
         return [f"that {change}" for change in changes]
+
+    def _is_reviewed_loss(self, link: Link, removed: RemovedObject | None) -> bool:
+        """Return whether the plan lists an optional link with the deleted object, and means to drop it that way."""
+        end = self._schema.kinds[link.holder.kind].relationships[link.field]
+        reverse = self._schema.find_reverse(end, link.peer.kind)
+        if removed is None or reverse is None or not end.optional:
+            return False
+        is_listed = link.holder.id in removed.links.get(reverse.name, {})
+        return is_listed and (link.holder.id, link.field) not in self._last_link_writes
 
     def _compare_links(self, reviewed: RemovedObject, current: RemovedObject) -> Iterator[Finding]:
         """Report changed links, except those that the plan drops by deleting the peer or by writing its end."""

@@ -60,6 +60,8 @@ class ObjectOwnership(BaseModel):
         owners: The owning source of each claimed field. The owner's claim always has a value for that field.
         created_by: The source that created the object, or None if it was not created through this ledger.
         orphan_of: The last source that mapped the object, if none maps it now.
+        dropped_rows: For each source that has stopped mapping the object, the identity and the row ids of its last
+            claim. A row that returns finds its node by them. They assert nothing.
         former_identities: The identities that sources have replaced with another one.
         former_ids: The node ids that the object had before it was deleted and a revert created it again.
     """
@@ -69,6 +71,7 @@ class ObjectOwnership(BaseModel):
     owners: dict[str, str] = Field(default_factory=dict)
     created_by: str | None = None
     orphan_of: str | None = None
+    dropped_rows: dict[str, Claim] = Field(default_factory=dict)
     former_identities: list[Identity] = Field(default_factory=list)
     former_ids: list[str] = Field(default_factory=list)
 
@@ -172,6 +175,10 @@ class ObjectOwnership(BaseModel):
             self.claims[source] = claim
             claimed_fields = claim.fields
             self._remember_rename(previous, claim)
+        if source in self.claimants:
+            self.dropped_rows.pop(source, None)
+        elif previous.rows:
+            self.dropped_rows[source] = Claim(identity=previous.identity, rows=previous.rows, issuer=previous.issuer)
 
         for field in claimed_fields:
             owner = self.owners.get(field)
@@ -196,6 +203,7 @@ class ObjectOwnership(BaseModel):
         claim = Claim(
             identity=written.identity,
             rows=previous.rows,
+            issuer=previous.issuer,
             values=_omit(previous.values, fields) | written.values,
             links=_omit(previous.links, fields) | written.links,
             peers=_omit(previous.peers, fields) | written.peers,
@@ -228,11 +236,22 @@ class ObjectOwnership(BaseModel):
                 self._release(field, None, precedence)
         self.claims = {source: claim for source, claim in self.claims.items() if claim != Claim()}
 
-    def transfer(self, source: str, to: str) -> None:
-        """Pass everything of a source to another one. Where both claim a field, the value of ``to`` is kept."""
+    def transfer(self, source: str, to: str, *, issuers: Collection[str] = ()) -> None:
+        """Pass everything of a source to another one. Where both claim a field, the value of ``to`` is kept.
+
+        ``issuers`` are those of the row ids that ``to`` has already. If there are any, the ids of other systems are
+        forgotten, because ``to`` may use the same ids for other objects.
+        """
         if source in self.claims:
             old = self.claims.pop(source)
+            if issuers and old.issuer not in issuers:
+                old = old.model_copy(update={"rows": {}, "issuer": None})
             self.claims[to] = _merge_claims(old, self.claims.get(to, old))
+        dropped = self.dropped_rows.pop(source, None)
+        if dropped is not None and (not issuers or dropped.issuer in issuers):
+            self.dropped_rows.setdefault(to, dropped)
+        if to in self.claimants:
+            self.dropped_rows.pop(to, None)
         self.owners = {field: to if owner == source else owner for field, owner in self.owners.items()}
         if self.created_by == source:
             self.created_by = to
@@ -307,6 +326,7 @@ def _merge_claims(old: Claim, new: Claim) -> Claim:
     return Claim(
         identity=mapped.identity,
         rows=mapped.rows,
+        issuer=mapped.issuer,
         values=old.values | new.values,
         links=old.links | new.links,
         peers=peers,

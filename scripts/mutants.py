@@ -132,6 +132,20 @@ MUTANTS = (
         "tests/ownership/test_prune.py::test_foreign_child_blocks_its_parent_and_what_that_needs",
     ),
     Mutant(
+        "the ids of another system rename nothing",
+        "producers/planner/renames.py",
+        "2 * unchanged[key] > count",
+        "count",
+        "tests/ownership/test_renames.py::test_ids_of_another_system_rename_nothing",
+    ),
+    Mutant(
+        "a key is handed over only if its holder's row is gone",
+        "producers/planner/match.py",
+        "if all(map(is_gone, holders)):",
+        "if True:",
+        "tests/ownership/test_renames.py::test_row_that_fits_two_nodes_is_skipped_with_its_dependants",
+    ),
+    Mutant(
         "a release precedes the write that needs it",
         "producers/planner/graph.py",
         "list(self._dependencies.releases.get(draft, ()))",

@@ -1599,6 +1599,8 @@ create table ledger.ownership (
     -- The source that created the object, and the last one that mapped it if none does now.
     created_by text,
     orphan_of text,
+    -- The last identity and row IDs of each source that no longer maps the object.
+    dropped_rows json not null,
     former_identities json not null,
     -- The IDs that the object had before it was deleted and a revert created it again.
     former_ids text[] not null,

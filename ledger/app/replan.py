@@ -99,11 +99,9 @@ def _get_options(run_dir: Path, reviewed: PlanArtifact) -> PlanOptions:
     return PlanOptions(
         continue_on_error=True,
         allow_rowcount_drop=record.allow_rowcount_drop,
-        confirm_renames=True,
         use_cache=False,
         prune=record.prune is not None,
         prune_adopted=reviewed.manifest.prune == "adopted",
-        rebind_rows=reviewed.manifest.rebind_rows,
         force_conflicts="forced" in statuses,
     )
 

@@ -145,12 +145,6 @@ class PlanFlags:
     force_conflicts: Annotated[
         bool, typer.Option("--force-conflicts", help="Take over conflicting fields, unless their owner has precedence.")
     ] = False
-    confirm_renames: Annotated[
-        bool, typer.Option("--confirm-renames", help="Accept renames that look like reassigned row ids.")
-    ] = False
-    rebind_rows: Annotated[
-        bool, typer.Option("--rebind-rows", help="Match rows by key, after the source has reassigned its ids.")
-    ] = False
     prune: Annotated[
         bool,
         typer.Option("--prune", help="Delete the objects that this source has dropped, if the ledger created them."),

@@ -1,7 +1,7 @@
 """Escaping, truncation, rates and spelling suggestions for displayed text.
 
-Text from a source, a file or a destination is never printed raw. Control characters, bidirectional overrides and
-zero-width characters are escaped, so that a value cannot hide or overwrite the output around it.
+Text from a source, a file or a destination is never printed raw. Control characters, bidirectional overrides,
+zero-width characters and unusual spaces are escaped, so that a value cannot pass for another or overwrite the output.
 """
 
 from __future__ import annotations
@@ -17,7 +17,9 @@ MAX_TEXT_LENGTH = 8_000
 _SUFFIX_LENGTH = 40
 """Characters reserved for the "… (N characters)" suffix of truncated text."""
 
-_INVISIBLE_CATEGORIES = frozenset({"Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp"})
+_INVISIBLE_CATEGORIES = frozenset({"Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp", "Zs"})
+_BLANK_CHARS = frozenset("\u034f\u115f\u1160\u2800\u3164\uffa0")
+"""Characters that count as letters, marks or symbols, but show nothing."""
 _USER_INFO = re.compile(r"://[^/?#\s]*@")
 _QUERY_START = re.compile(r"[?#](?!query-sha256=[0-9a-f]{64}(?![0-9A-Za-z&=%]))")
 _TRAILING_PUNCTUATION = "'\"`,;:.)]}>"
@@ -29,7 +31,18 @@ def escape_text(text: str) -> str:
     """Replace control and invisible characters with Unicode escapes."""
     if text.isascii() and text.isprintable():
         return text
-    return "".join(_escape_char(char) if unicodedata.category(char) in _INVISIBLE_CATEGORIES else char for char in text)
+    return "".join(_escape_char(char) if _is_invisible(char) else char for char in text)
+
+
+def remove_invisible(text: str) -> str:
+    """Return what a reader sees of a text: its visible characters, composed, with one plain space between words."""
+    if not (text.isascii() and text.isprintable()):
+        text = "".join(char for char in text if char.isspace() or not _is_invisible(char))
+    return unicodedata.normalize("NFC", " ".join(text.split()))
+
+
+def _is_invisible(char: str) -> bool:
+    return char != " " and (unicodedata.category(char) in _INVISIBLE_CATEGORIES or char in _BLANK_CHARS)
 
 
 def _escape_char(char: str) -> str:
@@ -81,7 +94,7 @@ def escape_json(text: str) -> str:
 
 def _escape_json_char(match: re.Match[str]) -> str:
     char = match.group()
-    if unicodedata.category(char) not in _INVISIBLE_CATEGORIES:
+    if not _is_invisible(char):
         return char
     code = ord(char)
     if code <= 0xFFFF:

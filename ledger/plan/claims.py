@@ -32,6 +32,7 @@ class Claim(StrictModel):
     Attributes:
         identity: The source's identity of the object. None if it only lists the object as a peer of another one.
         rows: The ids of the source rows that map to the object, by endpoint. Empty unless renames are tracked.
+        issuer: A hash of the address of the system that issued those ids.
         values: Normalised attribute values. Null asserts nothing and is left out.
         links: The peer of each cardinality-one relationship.
         peers: The sorted peers of each cardinality-many relationship.
@@ -39,6 +40,7 @@ class Claim(StrictModel):
 
     identity: dict[str, Any] | None = None
     rows: dict[str, str] = Field(default_factory=dict)
+    issuer: str | None = None
     values: dict[str, Any] = Field(default_factory=dict)
     links: dict[str, KeyText] = Field(default_factory=dict)
     peers: dict[str, list[KeyText]] = Field(default_factory=dict)

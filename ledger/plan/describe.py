@@ -30,6 +30,9 @@ _MAX_EXACT_LENGTH = 1_000
 _MAX_REPR_LENGTH = 80
 _SHORT_ID_LENGTH = 8
 _DEFAULT_NAMESPACE = {"identity": {"name": "default"}, "peer_kind": "IpamNamespace"}
+_HIDDEN_SPACE = re.compile(r"^ | $|(?<= ) ")
+"""A space that a reader would miss: at either end of a name, or after another one."""
+
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,299}")
 _SECRET_NAME = re.compile(
     r"passw(?:or)?d|passphrase|passcode|secret|credential"  # These match anywhere in a name.
@@ -114,7 +117,7 @@ def _list_name_parts(kind: str, identity: Mapping[str, Any], secrets: SecretFiel
         elif is_reference(value):
             peer_names.extend(_list_name_parts(value["peer_kind"], value["identity"], secrets))
         elif isinstance(value, str):
-            values.append(value)
+            values.append(_HIDDEN_SPACE.sub(r"\\u0020", value))
         else:
             values.append(format_field(kind, field, value, secrets=secrets))
     return peer_names + values

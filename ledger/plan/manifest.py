@@ -133,7 +133,6 @@ class PlanHeader(StrictModel):
         source: The name of the sync. Plans from other tools have none.
         source_revision: The source's revision before planning. None if the ledger was not consulted.
         partial_updates: An identity field of an update changes only if the coverage report says so.
-        rebind_rows: Rows were matched by key in spite of their tracked ids.
         prune: The objects that the plan was allowed to prune.
         source_fingerprints: The fingerprints of the settings that decide which rows the source returns.
         reverts: The id of the run that the plan undoes.
@@ -152,7 +151,6 @@ class PlanHeader(StrictModel):
     source_revision: SourceRevision | None = None
     lineage: Lineage | None = None
     partial_updates: bool = False
-    rebind_rows: bool = False
     prune: PruneMode | None = None
     source_fingerprints: dict[str, str] | None = None
     reverts: NonEmptyText | None = None

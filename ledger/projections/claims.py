@@ -88,6 +88,7 @@ async def fold_renames(tx: Transaction, record: SchemaRecorded, position: int) -
 async def fold_transfer(tx: Transaction, transfer: OwnershipTransferred, position: int) -> None:
     """Pass the claims of a source to another one, or release them."""
     precedence = await read_precedence(tx.session, tx.binding_id, position)
+    issuers = {row["issuer"] for row in await tx.session.fetch_all("fold_issuers", tx.binding_id, transfer.to)}
     rows = await tx.session.fetch_all("fold_nodes_of_source", tx.binding_id, transfer.source)
     for node_ids in split_batches(row["node_id"] for row in rows):
         batch = await _Batch.load(tx, position, node_ids)
@@ -95,7 +96,7 @@ async def fold_transfer(tx: Transaction, transfer: OwnershipTransferred, positio
             if transfer.to is None:
                 owned.set_claim(transfer.source, None, precedence)
             else:
-                owned.transfer(transfer.source, transfer.to)
+                owned.transfer(transfer.source, transfer.to, issuers=issuers)
         await batch.save()
 
 
@@ -248,6 +249,7 @@ class _Row(NamedTuple):
     owners: str
     created_by: str | None
     orphan_of: str | None
+    dropped_rows: str
     former_identities: str
     former_ids: list[str]
     peer_ids: list[str]
@@ -305,19 +307,23 @@ class _Batch:
                 self.index.set_display_name(node_id, name, self._position)
 
     def _build_row(self, node_id: str, owned: ObjectOwnership) -> _Row:
-        claims = {source: claim.model_dump(exclude_defaults=True) for source, claim in owned.claims.items()}
         peer_ids = {peer for claim in owned.claims.values() for peer in claim.list_peers()}
         return _Row(
             binding_id=self._tx.binding_id,
             node_id=node_id,
             from_position=self._position,
             kind=owned.kind,
-            claims=canonical_json_text(claims),
+            claims=_encode_claims(owned.claims),
             owners=canonical_json_text(owned.owners),
             created_by=owned.created_by,
             orphan_of=owned.orphan_of,
+            dropped_rows=_encode_claims(owned.dropped_rows),
             former_identities=canonical_json_text(owned.former_identities),
             former_ids=list(owned.former_ids),
             peer_ids=sorted(peer_ids),
             has_conflict=any(owned.iter_conflicts()),
         )
+
+
+def _encode_claims(claims: Mapping[str, Claim]) -> str:
+    return canonical_json_text({source: claim.model_dump(exclude_defaults=True) for source, claim in claims.items()})

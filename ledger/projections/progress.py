@@ -127,6 +127,7 @@ class RunProgress:
         claim = Claim(
             identity=self._resolve_identity(target, planned),
             rows=planned.rows,
+            issuer=planned.issuer,
             values=_keep_previous(planned.values, previous.values, waiting),
             links=_keep_previous(links, previous.links, waiting),
             peers=_keep_previous(self._resolve_peers(planned), previous.peers, waiting),

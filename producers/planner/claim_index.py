@@ -6,6 +6,7 @@ it. ``ledger.ownership`` has those rules, and ``claims`` computes what a plan ch
 
 from __future__ import annotations
 
+import sys
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from functools import cached_property, lru_cache
@@ -29,6 +30,8 @@ class ClaimIndex:
         is_known: False if the ledger could not be read. The index is then empty.
         own: The nodes on which this source has a claim.
         shared: The nodes on which another source has a claim.
+        issuers: The existing nodes for which this source has a row id, each with the system that issued it.
+        dropped: The nodes that it no longer maps, but whose row ids are remembered.
     """
 
     def __init__(
@@ -40,6 +43,8 @@ class ClaimIndex:
         self.precedence = resolve_precedence(ownership.precedence, mapping.schema)
         self.own: set[str] = set()
         self.shared: set[str] = set()
+        self.issuers: dict[str, str] = {}
+        self.dropped: set[str] = set()
         self._mapping = mapping
         self._destination = destination
         # Claims are decoded on each look-up, because together they would take as much memory as the inventory.
@@ -50,15 +55,17 @@ class ClaimIndex:
         self._listing_sources: dict[str, str] = {}
         # The peers that other sources list, by node and relationship.
         self._other_peers: dict[tuple[str, str], list[str]] = defaultdict(list)
-        # The name under which this source claimed a node, only if the node has another one now.
-        self._outdated_refs: dict[str, ObjectRef] = {}
+        # The nodes by the name under which this source claimed them, only if they have another one now.
+        self._renamed: dict[ObjectRef, list[str]] = defaultdict(list)
         for node_id, state in ownership.objects.items():
             for claimant, claim in state.claims.items():
                 if claimant == source:
                     self._add_own_claim(node_id, claim)
                 else:
                     self._add_other_claim(claimant, node_id, claim)
-        self._renamed = self._index_renamed_nodes()
+            if source in state.dropped_rows:
+                self.dropped.add(node_id)
+                self._add_row_ids(node_id, state.dropped_rows[source])
 
     def get(self, node_id: str) -> ObjectOwnership | None:
         """Return the ownership of a node, or None if no source has ever claimed it."""
@@ -72,8 +79,11 @@ class ClaimIndex:
         return None if state is None else state.claims[self.source]
 
     def find_by_row_id(self, record: SourceRecord) -> Sequence[str]:
-        """Return the existing nodes that were claimed with the id of a record."""
-        return self._by_row_id.get((record.kind, record.entry.endpoint, record.row_id or ""), ())
+        """Return the existing nodes that are claimed with the id of a record, or else those that were."""
+        node_ids = self._by_row_id.get((record.kind, record.entry.endpoint, record.row_id or ""), ())
+        if len(node_ids) < 2:
+            return node_ids
+        return [node_id for node_id in node_ids if node_id not in self.dropped] or node_ids
 
     def find_renamed(self, ref: ObjectRef) -> Sequence[str]:
         """Return the existing nodes that this source claimed under a name which they no longer have."""
@@ -143,9 +153,16 @@ class ClaimIndex:
         if node is None or claim.identity is None:  # Without an identity, the source only claims links to the node.
             return
         if claim.identity != node.identity:
-            self._outdated_refs[node.id] = ObjectRef.build(node.kind, claim.identity)
+            self._renamed[ObjectRef.build(node.kind, claim.identity)].append(node.id)
+        self._add_row_ids(node_id, claim)
+
+    def _add_row_ids(self, node_id: str, claim: Claim) -> None:
+        node = self._destination.nodes.get(node_id)
+        if node is None:
+            return
         for endpoint, row_id in claim.rows.items():
             self._by_row_id[node.kind, endpoint, row_id].append(node.id)
+            self.issuers[node.id] = sys.intern(claim.issuer or "")
 
     def _add_other_claim(self, source: str, node_id: str, claim: Claim) -> None:
         self.shared.add(node_id)
@@ -158,16 +175,6 @@ class ClaimIndex:
                 self._other_peers[node_id, field].append(peer_id)
                 if reverse := self._mapping.get_reverse(nodes[node_id].kind, field, nodes[peer_id].kind):
                     self._other_peers[peer_id, reverse.name].append(node_id)
-
-    def _index_renamed_nodes(self) -> dict[ObjectRef, list[str]]:
-        renamed: dict[ObjectRef, list[str]] = defaultdict(list)
-        for node_id, ref in self._outdated_refs.items():
-            # A plan that was made without the ledger creates a renamed object again. The new node then has the name.
-            holders = self._destination.find(ref)
-            is_recreated = any(node.id in self.own and node.id not in self._outdated_refs for node in holders)
-            if not is_recreated:
-                renamed[ref].append(node_id)
-        return renamed
 
     @cached_property
     def _linked_nodes(self) -> set[str]:

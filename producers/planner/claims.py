@@ -18,6 +18,7 @@ from producers.planner.extract.records import ObjectRef
 from producers.planner.model import Context, DesiredObject, End, ObjectId
 from producers.planner.ownership import Resolution
 from producers.planner.problems import Problems
+from producers.planner.renames import choose_issuers
 
 
 def build_claim_changes(
@@ -46,6 +47,7 @@ class _ClaimBuilder:
         self._untouched = untouched
         self._objects = {item.id: item for item in resolution.claimed.values() if not problems.is_skipped(item.record)}
         self._mapped_fields = {kind: set(mapped.fields) for kind, mapped in context.mapping.kinds.items()}
+        self._issuers = choose_issuers(context, resolution.matches)
         # A new object has no node id yet, so a claim names it by the operation that creates it.
         self._create_ids = {
             item.id: canonical_operation_id("create", item.row.kind, item.row.ref.identity)
@@ -149,6 +151,7 @@ class _ClaimBuilder:
         row_id = item.record.row_id if self._context.track_renames else None
         return Claim(
             rows={} if row_id is None else {item.record.entry.endpoint: row_id},
+            issuer=None if row_id is None else self._issuers[item.row.kind],
             identity=item.row.source_ref.identity,
             values={name: value for name, value in item.values.items() if value is not None},
             links=links,

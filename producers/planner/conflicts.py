@@ -205,8 +205,6 @@ class ConflictResolver:
 
     def _restore_identifier(self, item: DesiredObject, name: str) -> DesiredObject:
         """Give an identifier its value at the destination. It cannot be dropped: an operation carries its identity."""
-        if self._problems.is_skipped(item.record):
-            return item
         current = item.row.ref.identity[name]  # ``resolve_ownership`` has already put the destination's value there.
         if name in item.values:
             return item.with_field(name, current)

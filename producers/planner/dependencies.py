@@ -58,7 +58,24 @@ def find_dependencies(context: Context, diff: Diff, removed: Set[str], problems:
     _add_link_dependencies(context, diff, removed, recorder)
     for draft in diff.drafts:
         _add_value_dependencies(draft, removed, recorder)
+    if recorder.dependencies.awaited_deletes:
+        recorder.dependencies.awaited_ends.update(_list_ends_leaving(diff.drafts, removed))
     return recorder.dependencies
+
+
+def _list_ends_leaving(drafts: Sequence[Draft], removed: Set[str]) -> list[End]:
+    """Return the optional relationships that give up a deleted peer.
+
+    An address may move from a deleted interface to its replacement, which cannot exist before that delete. The address
+    must then let go first, and take its new peer in a step.
+    """
+    ends = []
+    for draft in drafts:
+        for name in draft.list_changed_links():
+            peers = draft.node.get_pointers(name) if draft.node else ()
+            if draft.desired.kind.relationships[name].optional and any(peer.id in removed for peer in peers):
+                ends.append((draft.desired.id, name))
+    return ends
 
 
 def is_required_by_peer(end: Relationship, reverse: Relationship | None) -> bool:

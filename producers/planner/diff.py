@@ -6,7 +6,7 @@ This takes the resolved objects and gives a :class:`Diff`. diffsync does the com
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -70,6 +70,7 @@ def compute_diff(context: Context, resolution: Resolution, problems: Problems) -
     desired: dict[ObjectId, _EncodedFields] = {}
     observed: dict[ObjectId, _EncodedFields] = {}
     unchanged = []
+    unmatched = set(matches.unmatched)
     for item in objects.values():
         if item.node is not None:
             wanted, current = _encode_desired(item, matches), _encode_observed(item, item.node)
@@ -77,12 +78,13 @@ def compute_diff(context: Context, resolution: Resolution, problems: Problems) -
                 unchanged.append(item)
             else:
                 desired[item.id], observed[item.id] = wanted, current
-        elif reason := _explain_not_created(context, matches, item):
+        elif reason := _explain_not_created(context, matches, unmatched, item):
             problems.skip(item.record, reason)
         else:
             desired[item.id] = {}
     for node in matches.unmatched:
-        if is_removable(context, matches, node) and not is_ignored(context, node):
+        # A recorded delete has only a name to go by, so there is none if that name now means another object.
+        if node.ref not in matches.refs and is_removable(context, matches, node) and not is_ignored(context, node):
             observed[node.id] = {}
 
     drafts, deletes = [], []
@@ -112,10 +114,12 @@ def is_ignored(context: Context, node: Node) -> bool:
     return context.ignore_unclaimed and context.claims.get_last_claimant(node.id) != context.source
 
 
-def _explain_not_created(context: Context, matches: Matches, item: DesiredObject) -> str | None:
+def _explain_not_created(context: Context, matches: Matches, unmatched: Set[Node], item: DesiredObject) -> str | None:
     """Return why a row without a node must not be created, if there is a reason."""
-    # A create is an upsert. It would overwrite a node that has its identity, unless another row renames that node.
-    if any(matches.get_row(node.id) is None for node in context.destination.find(item.row.ref)):
+    # A create is an upsert. It would overwrite a node that has its identity, unless that node loses its name.
+    if any(
+        matches.get_row(node.id) is None and node not in unmatched for node in context.destination.find(item.row.ref)
+    ):
         return "it or a peer in its identity matches several objects at the destination"
     if context.flags & DiffSyncFlags.SKIP_UNMATCHED_SRC:  # diffsync would drop the row without a trace in the review.
         return "not at the destination, and diffsync_flags has SKIP_UNMATCHED_SRC"

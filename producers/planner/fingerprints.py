@@ -52,6 +52,11 @@ def compute_fingerprints(
     }
 
 
+def compute_issuer(location: str) -> str:
+    """Return the fingerprint of the URL or directory that was actually read, which is recorded with row ids."""
+    return _hash_value(location)
+
+
 def _select_address_settings(settings: Mapping[str, Any]) -> dict[str, str]:
     """Return the settings that say where the rows are. A plug-in's unknown setting counts, to be safe."""
     others = {*_CONNECTION_SETTINGS, *find_secret_settings(settings), "username", "params"}

@@ -17,6 +17,8 @@ If devices a and b swap their unique serial numbers, the main operation must als
     tier 1   set b's serial to 1                      waits for a to release 1
     tier 2   step: set a's serial to 2                waits for b to release 2
 
+A key cannot be null, so one of two objects that swap their names gets a temporary one, in a step before its update.
+
 Start with :func:`order_operations`. Each of its phases takes a graph and returns a new one.
 """
 
@@ -29,6 +31,7 @@ from enum import Enum, auto
 
 from ledger.plan.describe import is_reference
 from ledger.plan.model import PlannedOperation
+from ledger.plan.validation.attribute_values import check_value
 from producers.planner.deletes import DeletePlan
 from producers.planner.dependencies import Dependencies, Dependency
 from producers.planner.diff import RecordedDelete, build_operation
@@ -81,6 +84,7 @@ def order_operations(
 ) -> Ordering:
     """Give a tier to every write, step, recorded delete and executed delete, or return the cycles that prevent it."""
     graph = _WriteGraphBuilder(context, matches, drafts, dependencies).build()
+    graph = _add_temporary_keys(context, dependencies, graph)
     graph = _add_recorded_deletes(graph, recorded)
     graph = _add_awaited_deletes(graph, dependencies, pruned)
 
@@ -181,6 +185,47 @@ class _WriteGraphBuilder:
             for part in ref.identity.values():
                 items = part if isinstance(part, list) else [part]
                 yield from self._iter_renames([ObjectRef.from_json(item) for item in items if is_reference(item)])
+
+
+# Keys that are swapped
+
+
+def _add_temporary_keys(context: Context, dependencies: Dependencies, graph: _OperationGraph) -> _OperationGraph:
+    """Break each cycle of renames with a step that moves one of its objects out of the way."""
+    renames: Graph = {}
+    for vertex, draft in graph.drafts.items():
+        if draft in dependencies.releases:
+            identifiers = context.mapping.kinds[draft.row.kind].identifiers
+            key_releases = [item for item in dependencies.releases[draft] if item.field in identifiers]
+            renames[vertex] = [Edge(releaser.operation_id, name) for name, releaser in key_releases]
+    edges, operations, drafts = dict(graph.edges), dict(graph.operations), dict(graph.drafts)
+    for cycle in assign_tiers(renames).cycles:
+        main, waiting = cycle[0], cycle[-1]
+        step = _build_temporary_rename(context, graph.drafts[main])
+        if step is None:
+            continue
+        # The step names the object's parents too, so it follows their creates and renames.
+        parent_edges = [edge for edge in graph.edges[main] if edge.field in step.identity and edge not in renames[main]]
+        edges[step.operation_id] = parent_edges
+        edges[main] = [*edges[main], Edge(step.operation_id)]
+        edges[waiting] = [
+            replace(edge, target=step.operation_id) if edge.target == main and edge in renames[waiting] else edge
+            for edge in edges[waiting]
+        ]
+        operations[step.operation_id] = step
+        drafts[step.operation_id] = graph.drafts[main]
+    return _OperationGraph(edges, operations, drafts)
+
+
+def _build_temporary_rename(context: Context, draft: Draft) -> PlannedOperation | None:
+    """Return a step that adds the end of the node's id to a text in its new key, or None if the schema allows none."""
+    item, ref = draft.desired, draft.row.ref
+    for name in sorted(ref.identity.keys() & item.values.keys() & set(draft.changed)):
+        attribute, temporary = item.kind.attributes[name], f"{item.values[name]}-{item.id[-8:]}"
+        if attribute.kind == "Text" and not list(check_value(attribute, temporary)):
+            row = replace(draft.row, ref=ObjectRef.build(ref.kind, {**ref.identity, name: temporary}))
+            return build_operation(replace(item.with_field(name, temporary), row=row), (), context.schema, step=1)
+    return None
 
 
 # Deletes
@@ -306,10 +351,14 @@ def _find_interim_value(
 
 @dataclass(frozen=True, slots=True)
 class _Split:
-    """A draft as two operations. ``main`` keeps the draft's id, and ``step`` writes the deferred ``fields``."""
+    """A draft as two operations. ``main`` keeps the draft's id, and ``step`` writes the deferred ``fields``.
+
+    Those in ``left_out`` keep their old value until then. The others get an interim value.
+    """
 
     draft: Draft
     fields: Set[str]
+    left_out: Set[str]
     main: PlannedOperation
     step: PlannedOperation
 
@@ -342,7 +391,7 @@ def _split_draft(context: Context, dependencies: Dependencies, draft: Draft, def
     main_fields = [name for name in draft.changed if name not in left_out]
     main = build_operation(interim, main_fields, context.schema)
     step = build_operation(draft.desired, deferred, context.schema, step=1)
-    return _Split(draft, deferred, main, step)
+    return _Split(draft, deferred, left_out, main, step)
 
 
 def _add_steps(graph: _OperationGraph, splits: Sequence[_Split]) -> _OperationGraph:
@@ -379,8 +428,8 @@ def _add_turns_through_null(graph: _OperationGraph, splits: Sequence[_Split], un
 
 
 def _make_deletes_follow_steps(graph: _OperationGraph, splits: Sequence[_Split], pruned: DeletePlan) -> _OperationGraph:
-    """Let a delete that waits for a draft to unlink its object wait for the step too, which may now do that."""
-    steps = {split.draft.operation_id: split.step.operation_id for split in splits}
+    """Let a delete that waits for a draft to unlink its object wait for the step too, if that may now do it."""
+    steps = {split.draft.operation_id: split.step.operation_id for split in splits if split.left_out}
     added: Graph = {}
     for delete, prerequisites in pruned.prerequisites.items():
         if delete in graph.edges:  # The other deletes follow all writes anyway.

@@ -23,66 +23,6 @@ from producers.planner.extract.records import Node
 from producers.planner.model import Context, Matches, Row
 from producers.planner.request import LedgerState
 
-MIN_MASS_RENAMES = 10
-"""The number of renames from which renaming most objects of a kind needs confirmation."""
-
-_RENAME_ADVICE = "use --confirm-renames if the objects were renamed, or --rebind-rows if the rows have new ids"
-
-
-# Reassigned row ids
-
-
-@dataclass(frozen=True, slots=True)
-class Rename:
-    """A row whose key differs from that of its node.
-
-    ``taker`` is another row that has the node's current key: if sw1 becomes sw2, it is the row that is now called sw1.
-    """
-
-    row: Row
-    node: Node
-    taker: Row | None
-
-
-def require_stable_row_ids(context: Context, matches: Matches, renames: Sequence[Rename]) -> None:
-    """Raise ``PlanRefusedError`` if the renames suggest that the source has given its ids to other rows.
-
-    That happens when a source is rebuilt or imported again. Each node would then take another object's identity.
-    """
-    by_kind: dict[str, list[Rename]] = defaultdict(list)
-    for rename in renames:
-        is_matched_by_id = rename.node.id in context.get_tracked_ids(rename.row.record)
-        # If the row still has the key that it claimed, the node was renamed by hand or by another source.
-        has_new_key = rename.node.id not in context.claims.find_renamed(rename.row.ref)
-        if is_matched_by_id and has_new_key:
-            by_kind[rename.row.kind].append(rename)
-    if not by_kind:
-        return
-    records = [*(row.record for row in matches.rows), *matches.unidentified]
-    tracked = Counter(record.kind for record in records if context.get_tracked_ids(record))
-    findings: list[Finding] = []
-    for kind, group in by_kind.items():
-        findings += _check_renames(group, tracked[kind])
-    if findings:
-        message = f"The row ids of {context.source} seem to have been reassigned."
-        raise PlanRefusedError(message, findings=findings, next_action=_RENAME_ADVICE)
-
-
-def _check_renames(renames: Sequence[Rename], tracked: int) -> list[Finding]:
-    """Return the findings about the renames of one kind, which has ``tracked`` rows with a known id."""
-    is_mass_rename = len(renames) >= MIN_MASS_RENAMES and 2 * len(renames) > tracked
-    findings = []
-    for rename in renames:
-        change = f"{rename.node.label} would become {rename.row.label}"
-        if rename.taker is not None:
-            findings.append(_build_finding(f"{change}, while {rename.taker.label} takes its key.", _RENAME_ADVICE))
-        elif is_mass_rename:
-            message = f"{change}, while {len(renames):,} of {tracked:,} objects of this kind change their key."
-            findings.append(_build_finding(message, _RENAME_ADVICE))
-            break  # One example is enough.
-    return findings
-
-
 # Holds
 
 

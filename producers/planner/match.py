@@ -1,7 +1,12 @@
 """Matching: find the node that each row describes.
 
 This takes the rows and gives ``Matches``. A row without a node becomes a create, and a node without a row may become
-a delete. :meth:`_Matcher.match` has the order in which the kinds of evidence count.
+a delete. The first evidence that leads to a node counts:
+
+1. The row's id.
+2. Its current key, which is the values of its identifiers.
+3. Its remembered key, under which this source claimed a node that has been renamed since.
+4. Another key of the schema, which a create would hit.
 
 Peers are compared by node and not by name, so the children of a renamed object still match.
 """
@@ -9,7 +14,7 @@ Peers are compared by node and not by name, so the children of a renamed object 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import replace
 from typing import Any
 
@@ -17,52 +22,115 @@ from ledger.plan.canonical import canonical_json_text
 from ledger.plan.validation.keying import get_candidate_keys, is_usable
 from producers.errors import PlanningError
 from producers.planner.extract.records import Node, SourceRecord
-from producers.planner.guards import Rename, require_stable_row_ids
 from producers.planner.model import Context, Matches, Row, encode_node_field, encode_peer_ids
 from producers.planner.problems import Problems
 from producers.planner.references import SourceRows
+from producers.planner.renames import Rename, find_rebound_rows, hold_doubtful_renames
+from producers.planner.similar_keys import hold_similar_keys
 
 _Fields = tuple[str, ...]
 _NodesByValues = dict[tuple[str, ...], list[Node]]
 
 
 def match_rows(context: Context, source: SourceRows, problems: Problems) -> Matches:
-    """Return the node of each row, and skip the rows that could describe several nodes.
-
-    Raises:
-        PlanRefusedError: The source seems to have given its row ids to other rows.
-    """
-    matcher = _Matcher(context, source)
+    """Return the node of each row. Skip the rows that could describe several nodes, and hold doubtful new keys."""
+    matcher = _Matcher(context, source, problems)
     matches = matcher.match()
+    matcher.skip_undecided_rows()
+    renames = matcher.find_renames()
+    superseded = _hand_over_keys(context, matches, renames, problems)
+    unmatched = _list_unmatched_nodes(context, matches, superseded)
 
-    renames = matcher.find_renames(problems)
-    if not context.options.confirm_renames:
-        require_stable_row_ids(context, matches, renames)
-
-    for row, nodes in matcher.find_ambiguous_rows(renames, problems):
-        error = PlanningError(
-            f"{row.label} could be {' or '.join(node.label for node in nodes)}.",
-            next_action="rename or delete the wrong object in Infrahub",
-        )
-        problems.block(row.record, error, "ambiguous row")
-    return replace(matches, unmatched=_list_unmatched_nodes(context, matches))
+    # If the row still has the key that it claimed, the node was renamed by hand or by another source.
+    in_source = [rename for rename in renames if rename.node.id not in context.claims.find_renamed(rename.row.ref)]
+    hold_doubtful_renames(context, matches, in_source, problems)
+    hold_similar_keys(context, [*matcher.pending, *(rename.row for rename in in_source)], problems)
+    _hold_deletes_of_children(unmatched, problems)
+    return replace(matches, unmatched=unmatched, superseded=superseded)
 
 
-def _list_unmatched_nodes(context: Context, matches: Matches) -> list[Node]:
+def _hand_over_keys(context: Context, matches: Matches, renames: Sequence[Rename], problems: Problems) -> set[str]:
+    """Return the nodes that must be deleted, because their rows are gone and renamed objects take their keys.
+
+    Only a row id can show that the row of such a node is gone. If the node may survive, the renamed row is skipped.
+    """
+    reserved = _find_reserved_nodes(context, matches, problems) if renames else {}
+
+    def is_gone(node: Node) -> bool:
+        has_lost_row = node.id in context.claims.issuers and node.id not in reserved
+        return has_lost_row and context.records_deletes and not context.claims.is_used_by_others(node.id)
+
+    superseded: set[str] = set()
+    for rename in renames:
+        holders = [node for node in rename.holders if matches.get_row(node.id) is None]
+        if all(map(is_gone, holders)):
+            superseded.update(node.id for node in holders)
+        else:
+            _skip_ambiguous_row(rename.row, [rename.node, *holders], problems)
+    return superseded
+
+
+def _skip_ambiguous_row(row: Row, nodes: Sequence[Node], problems: Problems) -> None:
+    error = PlanningError(
+        f"{row.label} could be {' or '.join(node.label for node in nodes)}.",
+        next_action="rename or delete the wrong object in Infrahub",
+    )
+    problems.block(row.record, error, "ambiguous row")
+
+
+def _find_reserved_nodes(context: Context, matches: Matches, problems: Problems) -> dict[str, SourceRecord]:
+    """Return the skipped rows by the nodes that their ids stand for. No other row may take those nodes."""
+    skipped = [row.record for row in matches.rows if problems.is_skipped(row.record)]
+    reserved: dict[str, SourceRecord] = {}
+    for record in (*matches.unidentified, *skipped):
+        reserved.update(dict.fromkeys(context.get_tracked_ids(record), record))
+    return reserved
+
+
+def _list_unmatched_nodes(context: Context, matches: Matches, superseded: Set[str]) -> list[Node]:
+    def loses_name(node_id: str) -> bool:
+        node = context.destination.nodes.get(node_id)
+        if node is None:
+            return False
+        if row := matches.get_row(node_id):
+            return row.ref != node.ref
+        return node_id in superseded or any(map(loses_name, _list_parent_ids(node)))
+
     unmatched = []
     for kind in context.mapping.kinds:
         for node in context.destination.get_nodes(kind):
-            # An invalid row with the node's identity still means that the object should exist.
-            if matches.get_row(node.id) is None and node.ref not in matches.refs:
+            # An invalid row with the node's name still means that the object should exist. That does not hold if the
+            # name passes to another object, as sw1/eth0 does when another device becomes sw1.
+            if matches.get_row(node.id) is None and (node.ref not in matches.refs or loses_name(node.id)):
                 unmatched.append(node)
     return unmatched
 
 
-class _Matcher:
-    """Applies each kind of evidence to the rows and nodes that are still unmatched."""
+def _hold_deletes_of_children(unmatched: Sequence[Node], problems: Problems) -> None:
+    """Hold the delete of each node whose parent is in doubt. Its row may be there after all, under another parent."""
+    if not problems.delete_holds:
+        return
+    for node in sorted(unmatched, key=lambda node: len(node.ref.text) if node.ref else 0):  # Parents first.
+        for parent_id in _list_parent_ids(node):
+            if hold := problems.delete_holds.get(parent_id):
+                problems.hold_delete(node.id, hold)
 
-    def __init__(self, context: Context, source: SourceRows) -> None:
+
+def _list_parent_ids(node: Node) -> list[str]:
+    """Return the peers in a node's identity."""
+    return [pointer.id for name in node.identity or () for pointer in node.get_pointers(name)]
+
+
+class _Matcher:
+    """Applies each kind of evidence to the rows and nodes that are still unmatched.
+
+    Attributes:
+        pending: The rows that have a valid identity and no node, parents first.
+    """
+
+    def __init__(self, context: Context, source: SourceRows, problems: Problems) -> None:
         self._context = context
+        self._problems = problems
         self._matches = Matches(
             destination=context.destination,
             rows=source.rows,
@@ -73,33 +141,32 @@ class _Matcher:
         self._indexes: dict[tuple[str, _Fields], _NodesByValues] = {}  # By kind and fields, built on first use.
         # An identity contains those of its peers, so sorting by length matches a parent before its children.
         valid_rows = [row for row in source.rows if row.has_valid_identity]
-        self._pending = sorted(valid_rows, key=lambda row: len(row.ref.text))
+        self.pending = sorted(valid_rows, key=lambda row: len(row.ref.text))
+        self._rebound = find_rebound_rows(context, self.pending)
+        self._reserved = _find_reserved_nodes(context, self._matches, problems)
 
     def match(self) -> Matches:
-        """Match by row id, then by claimed identity, then by identifiers, and last by a key of the schema."""
-        if self._context.options.rebind_rows:  # The user trusts the current keys more than what the ledger remembers.
-            self._match_by_identifiers()
+        """Apply the evidence in its order."""
         self._match_one_to_one(self._find_by_row_id)
-        self._match_one_to_one(self._find_by_claimed_identity)
         self._match_by_identifiers()
         # Each match can complete the identifiers of its children, or leave another row only one candidate.
-        while self._match_one_to_one(self._find_by_row_id) or self._match_one_to_one(self._find_by_schema_key):
+        finders = (self._find_by_row_id, self._find_by_claimed_identity, self._find_by_schema_key)
+        while any(self._match_one_to_one(find) for find in finders):
             self._match_by_identifiers()
         return self._matches
 
     def _match_by_identifiers(self) -> None:
         """Match each row to the only node that has its identifiers. A match counts at once for the following rows."""
-        matches = self._matches
-        for row in self._pending:
+        for row in self.pending:
             nodes = self._find_by_identifiers(row)
-            if len(nodes) == 1 and matches.get_row(nodes[0].id) is None and matches.get_node(row) is None:
-                matches.add(row, nodes[0])
+            if len(nodes) == 1 and self._is_available(row, nodes[0].id) and self._matches.get_node(row) is None:
+                self._matches.add(row, nodes[0])
         self._drop_matched_rows()
 
     def _match_one_to_one(self, find: Callable[[Row], Sequence[Node]]) -> bool:
         """Match each row that finds one node which no other row finds, and return whether there were any."""
         candidates: dict[Node, list[Row]] = defaultdict(list)
-        for row in self._pending:
+        for row in self.pending:
             nodes = find(row)
             if len(nodes) == 1:
                 candidates[nodes[0]].append(row)
@@ -112,17 +179,27 @@ class _Matcher:
         return has_matched
 
     def _drop_matched_rows(self) -> None:
-        self._pending = [row for row in self._pending if self._matches.get_node(row) is None]
+        self.pending = [row for row in self.pending if self._matches.get_node(row) is None]
 
     # Evidence
 
     def _find_by_row_id(self, row: Row) -> list[Node]:
         """Find the node of a row that was renamed in the source."""
-        return self._get_unmatched(self._context.get_tracked_ids(row.record))
+        if row in self._rebound:
+            return []
+        return self._get_available(row, self._context.get_tracked_ids(row.record))
 
     def _find_by_claimed_identity(self, row: Row) -> list[Node]:
         """Find a node that was renamed by hand or by another source, and that must not be created again."""
-        return self._get_unmatched(self._context.claims.find_renamed(row.ref))
+        nodes = self._get_available(row, self._context.claims.find_renamed(row.ref))
+        return [node for node in nodes if self._has_claimed_parents(row, node)]
+
+    def _has_claimed_parents(self, row: Row, node: Node) -> bool:
+        """Return whether a node was claimed under the row's parents, and not under earlier holders of their names."""
+        claim = self._context.claims.get_own_claim(node.id)
+        links = claim.links if claim else {}
+        parent_fields = links.keys() & row.ref.identity.keys()
+        return all(links[name] in self._matches.get_ids(row.peers.get(name, ())) for name in parent_fields)
 
     def _find_by_identifiers(self, row: Row) -> Sequence[Node]:
         return self._find_by_fields(row, self._context.mapping.kinds[row.kind].identifiers)
@@ -138,11 +215,17 @@ class _Matcher:
         if len(nodes) != 1:
             return []
         # A node that the source still refers to by its old identity is another object.
-        return self._get_unmatched(node.id for node in nodes if node.id not in self._matches.referenced)
+        return self._get_available(row, (node.id for node in nodes if node.id not in self._matches.referenced))
 
-    def _get_unmatched(self, node_ids: Iterable[str]) -> list[Node]:
-        nodes = self._context.destination.nodes
-        return [nodes[node_id] for node_id in node_ids if self._matches.get_row(node_id) is None]
+    def _get_available(self, row: Row, node_ids: Iterable[str]) -> list[Node]:
+        return [self._context.destination.nodes[node_id] for node_id in node_ids if self._is_available(row, node_id)]
+
+    def _is_available(self, row: Row, node_id: str) -> bool:
+        if self._matches.get_row(node_id) is not None:
+            return False
+        if node_id not in self._reserved or row in self._rebound:
+            return True
+        return node_id in self._context.get_tracked_ids(row.record)
 
     def _find_by_fields(self, row: Row, fields: _Fields) -> Sequence[Node]:
         """Return the nodes that have the row's values in some fields, whether they are matched or not."""
@@ -167,18 +250,18 @@ class _Matcher:
 
     # Questions about the result
 
-    def find_renames(self, problems: Problems) -> list[Rename]:
+    def find_renames(self) -> list[Rename]:
         """Return the rows whose own key changes. The children of a renamed object are not among them."""
         renamed = {}
         for row in self._matches.rows:
             node = self._matches.get_node(row)
-            if node is None or node.ref == row.ref or problems.is_skipped(row.record):
+            if node is None or node.ref == row.ref or self._problems.is_skipped(row.record):
                 continue
             # A child's name changes with its parent's, but its identifiers still find it, as they compare peers by id.
             if node not in self._find_by_identifiers(row):
                 renamed[row] = node
         takers = self._find_key_takers({row.kind for row in renamed})
-        return [Rename(row, node, takers.get(node.id)) for row, node in renamed.items()]
+        return [Rename(row, node, self._find_by_identifiers(row), takers.get(node.id)) for row, node in renamed.items()]
 
     def _find_key_takers(self, kinds: set[str]) -> dict[str, Row]:
         """Return, by node id, the row whose identifiers are those that the node has now."""
@@ -188,17 +271,17 @@ class _Matcher:
                 takers.update({node.id: row for node in self._find_by_identifiers(row)})
         return takers
 
-    def find_ambiguous_rows(self, renames: Sequence[Rename], problems: Problems) -> list[tuple[Row, list[Node]]]:
-        """Return the rows that could describe several nodes, each with those nodes."""
-        ambiguous = []
-        for row in self._pending:  # If the ledger remembers nodes for an unmatched row, a create would duplicate one.
-            nodes = self._find_by_row_id(row) or self._find_by_claimed_identity(row)
-            if nodes and not problems.is_skipped(row.record):
-                ambiguous.append((row, nodes))
-        for rename in renames:  # The new key may belong to a node that no row moves out of the way.
-            if holders := self._get_unmatched(node.id for node in self._find_by_identifiers(rename.row)):
-                ambiguous.append((rename.row, [rename.node, *holders]))
-        return ambiguous
+    def skip_undecided_rows(self) -> None:
+        """Skip the rows without a node whose create would duplicate an object, or overwrite one."""
+        for row in self.pending:
+            if self._problems.is_skipped(row.record):
+                continue
+            if remembered := self._find_by_row_id(row) or self._find_by_claimed_identity(row):
+                _skip_ambiguous_row(row, remembered, self._problems)
+            for node in self._find_by_identifiers(row):
+                if owner := self._reserved.get(node.id):
+                    reason = f"its key still belongs to {owner.label}, which is left out"
+                    self._problems.skip(row.record, reason, because=owner)
 
 
 def find_skipped_nodes(context: Context, matches: Matches, problems: Problems) -> set[str]:
@@ -207,22 +290,19 @@ def find_skipped_nodes(context: Context, matches: Matches, problems: Problems) -
     A bad row is no evidence that its object is gone. If it has no match, it may describe any unmatched node that has
     its row id, or whose claimed identity agrees with the parts of the row's identity that are valid.
     """
-    node_ids: set[str] = set()
+    reserved = _find_reserved_nodes(context, matches, problems)
+    node_ids = {node_id for node_id in reserved if matches.get_row(node_id) is None}
     partial_identities = _PartialIdentities(context)
-    skipped_records = list(matches.unidentified)
     for record in matches.unidentified:
         partial_identities.add(record, record.values, record.invalid_fields)
     for row in matches.rows:
         if not problems.is_skipped(row.record):
             continue
-        skipped_records.append(row.record)
         if node := matches.get_node(row):
             node_ids.add(node.id)
         else:
             partial_identities.add(row.record, row.ref.identity, row.invalid_fields)
 
-    for record in skipped_records:
-        node_ids.update(node_id for node_id in context.get_tracked_ids(record) if matches.get_row(node_id) is None)
     for node_id in context.claims.own:
         if matches.get_row(node_id) is None and partial_identities.fits_claim(node_id):
             node_ids.add(node_id)

@@ -37,6 +37,9 @@ from producers.planner.request import LedgerState, PlanOptions
 ObjectId = str
 """A node id or, for an object that the plan creates, its kind and identity. Unlike a ref, it survives a rename."""
 
+ReadCascades = Callable[[Sequence[PeerPointer]], DeleteGraph]
+"""Reads what deleting some nodes would affect."""
+
 End = tuple[ObjectId, str]
 """An object and one of its fields, usually one end of a link."""
 
@@ -53,10 +56,11 @@ class Context:
         progress: Called with a phase, the number done and the total. It raises an error if planning was cancelled.
         flags: The sync's ``diffsync_flags``.
         track_renames: Match rows by their ids, and record the ids in the claims.
+        issuer: A hash of the source's address, which is recorded with those ids.
         ignore_unclaimed: Record deletes only for the objects that this source has dropped.
         fingerprints: Those of a sync's current settings. A document or a revert has none.
         incomplete_read: Why rows may be missing although the source was read without an error.
-        read_cascades: Reads what deleting some nodes would affect. It is set only if the plan prunes.
+        read_cascades: Set only for a sync. Documents and reverts plan their deletes themselves.
     """
 
     source: str
@@ -69,10 +73,11 @@ class Context:
     progress: Callable[[str, int, int], None]
     flags: DiffSyncFlags = DiffSyncFlags.NONE
     track_renames: bool = False
+    issuer: str = ""
     ignore_unclaimed: bool = False
     fingerprints: Mapping[str, str] | None = None
     incomplete_read: str | None = None
-    read_cascades: Callable[[Sequence[PeerPointer]], DeleteGraph] | None = None
+    read_cascades: ReadCascades | None = None
 
     @property
     def schema(self) -> DestinationSchema:
@@ -96,7 +101,7 @@ class Context:
 
     def get_tracked_ids(self, record: SourceRecord) -> Sequence[str]:
         """Return the nodes that a row's id stood for so far. There are several if several entries selected the row."""
-        if not self.track_renames or self.options.rebind_rows:
+        if not self.track_renames:
             return ()
         return self.claims.find_by_row_id(record)
 
@@ -151,6 +156,7 @@ class Matches:
         rows_by_node: The row of each node that has one.
         unidentified: The records that have no identity. All of them are skipped.
         unmatched: The nodes of mapped kinds that no row describes.
+        superseded: Those of them whose key a renamed row takes.
         referenced: The nodes that rows refer to without describing them, each with a referring ``Kind.field``.
     """
 
@@ -161,6 +167,7 @@ class Matches:
     rows_by_node: dict[str, Row] = field(default_factory=dict)
     unidentified: Sequence[SourceRecord] = ()
     unmatched: Sequence[Node] = ()
+    superseded: Set[str] = frozenset()
     referenced: Mapping[str, str] = field(default_factory=dict)
 
     def add(self, row: Row, node: Node) -> None:

@@ -58,9 +58,10 @@ def order_changes(context: Context, diff: Diff, problems: Problems) -> OrderedCh
     # What the source may delete is executed or blocked. The other deletes are only recorded.
     recorded = [delete for delete in diff.deletes if delete.node.id not in pruner.candidates]
 
-    removed = pruner.plan().removed
+    # A write that takes the key of a superseded node is skipped if that delete is blocked. It is not an error.
+    removed = pruner.plan().removed.keys() | diff.matches.superseded
     check_collisions(context, diff.matches, diff.drafts, removed, problems)
-    dependencies = find_dependencies(context, diff, removed.keys(), problems)
+    dependencies = find_dependencies(context, diff, removed, problems)
 
     changes = _order_until_stable(context, diff, pruner, dependencies, recorded, problems)
     return _leave_untouched(changes, find_skipped_nodes(context, diff.matches, problems))
@@ -157,6 +158,16 @@ def _explain_missing_release(name: str, holder: str) -> str:
 def _report_cycle(cycle: Sequence[Draft], dependencies: Dependencies, problems: Problems) -> None:
     path = " -> ".join(draft.row.label for draft in [*cycle, cycle[0]])
     has_only_creates = all(draft.node is None for draft in cycle)
+    if not has_only_creates and any(hold.cause == "reassigned_ids" for hold in problems.holds.values()):
+        # An error would refuse the plan, so that nobody could reject the renames that probably cause this cycle.
+        for draft in cycle:
+            error = InvalidRowError(
+                f"{draft.row.label} swaps its key with another object: {path}.",
+                next_action="if the source has reassigned its ids, sync once with track_renames: false; "
+                "otherwise give one of the objects a temporary key in Infrahub",
+            )
+            problems.block(draft.record, error, "swap")
+        return
     for draft in cycle:
         if has_only_creates:
             message = f"{draft.row.label} is part of a cycle of mandatory references: {path}."

@@ -31,9 +31,6 @@ def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declarati
     Args:
         context: The destination, the mapping, the claims and the options.
         extracted: The records of a sync, or the objects of a document or a revert.
-
-    Raises:
-        PlanRefusedError: The source seems to have given its row ids to other rows.
     """
     problems = Problems()
 

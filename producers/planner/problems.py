@@ -58,6 +58,7 @@ class Problems:
 
     Attributes:
         holds: Why the write of a row must wait for a person. The row is planned as usual, and set aside at the end.
+        delete_holds: Why the delete of a node must wait, if the plan has one, by node id.
         needs_second_pass: Whether some of the source can be planned only after Infrahub has copied a template.
     """
 
@@ -65,6 +66,7 @@ class Problems:
         self.warnings: list[str] = []
         self.needs_second_pass = False
         self.holds: dict[SourceRecord, Hold] = {}
+        self.delete_holds: dict[str, Hold] = {}
         self._errors: dict[SourceRecord, list[Fault]] = {}
         self._blocked: dict[SourceRecord, Fault] = {}
         self._skips: dict[SourceRecord, _Skip] = {}
@@ -90,6 +92,10 @@ class Problems:
     def hold(self, record: SourceRecord, hold: Hold) -> None:
         """Make the write of a row wait for a person's decision. The first hold is kept."""
         self.holds.setdefault(record, hold)
+
+    def hold_delete(self, node_id: str, hold: Hold) -> None:
+        """Make any delete that removes a node wait for a person's decision. The first hold is kept."""
+        self.delete_holds.setdefault(node_id, hold)
 
     def is_skipped(self, record: SourceRecord) -> bool:
         """Return whether a row is left out of the plan."""

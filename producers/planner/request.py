@@ -30,8 +30,6 @@ class PlanOptions:
         use_cache: False neither reads nor fills the cache.
         on_conflict: Whether an open conflict is left out of the plan or refuses it.
         force_conflicts: Take over the fields of open conflicts.
-        confirm_renames: Accept renames that look like reassigned row ids.
-        rebind_rows: Forget the tracked row ids and match rows by key.
         prune: Delete the objects that were created through this ledger and that this source was the last to map.
             Without it, the deletes of a document, a replacement or a key handover are held.
         prune_adopted: Prune, and include objects that existed before a source mapped them.
@@ -44,8 +42,6 @@ class PlanOptions:
     use_cache: bool = True
     on_conflict: OnConflict = "skip"
     force_conflicts: bool = False
-    confirm_renames: bool = False
-    rebind_rows: bool = False
     prune: bool = False
     prune_adopted: bool = False
 

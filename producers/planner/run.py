@@ -187,7 +187,6 @@ class Run:
             destination_binding=self.request.reader.binding,
             delete_operations_computed=context.records_deletes,
             partial_updates=True,
-            rebind_rows=self.request.options.rebind_rows,
             lineage=lineage,
             **header,
         )

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -25,10 +25,10 @@ from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.loading import load_sides
 from producers.planner.extract.mapping import CompiledMapping, compile_mapping
 from producers.planner.extract.snapshots import SnapshotSet
-from producers.planner.fingerprints import compute_fingerprints
+from producers.planner.fingerprints import compute_fingerprints, compute_issuer
 from producers.planner.guards import require_prunable
 from producers.planner.lineage import resolve_lineage
-from producers.planner.model import Context
+from producers.planner.model import Context, ReadCascades
 from producers.planner.pipeline import compute_plan
 from producers.planner.request import PlanRequest
 from producers.planner.root_causes import require_valid_rows
@@ -101,9 +101,11 @@ async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: 
         run.details["filtered_rows"] = {entry.label: extracted.filtered[entry.index] for entry in mapping.entries}
         run.details["source_rows"] = extracted.rows
 
+        fingerprints = compute_fingerprints(loaded, settings, mapping)
         context = replace(
             await _build_context(run, config, mapping, destination),
-            fingerprints=compute_fingerprints(loaded, settings, mapping),
+            fingerprints=fingerprints,
+            issuer=compute_issuer(get_location(source) or fingerprints["address"]),
             incomplete_read=extracted.incomplete_read,
         )
         computed = await run.reporter.run_in_thread(compute_plan, context, extracted.records)
@@ -131,11 +133,11 @@ async def _build_context(
         flags=config.flags,
         track_renames=config.is_tracking_renames,
         ignore_unclaimed=config.ignore_unclaimed,
-        read_cascades=_bind_cascade_reader(run, mapping.schema) if run.request.options.prune_mode else None,
+        read_cascades=_bind_cascade_reader(run, mapping.schema),
     )
 
 
-def _bind_cascade_reader(run: Run, schema: DestinationSchema) -> Callable[[Sequence[PeerPointer]], DeleteGraph]:
+def _bind_cascade_reader(run: Run, schema: DestinationSchema) -> ReadCascades:
     """Return a function by which the pipeline, in its thread, reads from the destination in this event loop."""
     loop = asyncio.get_running_loop()
 

@@ -97,8 +97,13 @@ def _leave_out_problems(content: PlanContent, problems: Mapping[str, Problem]) -
 
 
 def _collect_stage_holds(computed: ComputedPlan) -> dict[str, Hold]:
-    holds = computed.problems.holds
-    return {draft.operation.target: holds[draft.record] for draft in computed.drafts if draft.record in holds}
+    by_record, by_node = computed.problems.holds, computed.problems.delete_holds
+    holds = {draft.operation.target: by_record[draft.record] for draft in computed.drafts if draft.record in by_record}
+    for operation in computed.operations:
+        for removed in operation.cascade or ():
+            if removed.id in by_node:
+                holds.setdefault(operation.target, by_node[removed.id])
+    return holds
 
 
 def _find_rule_holds(context: Context, content: PlanContent, ledger: LedgerState) -> dict[str, Hold]:

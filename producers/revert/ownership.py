@@ -167,6 +167,7 @@ def _merge_claims(before: Claim, after: Claim, now: Claim) -> Claim:
     return Claim(
         identity=identity,
         rows=_merge(before.rows, after.rows, now.rows),
+        issuer=before.issuer if now.issuer == after.issuer else now.issuer,
         values=values,
         links=_merge(before.links, after.links, now.links),
         peers=_merge_peers(before.peers, after.peers, now.peers),

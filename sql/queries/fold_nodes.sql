@@ -101,7 +101,8 @@ where binding_id = $1 and run_id = $2 and position < $3 and outcome = 'applied';
 -- name: fold_nodes_of_source
 -- The nodes that source $2 claims, created or has dropped.
 select node_id from ledger.ownership
-where binding_id = $1 and to_position is null and (claims -> $2::text is not null or $2 in (created_by, orphan_of))
+where binding_id = $1 and to_position is null
+  and (claims -> $2::text is not null or dropped_rows -> $2::text is not null or $2 in (created_by, orphan_of))
 order by node_id;
 
 -- name: fold_nodes_of_kinds
@@ -109,6 +110,11 @@ order by node_id;
 select node_id from ledger.ownership
 where binding_id = $1 and to_position is null and kind = any($2::text[])
 order by node_id;
+
+-- name: fold_issuers
+-- The systems that issued the row IDs in the claims of source $2.
+select distinct claims -> $2::text ->> 'issuer' as issuer from ledger.ownership
+where binding_id = $1 and to_position is null and claims -> $2::text ->> 'issuer' is not null;
 
 -- name: fold_nodes_linking_to
 -- The nodes with a claim on a link to one of the nodes $2.

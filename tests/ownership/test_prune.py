@@ -50,13 +50,15 @@ NODES = [
     kind("Pool", [NAME], hfid=BY_NAME) | {"branch": "agnostic"},
     kind("Asset", [NAME, attribute("serial", unique=True)], hfid=BY_NAME, constraints=[BY_NAME, ["serial__value"]]),
     kind("Lease", [NAME], [relationship("asset", "LabAsset", "asset", optional=False)], hfid=BY_NAME),
+    *(kind(name, ATTRIBUTES, hfid=BY_NAME, generics=["LabLink"]) for name in ("Single", "Bundle")),
 ]
+LINK = kind("Link", [NAME], constraints=[BY_NAME]) | {"used_by": ["LabSingle", "LabBundle"]}
 HOST: Inventory = {"Host": {"h": {}}, "Card": {"c": {"host": "h"}}}
 
 
 @pytest.fixture(scope="module")
 def lab_sandbox() -> Iterator[RunningSandbox]:
-    schema = {"main": "prune", "nodes": NODES, "generics": []}
+    schema = {"main": "prune", "nodes": NODES, "generics": [LINK]}
     with RunningSandbox(schema, token="prune-token") as running, pytest.MonkeyPatch.context() as patch:
         for link in (link for node in NODES for link in node["relationships"]):
             patch.setitem(REFERENCES, link["name"], link["peer"])
@@ -220,6 +222,25 @@ async def test_unique_value_is_freed_between_two_writes(lab: Lab) -> None:
 async def test_cable_is_deleted_before_its_replacement_takes_the_card(lab: Lab) -> None:
     await load(lab, HOST | {"Cable": {"old": {"cards": ["c"]}}})
     assert list_writes(await prune(lab, HOST | {"Cable": {"new": {"cards": ["c"]}}})) == ["delete old", "create new"]
+
+
+@pytest.mark.parametrize("was_dropped_earlier", [False, True])
+async def test_links_that_an_object_made_do_not_block_its_delete(lab: Lab, was_dropped_earlier: bool) -> None:
+    hosts: Inventory = {"Host": {"g": {}, "h": {}}}
+    spare: dict[str, dict[str, Any]] = {"spare": {"hosts": []}}
+    await load(lab, hosts | {"Campus": spare | {"old": {"hosts": ["g"]}, "kept": {"hosts": ["h"]}}})
+    lab.pipeline.add("LabHost", name="by hand", place=lab.find("kept").id)
+    if was_dropped_earlier:
+        await load(lab, hosts | {"Campus": spare})
+    run = await prune(lab, hosts | {"Campus": {"new": {"hosts": ["g"]}}})
+    assert (list_writes(run), list(get_blocked(run))) == (["delete old", "create new", "delete spare"], ["kept"])
+
+
+async def test_row_that_changes_its_kind_is_held_without_prune(lab: Lab) -> None:
+    await load(lab, {"Single": {"po1": {}, "gone": {}, "e1": {"mtu": 1}}, "Bundle": {}})
+    run = await lab.plan("a", {"Single": {"e1": {"mtu": 2}}, "Bundle": {"po1": {}}})
+    assert run.held is not None
+    assert (list_writes(run), list_writes(run.held)) == (["update e1"], ["delete po1", "create po1"])
 
 
 async def test_child_that_its_parent_lists_is_pruned(lab: Lab) -> None:

@@ -5,9 +5,14 @@ from __future__ import annotations
 import pytest
 
 from ledger.core.exit_codes import ExitCode
+from ledger.events.catalog import OwnershipTransferred, new_event
+from ledger.events.commit import Policy
+from ledger.plan.describe import format_name
 from producers.errors import PlanRefusedError
+from producers.planner import renames
 from producers.planner.run import PlannedRun
 from tests.support.harness.lab import Inventory, Lab, is_settled, review
+from tests.support.harness.pipeline import operations
 
 TRACKED = {"track_renames": True}
 
@@ -23,6 +28,21 @@ def numbered(*names: str, first_id: int = 1) -> Inventory:
 
 def count_changes(run: PlannedRun) -> dict[str, int]:
     return {action: count for action, count in run.counts.items() if count and action != "none"}
+
+
+def list_causes(run: PlannedRun) -> list[str]:
+    return [hold.cause for hold in (run.held or run).manifest.holds or ()]
+
+
+async def approve(lab: Lab, run: PlannedRun) -> None:
+    """Apply both plans of a pass."""
+    pipeline = lab.pipeline
+    for part in filter(None, (run, run.held)):
+        outcome = await pipeline.apply(part, policy=Policy(allow_deletes=True), ledger_position=len(pipeline.log))
+        if outcome.exit_code is ExitCode.APPROVAL_MISSING:
+            await pipeline.decide("plan.approved", part.run_id)
+            outcome = await pipeline.drain(part.run_id)
+        assert outcome.exit_code is ExitCode.DONE, pipeline.log[-2:]
 
 
 async def test_rename_keeps_node_id_and_children(lab: Lab) -> None:
@@ -75,27 +95,164 @@ async def test_row_with_new_id_and_same_key_keeps_its_node(lab: Lab) -> None:
     assert count_changes(await lab.sync("a", numbered("new", first_id=7), config=TRACKED)) == {"update": 1}
 
 
-@pytest.mark.parametrize("names", ["yxz", "yz", "nxyz"], ids=["swapped", "line removed", "line inserted"])
-async def test_reassigned_ids_are_refused_until_rebound(lab: Lab, names: str) -> None:
+async def test_row_that_was_away_is_renamed_when_it_returns(lab: Lab) -> None:
+    await lab.sync("a", numbered("x", "y"), config=TRACKED)
+    await lab.sync("b", {"Host": {"y": {}}})
+    before = lab.find("y").id
+    await lab.sync("a", numbered("x"), config=TRACKED)
+    await lab.sync("b", {"Host": {}})
+    assert count_changes(await lab.sync("a", numbered("x", "z"), config=TRACKED)) == {"update": 1}
+    assert lab.find("z").id == before
+
+
+# Keys that pass to another object
+
+
+async def test_new_object_takes_the_name_of_a_renamed_one(lab: Lab) -> None:
+    await lab.sync("a", numbered("x"), config=TRACKED)
+    await lab.sync("b", {"Host": {"x": {"note": "old"}}, "Port": {"mgmt": {"host": "x"}}})
+    old = lab.find("x").id
+    inventory = numbered("x-old", "x")
+    del inventory["Port"]["port1"]  # The new host's port gets the name of a dropped one.
+    run = await lab.sync("a", inventory, config=TRACKED)
+    assert (count_changes(run), list_causes(run)) == ({"create": 2, "update": 1}, [])
+    assert lab.find("x-old").id == old
+
+    # A source without ids follows the name, and takes nothing from the old host with it.
+    run = await lab.sync("b", {"Host": {"x": {"note": "new"}}, "Port": {"mgmt": {"host": "x"}}})
+    assert (run.counts["create"], run.counts["update"]) == (1, 1)
+    assert (lab.find("x").values["note"], lab.find("x-old").values["note"]) == ("new", "old")
+
+
+async def test_name_of_a_bad_row_is_not_taken_over(lab: Lab) -> None:
+    await lab.sync("a", {"Host": {"x": {"id": 1, "note": "old"}}}, config=TRACKED)
+    inventory: Inventory = {"Host": {"": {"id": 1}, "x": {"id": 2, "note": "new"}}}
+    assert count_changes(await lab.plan("a", inventory, config=TRACKED, continue_on_error=True)) == {"skip": 2}
+
+
+@pytest.mark.parametrize(("is_adopted", "prune"), [(False, False), (False, True), (True, True)])
+async def test_replacement_takes_the_name_of_a_deleted_object(lab: Lab, is_adopted: bool, prune: bool) -> None:
+    if is_adopted:
+        lab.pipeline.add("LabHost", name="core")
+    inventory = numbered("core", "core-new", "edge")
+    inventory["Host"]["edge"]["twin"] = {"id": 1}
+    await lab.sync("a", inventory, config=TRACKED)
+    replacement = lab.find("core-new").id
+
+    inventory = numbered("core", "edge", first_id=2)
+    inventory["Host"]["edge"]["twin"] = {"id": 2}
+    run = await lab.plan("a", inventory, config=TRACKED, prune=prune)
+    assert set(list_causes(run)) == (set() if prune and not is_adopted else {"unconfirmed_delete"})
+    await approve(lab, run)
+    assert (lab.find("core").id, lab.get_peers("edge", "twin")) == (replacement, {"core"})
+    assert (lab.pipeline.count("LabHost"), lab.pipeline.count("LabPort")) == (2, 2)
+    assert is_settled(await lab.plan("a", inventory, config=TRACKED))
+
+
+# Reassigned ids
+
+REASSIGNED = {"swapped": "yxz", "line removed": "yz", "line inserted": "nxyz", "shifted": "nxz"}
+
+
+@pytest.mark.parametrize("names", REASSIGNED.values(), ids=REASSIGNED)
+async def test_rejected_renames_match_by_key(lab: Lab, names: str) -> None:
     await lab.sync("a", numbered(*"xyz"), config=TRACKED)
-    with pytest.raises(PlanRefusedError, match="--rebind-rows"):
-        await lab.plan("a", numbered(*names), config=TRACKED)
-    assert (await lab.sync("a", numbered(*names), config=TRACKED, rebind_rows=True)).counts["update"] == 0
+    before = {name: lab.find(name).id for name in "xyz"}
+    run = await lab.plan("a", numbered(*names), config=TRACKED, prune=True)
+    assert (list_causes(run), run.held) == (["reassigned_ids"], None)  # Not even a delete is safe.
+
+    # One rejected rename is enough for those that depend on it.
+    run = await lab.sync("a", numbered(*names), config=TRACKED, rebound_nodes={before["x"]})
+    assert (run.counts["update"], list_causes(run)) == (0, [])
+    assert {name: lab.find(name).id for name in "xyz"} == before
     assert is_settled(await lab.plan("a", numbered(*names), config=TRACKED))
 
 
-async def test_renaming_most_objects_needs_confirmation(lab: Lab) -> None:
+@pytest.mark.parametrize("names", ["yzx", "yz"], ids=["rotated", "line removed"])
+async def test_approved_renames_follow_the_ids(lab: Lab, names: str) -> None:
+    await lab.sync("a", numbered(*"xyz"), config=TRACKED)
+    before = [lab.find(name).id for name in "xyz"]
+    await approve(lab, await lab.plan("a", numbered(*names), config=TRACKED))
+    assert [lab.find(name).id for name in names[:3]] == before[: len(names)]
+    assert is_settled(await lab.plan("a", numbered(*names), config=TRACKED))
+
+
+async def test_ordinary_rename_is_not_held_with_a_swap(lab: Lab) -> None:
+    await lab.sync("a", numbered(*"abcdef"), config=TRACKED)
+    run = await lab.plan("a", numbered(*"bacdez"), config=TRACKED)
+    assert run.held is not None
+    assert (run.counts["update"], run.held.counts["update"]) == (1, 2)
+
+
+async def test_renaming_most_objects_is_held(lab: Lab) -> None:
     await lab.sync("a", numbered(*"abcdefghij"), config=TRACKED)
-    with pytest.raises(PlanRefusedError, match="10 of 10"):
-        await lab.plan("a", numbered(*"klmnopqrst"), config=TRACKED)
+    run = await lab.plan("a", numbered(*"klmnopqrst"), config=TRACKED)
+    assert (list_causes(run), run.held) == (["reassigned_ids"], None)
 
 
-async def test_confirmed_renames_pass_names_on(lab: Lab) -> None:
-    await lab.sync("a", numbered("x", "y"), config=TRACKED)
-    before = lab.find("x").id, lab.find("y").id
-    run = await lab.sync("a", numbered("y", "z", "x"), config=TRACKED, confirm_renames=True)
-    assert count_changes(run) == {"create": 2, "update": 2}
-    assert (lab.find("y").id, lab.find("z").id) == before
+# The system that issued an id
+
+
+def move_source(lab: Lab, folder: str) -> None:
+    lab.pipeline.folder = lab.pipeline.folder / folder
+    lab.pipeline.folder.mkdir()
+
+
+async def test_ids_of_another_system_rename_nothing(lab: Lab) -> None:
+    await lab.sync("a", numbered("x", "y", "z"), config=TRACKED)
+    move_source(lab, "other")
+    assert list_causes(await lab.plan("a", numbered("x", "q"), config=TRACKED)) == ["reassigned_ids"]
+    await lab.sync("a", numbered("x", "q"), config=TRACKED, rebound_nodes={lab.find("y").id})
+    # The id of the first system's orphan stays in doubt.
+    assert list_causes(await lab.plan("a", numbered("x", "q", "r"), config=TRACKED)) == ["reassigned_ids"]
+    assert lab.pipeline.count("LabHost") == 4
+
+
+@pytest.mark.parametrize("limit", [0, 100], ids=["large", "small"])
+async def test_ids_still_count_after_a_move(lab: Lab, monkeypatch: pytest.MonkeyPatch, limit: int) -> None:
+    monkeypatch.setattr(renames, "MAX_REISSUED_IDS", limit)
+    await lab.sync("a", numbered("x", "y", "z"), config=TRACKED)
+    move_source(lab, "day2")
+    assert is_settled(await lab.plan("a", numbered("x", "y", "z"), config=TRACKED)) == (limit == 0)
+    run = await lab.sync("a", numbered("x", "y", "new"), config=TRACKED)
+    assert (count_changes(run), list_causes(run)) == ({"update": 1}, [])
+
+
+@pytest.mark.parametrize(("has_own_ids", "action"), [(True, "create"), (False, "update")])
+async def test_transfer_moves_ids_only_to_a_source_without_any(lab: Lab, has_own_ids: bool, action: str) -> None:
+    await lab.sync("old", {"Host": {"x": {"id": 1}, "y": {"id": 3}}}, config=TRACKED)
+    if has_own_ids:
+        move_source(lab, "successor")
+        await lab.sync("new", {"Host": {"x": {"id": 1}}}, config=TRACKED)
+    body = OwnershipTransferred(source="old", to="new", actor="ada", reason="")
+    async with lab.pipeline.open_ledger() as ledger:
+        event = new_event(
+            "ownership.transferred", body, url=lab.pipeline.sandbox.url, branch=lab.pipeline.branch, key=1
+        )
+        await ledger.append_control(lab.pipeline.binding_id, [event])
+        await ledger.catch_up(lab.pipeline.binding_id)
+    run = await lab.plan("new", {"Host": {"x": {"id": 1}, "fresh": {"id": 3}}}, config=TRACKED)
+    assert (run.counts[action], list_causes(run)) == (1, [])
+
+
+# Keys that look alike
+
+
+@pytest.mark.parametrize(("name", "config"), [("fir ", {}), ("fir\u00a0", {}), ("f\u200bir", TRACKED)])
+async def test_key_that_only_looks_the_same_is_held(lab: Lab, name: str, config: dict[str, bool]) -> None:
+    await lab.sync("a", numbered("fir", "oak", "yew"), config=config)
+    run = await lab.plan("a", numbered(name, "oak", "yew"), config=config, prune=True)
+    assert (list_causes(run), run.held) == (["similar_key"], None)  # The deletes of the host and its port wait too.
+    assert "\\u" in format_name({"name": name})
+
+
+async def test_of_two_new_keys_the_odd_one_is_held(lab: Lab) -> None:
+    run = await lab.plan("a", {"Host": {"yew": {}, "yew ": {}, "elm ": {}}})
+    assert run.held is not None
+    assert [operation.identity for operation in operations(run.held)] == [{"name": "yew "}]
+
+
+# Other sources
 
 
 async def test_row_that_fits_two_nodes_is_skipped_with_its_dependants(lab: Lab) -> None:
@@ -104,7 +261,9 @@ async def test_row_that_fits_two_nodes_is_skipped_with_its_dependants(lab: Lab) 
     run = await lab.sync("a", numbered("y"), config=TRACKED)
     assert count_changes(run) == {"skip": 2}
     assert "whose rename is left out" in str(review(run)["resources"])
-    assert any(lab.find("x").id in warning and lab.find("y").id in warning for warning in run.warnings)
+    (problem,) = run.findings
+    assert lab.find("x").id in problem.message
+    assert lab.find("y").id in problem.message
 
 
 async def test_plan_is_stale_if_another_source_renames_its_peer(lab: Lab) -> None:

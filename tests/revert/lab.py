@@ -56,7 +56,7 @@ class RevertLab(DocumentLab):
         """Return the objects and their ownership, with names instead of node ids."""
         nodes = self.pipeline.sandbox.store.branches[self.pipeline.branch].nodes
         states = (await self.read_ownership()).objects
-        history = {"kind", "former_ids", "former_identities"}
+        history = {"kind", "former_ids", "former_identities", "dropped_rows"}
         text = json.dumps(
             {key: states[key].model_dump(exclude=history, exclude_defaults=True) for key in nodes.keys() & states}
         )

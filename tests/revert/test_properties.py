@@ -42,7 +42,7 @@ def draw_inventory(random: Random) -> Inventory:
 
 
 async def plan_mapping(lab: RevertLab, random: Random) -> PlannedRun:
-    options: dict[str, Any] = dict.fromkeys(["prune", "confirm_renames", "allow_rowcount_drop"], True)
+    options: dict[str, Any] = dict.fromkeys(["prune", "allow_rowcount_drop"], True)
     return await lab.plan("git", draw_inventory(random), config={"track_renames": True}, **options)
 
 

@@ -1,0 +1,143 @@
+"""Renames that follow a row id, and the signs that the id now means another object (ADR 0027).
+
+A source that is rebuilt, or replaced by another system, gives its ids to other rows. Each node would then take another
+object's identity. Such renames are held. If a person rejects them, the rows are matched by key instead.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from ledger.plan.holds import Hold
+from producers.planner.extract.records import Node, ObjectRef
+from producers.planner.model import Context, Matches, Row
+from producers.planner.problems import Problems
+
+MIN_MASS_RENAMES = 10
+"""The number of renames from which renaming most objects of a kind is doubted, even if all keys are new."""
+
+MAX_REISSUED_IDS = 100
+"""The number of ids of a kind that are recorded again under a new address. More keep their old issuer."""
+
+
+@dataclass(frozen=True, slots=True)
+class Rename:
+    """A row whose key differs from that of its node.
+
+    Attributes:
+        holders: The nodes that have the new key so far.
+        taker: The row that takes the old key. If sw1 becomes sw2, it is the row that is now called sw1.
+    """
+
+    row: Row
+    node: Node
+    holders: Sequence[Node]
+    taker: Row | None
+
+
+def find_moved_issuers(context: Context, matches: Matches) -> dict[tuple[str, str], int]:
+    """Return the other addresses that were this same system, with the number of their ids, by kind and issuer.
+
+    An address alone does not tell a NetBox that has moved, or the next dated folder, from another system. The rows do:
+    in the same system, most ids still have their keys.
+    """
+    claimed: Counter[tuple[str, str]] = Counter()
+    unchanged: Counter[tuple[str, str]] = Counter()
+    for node_id, issuer in context.claims.issuers.items():
+        if issuer == context.issuer or node_id in context.claims.dropped:
+            continue
+        node, row = context.destination.nodes[node_id], matches.get_row(node_id)
+        claimed[node.kind, issuer] += 1
+        if row is not None and row.ref == node.ref and node_id in context.get_tracked_ids(row.record):
+            unchanged[node.kind, issuer] += 1
+    return {key: count for key, count in claimed.items() if 2 * unchanged[key] > count}
+
+
+def choose_issuers(context: Context, matches: Matches) -> dict[str, str]:
+    """Return the issuer to record with the ids of each kind.
+
+    It is the present address. A large kind keeps its earlier one, because a source in dated folders would otherwise
+    change every claim in every pass.
+    """
+    issuers = dict.fromkeys(context.mapping.kinds, context.issuer)
+    for (kind, issuer), count in find_moved_issuers(context, matches).items():
+        if count > MAX_REISSUED_IDS:
+            issuers[kind] = issuer
+    return issuers
+
+
+def hold_doubtful_renames(context: Context, matches: Matches, renames: Sequence[Rename], problems: Problems) -> None:
+    """Hold the renames that look like reassigned ids, and the deletes of the nodes whose keys they take."""
+    by_id = [rename for rename in renames if rename.node.id in context.get_tracked_ids(rename.row.record)]
+    if not by_id:
+        return
+    moved_issuers = find_moved_issuers(context, matches)
+    mass_rename = _explain_mass_rename(context, matches, by_id)
+    for rename in by_id:
+        kind, issuer = rename.node.kind, context.claims.issuers[rename.node.id]
+        if issuer != context.issuer and (kind, issuer) not in moved_issuers:
+            sign = "the row ids were recorded at another address of the source, which may have been another system"
+        elif mass_rename:
+            sign = mass_rename
+        elif _is_in_chain(matches, rename):
+            sign = f"keys of {kind} pass from row to row, as they do when a source reassigns its ids"
+        else:
+            continue
+        hold = Hold(cause="reassigned_ids", reason=f"{sign} (reject the renames to match these rows by key)")
+        problems.hold(rename.row.record, hold)
+        for node in (rename.node, *rename.holders):
+            problems.hold_delete(node.id, hold)
+
+
+def _explain_mass_rename(context: Context, matches: Matches, renames: Sequence[Rename]) -> str | None:
+    """Return the sign that the source was rebuilt, if there is one. It casts doubt on the renames of all kinds."""
+    tracked = Counter(row.kind for row in matches.rows if context.get_tracked_ids(row.record))
+    renamed = Counter(rename.row.kind for rename in renames)
+    passed_on = Counter(rename.row.kind for rename in renames if rename.taker or rename.holders)
+    for kind, count in sorted(renamed.items()):
+        is_many = count >= MIN_MASS_RENAMES or passed_on[kind] > 1
+        if is_many and 2 * count > tracked[kind]:
+            return f"{count:,} of {tracked[kind]:,} objects of {kind} change their key, as in a rebuilt source"
+    return None
+
+
+def _is_in_chain(matches: Matches, rename: Rename) -> bool:
+    """Return whether a rename is more than one handover of a key, from a deleted object or to a new one."""
+    if any(matches.get_row(holder.id) for holder in rename.holders):
+        return True
+    if rename.taker is None:
+        return False
+    return bool(rename.holders) or matches.get_node(rename.taker) is not None
+
+
+def find_rebound_rows(context: Context, rows: Sequence[Row]) -> set[Row]:
+    """Return the rows whose ids no longer count, because a person has rejected a rename that followed from one.
+
+    Half of a swap cannot be matched by key, so this includes every row whose id or key leads to the same nodes. It also
+    includes their children. ``rows`` must have parents before children.
+    """
+    if not context.ledger.rebound_nodes:
+        return set()
+    nodes_by_row = {row: _list_indicated_nodes(context, row) for row in rows}
+    rows_by_node: dict[str, list[Row]] = defaultdict(list)
+    for row, node_ids in nodes_by_row.items():
+        for node_id in node_ids:
+            rows_by_node[node_id].append(row)
+
+    refs: set[ObjectRef] = set()
+    pending = list(context.ledger.rebound_nodes)
+    while pending:
+        for row in rows_by_node.pop(pending.pop(), ()):
+            refs.add(row.ref)
+            pending += nodes_by_row[row]
+    for row in rows:
+        if any(not refs.isdisjoint(row.peers.get(name, ())) for name in row.ref.identity):
+            refs.add(row.ref)
+    return {row for row in rows if row.ref in refs}
+
+
+def _list_indicated_nodes(context: Context, row: Row) -> list[str]:
+    by_key = [node.id for node in context.destination.find(row.ref)]
+    return [*context.get_tracked_ids(row.record), *by_key]

@@ -1,0 +1,51 @@
+"""New keys that differ from another key only in invisible characters, such as a space at the end of a name.
+
+They are nearly always typing or pasting errors, and would create a second object that looks like the first.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+
+from ledger.core.text import remove_invisible
+from ledger.plan.canonical import canonical_json_text
+from ledger.plan.holds import Hold
+from producers.planner.extract.records import ObjectRef
+from producers.planner.model import Context, Row
+from producers.planner.problems import Problems
+
+
+def hold_similar_keys(context: Context, rows: Iterable[Row], problems: Problems) -> None:
+    """Hold those of some created or renamed ``rows`` whose key looks like another, and the deletes of those others."""
+    by_kind: dict[str, list[Row]] = defaultdict(list)
+    for row in rows:
+        if not context.destination.find(row.ref):  # Otherwise the key only passes to another object.
+            by_kind[row.kind].append(row)
+    for kind, new_rows in by_kind.items():
+        _hold_in_kind(context, kind, new_rows, problems)
+
+
+def _hold_in_kind(context: Context, kind: str, rows: Sequence[Row], problems: Problems) -> None:
+    existing = [node.ref for node in context.destination.get_nodes(kind) if node.ref is not None]
+    spellings: dict[str, list[ObjectRef]] = defaultdict(list)  # By the text of the key as it looks.
+    for ref in (*existing, *(row.ref for row in rows)):
+        spellings[_get_visible_text(ref)].append(ref)
+
+    reason = f"a new key of {kind} differs from another one only in invisible characters"
+    hold = Hold(cause="similar_key", reason=reason)
+    for row in rows:
+        visible = _get_visible_text(row.ref)
+        others = [ref for ref in spellings[visible] if ref != row.ref]
+        nodes = [node for ref in others for node in context.destination.find(ref)]
+        # Of two new keys that look alike, the one without invisible characters is taken to be right.
+        if nodes or (others and visible != row.ref.text):
+            problems.hold(row.record, hold)
+        for node in nodes:
+            problems.hold_delete(node.id, hold)
+
+
+def _get_visible_text(ref: ObjectRef) -> str:
+    """Return the text of an identity without invisible characters in its attributes. Peers have their own check."""
+    visible = {name: remove_invisible(part) if isinstance(part, str) else part for name, part in ref.identity.items()}
+    return ref.text if visible == ref.identity else canonical_json_text(visible)
