@@ -329,6 +329,22 @@ class HeldChange:
         ]
 
 
+def list_binding_rejections(rejected: Sequence[HeldChange]) -> list[HeldChange]:
+    """Return the rejected changes that later plans must not repeat.
+
+    Rejecting renames as reassigned ids only says how to match their rows. Once those are matched by key, the writes
+    that needed the renames may well be right. A rejected delete always stays rejected.
+    """
+    rebinding_runs = {change.approval.run_id for change in rejected if change.is_doubted_rename}
+    binding = []
+    for change in rejected:
+        is_dependant = change.hold is None and change.operation.action != "delete"
+        followed_ids = change.is_doubted_rename or (is_dependant and change.approval.run_id in rebinding_runs)
+        if not followed_ids:
+            binding.append(change)
+    return binding
+
+
 def list_held_changes(approval: Approval, artifact: PlanArtifact) -> list[HeldChange]:
     """Return all changes of a request's plan."""
     holds_by_cause = {hold.cause: hold for hold in reversed(approval.request.holds)}

@@ -15,7 +15,7 @@ from consumers.freshness import FreshnessMonitor, lacks_observed_values
 from consumers.writer.history import RunHistory
 from consumers.writer.ownership import OwnershipResult, check_ownership
 from consumers.writer.staleness import check_staleness
-from ledger.approvals import Approval, HeldChange, fingerprint_parts, iter_changes
+from ledger.approvals import HeldChange, fingerprint_parts, iter_changes, list_binding_rejections
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ErrorGroup, Finding, RefusalError, Remedy
 from ledger.core.schema import DestinationSchema
@@ -264,12 +264,10 @@ class Admission:
 def _find_rejected_changes(
     artifact: PlanArtifact, schema: DestinationSchema, rejected: Sequence[HeldChange]
 ) -> list[Finding]:
-    rejections: dict[str, Approval] = {}
-    for change in rejected:
-        # Rejecting reassigned ids says how to match the rows. Once matched by key, they may write the same values.
-        is_reassigned = change.hold is not None and change.hold.cause == "reassigned_ids"
-        for part in [change.fingerprint] if is_reassigned else change.parts:
-            rejections[part] = change.approval
+    # A row that is matched by key after its rename was rejected may write some of the same values, but not all.
+    rejections = {change.fingerprint: change.approval for change in rejected if change.is_doubted_rename}
+    for change in list_binding_rejections(rejected):
+        rejections.update(dict.fromkeys(change.parts, change.approval))
 
     findings: list[Finding] = []
     secrets = SecretFields(schema)

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from ledger.approvals import HeldChange, fingerprint_operation
+from ledger.approvals import HeldChange, fingerprint_operation, list_binding_rejections
 from ledger.plan.canonical import canonical_operation_id, same_bytes
 from ledger.plan.holds import Hold
 from ledger.plan.model import PlannedOperation, group_steps, merge_steps
@@ -50,8 +50,9 @@ class EarlierDecisions:
         self._wanted = wanted
         self._waiting = context.ledger.waiting
         # Renames that were rejected as reassigned ids need no leaving out, because the matcher no longer makes them.
-        self._rejected = [change for change in context.ledger.rejected if not change.is_doubted_rename]
-        self._rebound = [change for change in context.ledger.rejected if change.is_doubted_rename]
+        self._rejected = list_binding_rejections(context.ledger.rejected)
+        binding = {(change.approval.run_id, change.target) for change in self._rejected}
+        self._rebound = [item for item in context.ledger.rejected if (item.approval.run_id, item.target) not in binding]
 
     def find_rejected(self) -> dict[str, str]:
         """Return why each wanted change that was rejected is left out, by target."""

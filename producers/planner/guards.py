@@ -6,24 +6,20 @@ has nothing to hold says nothing. The matcher has two more guards, for renames a
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 
 from diffsync.enum import DiffSyncFlags
 
-from ledger.core.errors import Finding
 from ledger.core.text import format_count
 from ledger.plan.holds import Hold
 from ledger.plan.model import PlannedOperation
 from ledger.plan.split import PlanContent
 from producers.config.model import SyncConfiguration
-from producers.errors import PlanningError, PlanRefusedError
+from producers.errors import PlanningError
 from producers.planner.extract.records import Node
-from producers.planner.model import Context, Matches, Row
+from producers.planner.model import Context, Matches
 from producers.planner.request import LedgerState
-
-# Holds
 
 
 def find_holds(context: Context, content: PlanContent) -> list[tuple[str, Hold]]:
@@ -124,7 +120,3 @@ def require_prunable(ledger: LedgerState, config: SyncConfiguration) -> None:
     if config.flags & DiffSyncFlags.SKIP_UNMATCHED_DST:
         message = f"{refusal}: diffsync_flags tells it to ignore objects without a row."
         raise PlanningError(message, next_action="remove that flag, or --prune")
-
-
-def _build_finding(message: str, next_action: str) -> Finding:
-    return Finding(code=PlanningError.code, message=message, next_action=next_action)

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
+from ledger.approvals import HeldChange
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import OwnershipTransferred, new_event
 from ledger.events.commit import Policy
@@ -15,6 +18,7 @@ from tests.support.harness.lab import Inventory, Lab, is_settled, review
 from tests.support.harness.pipeline import operations
 
 TRACKED = {"track_renames": True}
+PRUNE: dict[str, Any] = {"prune": True, "allow_rowcount_drop": True}
 
 
 def numbered(*names: str, first_id: int = 1) -> Inventory:
@@ -43,6 +47,16 @@ async def approve(lab: Lab, run: PlannedRun) -> None:
             await pipeline.decide("plan.approved", part.run_id)
             outcome = await pipeline.drain(part.run_id)
         assert outcome.exit_code is ExitCode.DONE, pipeline.log[-2:]
+
+
+async def reject(lab: Lab, run: PlannedRun) -> list[HeldChange]:
+    """Reject a held plan, and return what the next pass of source a learns about that."""
+    pipeline = lab.pipeline
+    assert await lab.apply(run) is ExitCode.APPROVAL_MISSING
+    await pipeline.decide("plan.rejected", run.run_id)
+    async with pipeline.open_ledger() as ledger:
+        await ledger.catch_up(pipeline.binding_id)
+        return await ledger.list_rejected_changes(pipeline.binding_id, "a")
 
 
 async def test_rename_keeps_node_id_and_children(lab: Lab) -> None:
@@ -141,7 +155,7 @@ async def test_replacement_takes_the_name_of_a_deleted_object(lab: Lab, is_adopt
 
     inventory = numbered("core", "edge", first_id=2)
     inventory["Host"]["edge"]["twin"] = {"id": 2}
-    run = await lab.plan("a", inventory, config=TRACKED, prune=prune)
+    run = await lab.plan("a", inventory, config=TRACKED, prune=prune, allow_rowcount_drop=True)
     assert set(list_causes(run)) == (set() if prune and not is_adopted else {"unconfirmed_delete"})
     await approve(lab, run)
     assert (lab.find("core").id, lab.get_peers("edge", "twin")) == (replacement, {"core"})
@@ -158,11 +172,12 @@ REASSIGNED = {"swapped": "yxz", "line removed": "yz", "line inserted": "nxyz", "
 async def test_rejected_renames_match_by_key(lab: Lab, names: str) -> None:
     await lab.sync("a", numbered(*"xyz"), config=TRACKED)
     before = {name: lab.find(name).id for name in "xyz"}
-    run = await lab.plan("a", numbered(*names), config=TRACKED, prune=True)
+    run = await lab.plan("a", numbered(*names), config=TRACKED, **PRUNE)
     assert (list_causes(run), run.held) == (["reassigned_ids"], None)  # Not even a delete is safe.
 
-    # One rejected rename is enough for those that depend on it.
-    run = await lab.sync("a", numbered(*names), config=TRACKED, rebound_nodes={before["x"]})
+    rejected = await reject(lab, run)
+    run = await lab.plan("a", numbered(*names), config=TRACKED, rejected=rejected)
+    assert await lab.apply(run) is ExitCode.DONE
     assert (run.counts["update"], list_causes(run)) == (0, [])
     assert {name: lab.find(name).id for name in "xyz"} == before
     assert is_settled(await lab.plan("a", numbered(*names), config=TRACKED))
@@ -175,6 +190,13 @@ async def test_approved_renames_follow_the_ids(lab: Lab, names: str) -> None:
     await approve(lab, await lab.plan("a", numbered(*names), config=TRACKED))
     assert [lab.find(name).id for name in names[:3]] == before[: len(names)]
     assert is_settled(await lab.plan("a", numbered(*names), config=TRACKED))
+
+
+async def test_one_rejected_rename_binds_its_whole_chain_by_key(lab: Lab) -> None:
+    await lab.sync("a", numbered(*"xyz"), config=TRACKED)
+    rejected = await reject(lab, await lab.plan("a", numbered(*"yzx"), config=TRACKED))
+    run = await lab.plan("a", numbered(*"yzx"), config=TRACKED, rejected=rejected[:1])
+    assert (count_changes(run), list_causes(run)) == ({}, [])
 
 
 async def test_ordinary_rename_is_not_held_with_a_swap(lab: Lab) -> None:
@@ -201,8 +223,13 @@ def move_source(lab: Lab, folder: str) -> None:
 async def test_ids_of_another_system_rename_nothing(lab: Lab) -> None:
     await lab.sync("a", numbered("x", "y", "z"), config=TRACKED)
     move_source(lab, "other")
-    assert list_causes(await lab.plan("a", numbered("x", "q"), config=TRACKED)) == ["reassigned_ids"]
-    await lab.sync("a", numbered("x", "q"), config=TRACKED, rebound_nodes={lab.find("y").id})
+    inventory = numbered("x", "q")
+    inventory["Port"]["port9"] = {"id": 9, "name": "eth9", "host": {"id": 2}}  # It is rejected with the rename.
+    run = await lab.plan("a", inventory, config=TRACKED)
+    assert run.held is not None
+    assert await lab.apply(run) is ExitCode.DONE
+    run = await lab.plan("a", inventory, config=TRACKED, rejected=await reject(lab, run.held))
+    assert (run.counts["create"], await lab.apply(run)) == (3, ExitCode.DONE)
     # The id of the first system's orphan stays in doubt.
     assert list_causes(await lab.plan("a", numbered("x", "q", "r"), config=TRACKED)) == ["reassigned_ids"]
     assert lab.pipeline.count("LabHost") == 4
@@ -241,7 +268,7 @@ async def test_transfer_moves_ids_only_to_a_source_without_any(lab: Lab, has_own
 @pytest.mark.parametrize(("name", "config"), [("fir ", {}), ("fir\u00a0", {}), ("f\u200bir", TRACKED)])
 async def test_key_that_only_looks_the_same_is_held(lab: Lab, name: str, config: dict[str, bool]) -> None:
     await lab.sync("a", numbered("fir", "oak", "yew"), config=config)
-    run = await lab.plan("a", numbered(name, "oak", "yew"), config=config, prune=True)
+    run = await lab.plan("a", numbered(name, "oak", "yew"), config=config, **PRUNE)
     assert (list_causes(run), run.held) == (["similar_key"], None)  # The deletes of the host and its port wait too.
     assert "\\u" in format_name({"name": name})
 
