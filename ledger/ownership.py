@@ -275,10 +275,14 @@ class ObjectOwnership(BaseModel):
             return precedence.rank(source, self.kind, field), disagrees, source
 
         candidates = [source for source, claim in self.claims.items() if claim.get(field) is not None]
-        if candidates:
-            self.owners[field] = min(candidates, key=rank)
-        else:
+        if not candidates:
             del self.owners[field]
+            return
+        heir = min(candidates, key=rank)
+        self.owners[field] = heir
+        claim = self.claims[heir]
+        if not same_bytes(claim.get(field), value):
+            self.claims[heir] = claim.model_copy(update={"unwritten": sorted({*claim.unwritten, field})})
 
 
 @dataclass(frozen=True, slots=True)

@@ -155,9 +155,23 @@ MUTANTS = (
     Mutant(
         "a peer set keeps the peers of other sources",
         "producers/planner/ownership.py",
-        "            if is_claimed:\n",
-        "            if False:\n",
+        "if is_claimed or (is_incomplete",
+        "if (is_incomplete",
         "tests/ownership/test_conflicts.py::test_owner_keeps_its_field_and_tags_are_merged",
+    ),
+    Mutant(
+        "a change of the source does not overwrite a kept edit",
+        "producers/planner/drift.py",
+        "if verdict is not _Verdict.UNDO:",
+        "if False:",
+        "tests/ownership/test_manual_edits.py::test_kept_edit_stays_until_the_source_changes_and_then_waits",
+    ),
+    Mutant(
+        "a list with a bad link keeps the peer that it may have meant",
+        "producers/planner/ownership.py",
+        "(is_incomplete and not",
+        "(False and not",
+        "tests/ownership/test_problems.py::test_existing_links_stay_with_their_claims",
     ),
     Mutant(
         "a reconcile does not cascade to an object that the document matches",

@@ -36,6 +36,8 @@ class Claim(StrictModel):
         values: Normalised attribute values. Null asserts nothing and is left out.
         links: The peer of each cardinality-one relationship.
         peers: The sorted peers of each cardinality-many relationship.
+        unwritten: The fields that passed to this source from an owner with another value, which the destination still
+            has. That is no manual edit. Only the ledger sets this, and the source's next claim ends it.
     """
 
     identity: dict[str, Any] | None = None
@@ -44,6 +46,7 @@ class Claim(StrictModel):
     values: dict[str, Any] = Field(default_factory=dict)
     links: dict[str, KeyText] = Field(default_factory=dict)
     peers: dict[str, list[KeyText]] = Field(default_factory=dict)
+    unwritten: list[str] = Field(default_factory=list)
 
     @property
     def fields(self) -> list[str]:

@@ -116,6 +116,7 @@ class CoverageLine(StrictModel):
         peer_ids: The node ids of the observed peers of each changed relationship that had any.
         inherited: The changed fields whose observed value was a default or came from a profile.
         protected: The changed fields that another owner has protected, with the owners' names if known.
+        undone_edits: The manual edits that the write undoes: fields, or the deletion of the object.
         conflicts: The values that differ from those of their owners.
         shared_with: The other sources that map the object of an update.
         orphan_of: The last source that mapped the object of a remove.
@@ -140,6 +141,7 @@ class CoverageLine(StrictModel):
     peer_ids: dict[str, list[str]] = Field(default_factory=dict)
     inherited: list[str] = Field(default_factory=list)
     protected: dict[str, list[str]] = Field(default_factory=dict)
+    undone_edits: list[str] = Field(default_factory=list)
     conflicts: list[FieldConflict] = Field(default_factory=list)
     shared_with: list[str] = Field(default_factory=list)
     orphan_of: str | None = None

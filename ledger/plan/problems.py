@@ -22,6 +22,7 @@ class Problem(Finding):
     count: int = Field(default=1, description="The number of objects that have this problem.")
     examples: list[SafeText] = Field(default_factory=list, description="Up to three of those objects.")
     held_back: int = Field(default=0, description="The number of other objects that are left out because of them.")
+    unlinked: int = Field(default=0, description="The number of objects that are planned without an optional link.")
     occurrences: tuple[Finding, ...] = Field(
         default=(), exclude=True, repr=False, description="The finding about each object. It is never serialised."
     )
@@ -36,6 +37,8 @@ class Problem(Finding):
             sentences.append(f"{self.count:,} objects have this problem: {', '.join(self.examples)}{more}.")
         if self.held_back:
             sentences.append(f"This holds back {format_count(self.held_back, 'other object')}.")
+        if self.unlinked:
+            sentences.append(f"It leaves {format_count(self.unlinked, 'object')} without an optional link.")
         return " ".join(sentences)
 
     def __str__(self) -> str:

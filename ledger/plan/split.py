@@ -113,6 +113,7 @@ def _mark_skipped(line: CoverageLine, reason: str) -> CoverageLine:
         "differences": {},
         "peer_ids": {},
         "inherited": [],
+        "undone_edits": [],
         "conflicts": [conflict for conflict in line.conflicts if conflict.is_lost],  # A skipped change wins nothing.
     }
     return line.model_copy(update=values)

@@ -25,6 +25,7 @@ from ledger.review.resources import (
     print_executed_deletes,
     print_protected,
     print_recorded_deletes,
+    print_undone_edits,
 )
 from ledger.review.summary import (
     print_filtered_rows,
@@ -65,6 +66,7 @@ def render_markdown(
         print_stale(printer, ledger.stale)
         print_warnings(printer, origin)
         print_protected(printer, resources)
+        print_undone_edits(printer, resources)
     with _capture(sections, "Problems") as printer:
         print_problems(printer, origin.problems if origin else ())
     with _capture(sections, "Approval") as printer:

@@ -21,6 +21,7 @@ from ledger.review.resources import (
     print_executed_deletes,
     print_protected,
     print_recorded_deletes,
+    print_undone_edits,
 )
 from ledger.review.summary import (
     print_filtered_rows,
@@ -69,6 +70,7 @@ def render_review(
     print_shared(printer, resources)
     print_conflicts(printer, resources, detail=detail)
     print_protected(printer, resources)
+    print_undone_edits(printer, resources)
     problems = origin.problems if origin else ()
     if listed:
         is_summarised = bool(problems) and not detail  # The section on problems stands for the objects that have them.

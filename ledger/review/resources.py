@@ -296,6 +296,19 @@ def print_protected(printer: Printer, resources: Sequence[Resource]) -> None:
         printer.add_blank()
 
 
+def print_undone_edits(printer: Printer, resources: Sequence[Resource]) -> None:
+    """Print the manual edits that the plan undoes."""
+    lines = []
+    for resource in resources:
+        if resource.line is not None and resource.line.undone_edits:
+            edits = shorten_text(", ".join(resource.line.undone_edits))
+            lines.append(f"{format_object(resource.kind, resource.identity)}: {edits}")
+    if lines:
+        printer.add_line(Text(f"Manual edits that this plan undoes ({len(lines):,})", style="bold yellow"))
+        _print_bullets(printer, lines, limit=SUMMARY_LIMIT, hint="--detail marks all")
+        printer.add_blank()
+
+
 def _print_bullets(printer: Printer, lines: Sequence[str], *, limit: int, hint: str) -> None:
     for line in lines[:limit]:
         printer.add_line(Text(f"* {line}"), 2)

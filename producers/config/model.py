@@ -31,6 +31,9 @@ FilterOperation = Literal[
 ]
 FieldName = Annotated[str, StringConstraints(min_length=1)]
 
+DriftPolicy = Literal["overwrite", "keep", "hold"]
+"""What a sync does about a value that was edited in Infrahub."""
+
 FULL_RESYNC_EVERY = 10
 INTERPRETER_SETTING = "python"
 """The source setting that names the interpreter of an infrahub-sync adapter."""
@@ -67,6 +70,8 @@ class FieldTable(Table):
     mapping: FieldName | None = None
     static: Any = None
     reference: FieldName | None = None
+    on_drift: DriftPolicy | None = None
+    create_only: bool = False
 
     @property
     def has_static(self) -> bool:
@@ -128,6 +133,7 @@ class SyncConfiguration(Table):
     adapters_path: list[str] | None = None
     diffsync_flags: list[str] = Field(default_factory=list)
     ignore_unclaimed: bool = False
+    on_drift: DriftPolicy = "overwrite"
     track_renames: bool | None = None
     incremental: IncrementalTable | None = None
 

@@ -164,8 +164,8 @@ def check_drafts(context: Context, drafts: Sequence[Draft], problems: Problems) 
 
 def check_collisions(
     context: Context, matches: Matches, drafts: Sequence[Draft], removed: Container[str], problems: Problems
-) -> None:
-    """Skip the creates whose key another object has after the plan, and warn about keys that only look alike.
+) -> CollisionIndex:
+    """Skip the creates whose key another object has after the plan, and return the index of all keys.
 
     A create is an upsert, so it would overwrite that object and report success. ``removed`` nodes free their keys.
     """
@@ -191,7 +191,7 @@ def check_collisions(
             # One collision is enough for a row, and ``check_rows`` may have reported it.
             if record and all(error.code != collision.code for error in problems.get_errors(record)):
                 problems.add_error(record, collision, "same key")
-    problems.warnings += index.find_near_misses()
+    return index
 
 
 def _add_final_state(index: CollisionIndex, matches: Matches, node: Node, update: Draft | None) -> None:
@@ -215,12 +215,19 @@ def _add_final_state(index: CollisionIndex, matches: Matches, node: Node, update
 # Warnings
 
 
-def warn_about_unwritable(objects: Iterable[DesiredObject]) -> list[str]:
+def warn_about_lookalikes(index: CollisionIndex, drafts: Sequence[Draft], problems: Problems) -> list[str]:
+    """Return warnings about the keys that only look alike, among the objects that exist after the plan."""
+    skipped = [draft.row for draft in drafts if draft.node is None and problems.is_skipped(draft.record)]
+    return index.find_near_misses(ignored={identity_bytes(row.kind, row.ref.identity) for row in skipped})
+
+
+def warn_about_unwritable(objects: Iterable[DesiredObject], problems: Problems) -> list[str]:
     """Return a warning for each kind and difference that Infrahub would ignore. It names the first object."""
     groups: dict[tuple[str, str], list[Row]] = defaultdict(list)
     for item in objects:
         for reason in item.unwritable:
-            groups[item.row.kind, reason].append(item.row)
+            if not problems.is_skipped(item.record):
+                groups[item.row.kind, reason].append(item.row)
     warnings = []
     for (_, reason), rows in sorted(groups.items()):
         others = f" and {len(rows) - 1:,} more" if len(rows) > 1 else ""

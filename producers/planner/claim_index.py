@@ -13,12 +13,13 @@ from functools import cached_property, lru_cache
 from typing import Any
 
 from ledger.events.policy import Precedence
+from ledger.infrahub.objects import PeerPointer
 from ledger.ownership import ObjectOwnership, Ownership, resolve_precedence
 from ledger.plan.canonical import Identity
 from ledger.plan.claims import Claim
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import CompiledMapping
-from producers.planner.extract.records import ObjectRef, SourceRecord
+from producers.planner.extract.records import Node, ObjectRef, SourceRecord
 
 _CACHED_OBJECTS = 1_024
 
@@ -84,6 +85,13 @@ class ClaimIndex:
         if len(node_ids) < 2:
             return node_ids
         return [node_id for node_id in node_ids if node_id not in self.dropped] or node_ids
+
+    def has_own_link(self, node: Node, name: str, peer: PeerPointer) -> bool:
+        """Return whether this source claims the link from a field of a node to a peer, on either of its ends."""
+        if _lists_peer(self.get_own_claim(node.id), name, peer.id):
+            return True
+        reverse = self._mapping.get_reverse(node.kind, name, peer.kind)
+        return reverse is not None and _lists_peer(self.get_own_claim(peer.id), reverse.name, node.id)
 
     def find_renamed(self, ref: ObjectRef) -> Sequence[str]:
         """Return the existing nodes that this source claimed under a name which they no longer have."""
@@ -184,3 +192,7 @@ class ClaimIndex:
             if claim := self.get_own_claim(node_id):
                 node_ids.update(claim.links.values(), *claim.peers.values())
         return node_ids
+
+
+def _lists_peer(claim: Claim | None, name: str, peer_id: str) -> bool:
+    return claim is not None and (claim.links.get(name) == peer_id or peer_id in claim.peers.get(name, ()))

@@ -14,6 +14,7 @@ from collections.abc import Iterator, Set
 
 from ledger.plan.canonical import canonical_operation_id, same_bytes
 from ledger.plan.claims import Claim, ClaimChange
+from ledger.plan.model import NODE_ID
 from producers.planner.extract.records import ObjectRef
 from producers.planner.model import Context, DesiredObject, End, ObjectId
 from producers.planner.ownership import Resolution
@@ -45,7 +46,8 @@ class _ClaimBuilder:
         self._claims = context.claims
         self._resolution = resolution
         self._untouched = untouched
-        self._objects = {item.id: item for item in resolution.claimed.values() if not problems.is_skipped(item.record)}
+        planned = [item for item in resolution.claimed.values() if not problems.is_skipped(item.record)]
+        self._objects = {item.id: _drop_create_only_fields(item) for item in planned}
         self._mapped_fields = {kind: set(mapped.fields) for kind, mapped in context.mapping.kinds.items()}
         self._issuers = choose_issuers(context, resolution.matches)
         # A new object has no node id yet, so a claim names it by the operation that creates it.
@@ -57,6 +59,9 @@ class _ClaimBuilder:
         # By object and relationship: the peer of each end of cardinality one, and the links that have no such end.
         self._links: dict[ObjectId, dict[str, str]] = defaultdict(dict)
         self._peer_lists: dict[ObjectId, dict[str, list[str]]] = defaultdict(dict)
+        for item in self._objects.values():
+            for name in problems.get_incomplete_fields(item.record):
+                self._keep_links(item, name)
         for item in self._objects.values():
             for name, peers in item.peers.items():
                 for peer in peers:
@@ -160,6 +165,17 @@ class _ClaimBuilder:
 
     # What is carried over
 
+    def _keep_links(self, item: DesiredObject, name: str) -> None:
+        """Claim again the existing links of an incomplete field that stay although the row does not list them."""
+        if item.node is None:
+            return
+        matches, written = self._resolution.matches, self._resolution.objects[item.id].peers
+        unlisted = set(matches.get_ids(written.get(name, ()))) - set(matches.get_ids(item.peers.get(name, ())))
+        for pointer in item.node.get_pointers(name):
+            stays = name not in written or pointer.id in unlisted
+            if stays and self._claims.has_own_link(item.node, name, pointer):
+                self._add_link(item, name, ObjectRef.build(pointer.kind, {NODE_ID: pointer.id}))
+
     def _carry_over_links(self, node_id: str, previous: Claim) -> dict[str, str]:
         """Return the recorded links that the row of an untouched node could have set."""
         links = {}
@@ -206,6 +222,13 @@ class _ClaimBuilder:
             if name in names and precedence.outranks(source, owner, state.kind, name):
                 return True
         return False
+
+
+def _drop_create_only_fields(item: DesiredObject) -> DesiredObject:
+    """Return an object without the fields that get only a first value, which people and other sources may change."""
+    for name in item.record.entry.create_only_fields:
+        item = item.without(name)
+    return item
 
 
 def _is_same(claim: Claim | None, other: Claim | None) -> bool:

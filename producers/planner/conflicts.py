@@ -54,11 +54,14 @@ class ConflictResolver:
         """Return an object with its conflicts, and without the values that yield to other sources."""
         if not self._claims.shared:
             return item
+        never_written = item.record.entry.create_only_fields if item.node else ()
         if item.id in self._claims.shared:
             for name in item.values:
-                item = self._resolve_attribute(item, name)
+                if name not in never_written:
+                    item = self._resolve_attribute(item, name)
         for name in item.peers:
-            item = self._resolve_relationship(item, name)
+            if name not in never_written:
+                item = self._resolve_relationship(item, name)
         return item
 
     def unlink_moved_peers(self, item: DesiredObject) -> DesiredObject:

@@ -107,13 +107,18 @@ class _LineBuilder:
     def cover_write(self, draft: Draft, tier: int) -> CoverageLine:
         """Return the line of a create or an update. It shows the final values, also if a step writes them."""
         update_fields = {} if draft.node is None else self._describe_update(draft, draft.node)
+        undone_edits = sorted(self._problems.undone_edits.get(draft.record, ()))
+        notes = [f"undoes a manual edit: {', '.join(undone_edits)}"] if undone_edits else []
+        if remaining := self._explain_remaining_difference(draft.desired):
+            notes.append(remaining)
         return self._build_line(
             draft.record.entry,
             identity=draft.operation.identity,
             action=draft.operation.action,
             tier=tier,
             operation_id=draft.operation_id,
-            reason=_explain_remaining_difference(draft.desired),
+            reason="; ".join(notes) or None,
+            undone_edits=undone_edits,
             conflicts=list(draft.desired.conflicts),
             shared_with=self._context.claims.list_other_claimants(draft.desired.id),
             origin=draft.record.origin or None,
@@ -137,12 +142,22 @@ class _LineBuilder:
 
     def cover_unchanged(self, item: DesiredObject) -> CoverageLine:
         """Return the line of an object without a write. It counts as skipped if it still differs from its row."""
-        record, reason = item.record, _explain_remaining_difference(item)
+        record, reason = item.record, self._explain_remaining_difference(item)
         values = {"identity": item.row.ref.identity, "destination_id": item.id, "client_id": record.client_id}
         if reason is None and not item.conflicts:  # As for most objects, so save the cost of validation.
             return self._templates[record.entry.index].model_copy(update=values)
         action = "skip" if reason else "none"
         return self._build_line(record.entry, action=action, reason=reason, conflicts=list(item.conflicts), **values)
+
+    def _explain_remaining_difference(self, item: DesiredObject) -> str | None:
+        """Return why an object will still differ from its row after the plan, if it will."""
+        reasons = [*item.unwritable, *item.kept, *self._problems.explain_incomplete_fields(item.record)]
+        reasons += [f"the new {name} was {note}" for name, note in item.rejected.items()]
+        for conflict in item.conflicts:
+            if conflict.is_lost:
+                field = f"{conflict.field} of a peer" if conflict.peer else conflict.field
+                reasons.append(f"{field} is owned by {conflict.owner}")
+        return "; ".join(dict.fromkeys(reasons)) or None
 
     def cover_skipped_rows(self, diff: Diff) -> Iterator[CoverageLine]:
         """Yield the line of each skipped row, with the reason."""
@@ -229,17 +244,6 @@ class _LineBuilder:
             destination_id=node.id,
             reason=f"cannot be matched: {reason}",
         )
-
-
-def _explain_remaining_difference(item: DesiredObject) -> str | None:
-    """Return why an object will still differ from its row after the plan, if it will."""
-    reasons = list(item.unwritable)
-    reasons += [f"the new {name} was {note}" for name, note in item.rejected.items()]
-    for conflict in item.conflicts:
-        if conflict.is_lost:
-            field = f"{conflict.field} of a peer" if conflict.peer else conflict.field
-            reasons.append(f"{field} is owned by {conflict.owner}")
-    return "; ".join(dict.fromkeys(reasons)) or None
 
 
 def _compute_kind_tiers(mapping: CompiledMapping) -> dict[str, int]:

@@ -199,8 +199,8 @@ class EarlierDecisions:
         """The fields of each node for which the source has a value that is invalid, rejected or in an open conflict."""
         fields: dict[str, set[str]] = defaultdict(set)
         for node_id, row in self._computed.matches.rows_by_node.items():
-            if row.invalid_fields:
-                fields[node_id].update(row.invalid_fields)
+            if unusable := row.invalid_fields.union(self._computed.problems.get_incomplete_fields(row.record)):
+                fields[node_id].update(unusable)
         for draft in self._computed.drafts:
             fields[draft.desired.id].update(draft.desired.rejected)
         for line in self._wanted.coverage:

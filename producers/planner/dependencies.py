@@ -115,6 +115,11 @@ class _Recorder:
             message = f"Field {name!r} of {draft.row.label} cannot be written: {problem}."
             self._problems.add_error(draft.record, InvalidRowError(message, next_action=advice), f"{name} {subject}")
 
+    def is_never_created(self, object_id: ObjectId) -> bool:
+        """Return whether an object is new and its row is skipped, so that no link to it will be written."""
+        item = self._objects.get(object_id)
+        return item is not None and item.node is None and self._problems.is_skipped(item.record)
+
     def describe(self, object_id: ObjectId) -> str:
         """Return the name of an object in an error about another one."""
         if item := self._objects.get(object_id):
@@ -194,7 +199,7 @@ def _add_link_dependencies(context: Context, diff: Diff, removed: Set[str], reco
             recorder.dependencies.required_ends.add((change.object_id, change.field))
         if change.peer_id in removed and is_required_by_peer(change.relationship, change.reverse):
             recorder.wait_for_delete(change.draft, change.field, change.peer_id)
-        elif change.is_contradicted:
+        elif change.is_contradicted and not recorder.is_never_created(change.peer_id):
             problem = f"{recorder.describe(change.peer_id)} contradicts it in {change.reverse.name}"
             recorder.add_error(
                 change.draft,

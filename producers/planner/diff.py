@@ -18,7 +18,7 @@ from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
 from ledger.infrahub.objects import PeerPointer
 from ledger.plan.canonical import canonical_json_text, canonical_operation_id
 from ledger.plan.model import DECODED, PlannedOperation, RelationshipReference
-from producers.planner.extract.records import Node
+from producers.planner.extract.records import Node, SourceRecord
 from producers.planner.model import (
     Context,
     DesiredObject,
@@ -79,7 +79,7 @@ def compute_diff(context: Context, resolution: Resolution, problems: Problems) -
             else:
                 desired[item.id], observed[item.id] = wanted, current
         elif reason := _explain_not_created(context, matches, unmatched, item):
-            problems.skip(item.record, reason)
+            problems.skip(item.record, reason, because=_find_unmatched_parent(resolution, item))
         else:
             desired[item.id] = {}
     for node in matches.unmatched:
@@ -123,6 +123,15 @@ def _explain_not_created(context: Context, matches: Matches, unmatched: Set[Node
         return "it or a peer in its identity matches several objects at the destination"
     if context.flags & DiffSyncFlags.SKIP_UNMATCHED_SRC:  # diffsync would drop the row without a trace in the review.
         return "not at the destination, and diffsync_flags has SKIP_UNMATCHED_SRC"
+    return None
+
+
+def _find_unmatched_parent(resolution: Resolution, item: DesiredObject) -> SourceRecord | None:
+    for name in item.row.ref.identity:
+        for object_id in resolution.matches.get_ids(item.peers.get(name, ())):
+            parent = resolution.objects.get(object_id)
+            if parent is not None and parent.node is None:
+                return parent.record
     return None
 
 

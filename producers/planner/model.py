@@ -27,10 +27,12 @@ from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine, FieldConflict, Providers
 from ledger.plan.model import NODE_ID, PlannedOperation
+from ledger.plan.validation.keying import is_usable
+from producers.config.model import DriftPolicy
 from producers.planner.claim_index import ClaimIndex
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import CompiledMapping
-from producers.planner.extract.records import Node, ObjectRef, SourceRecord
+from producers.planner.extract.records import ExcludedRows, Node, ObjectRef, SourceRecord
 from producers.planner.problems import Problems
 from producers.planner.request import LedgerState, PlanOptions
 
@@ -60,6 +62,8 @@ class Context:
         ignore_unclaimed: Record deletes only for the objects that this source has dropped.
         fingerprints: Those of a sync's current settings. A document or a revert has none.
         incomplete_read: Why rows may be missing although the source was read without an error.
+        on_drift: What to do about manual edits of the fields that have no policy of their own.
+        excluded_rows: The rows that filters have excluded.
         read_cascades: Set only for a sync. Documents and reverts plan their deletes themselves.
     """
 
@@ -77,6 +81,8 @@ class Context:
     ignore_unclaimed: bool = False
     fingerprints: Mapping[str, str] | None = None
     incomplete_read: str | None = None
+    on_drift: DriftPolicy = "overwrite"
+    excluded_rows: ExcludedRows = field(default_factory=dict)
     read_cascades: ReadCascades | None = None
 
     @property
@@ -205,6 +211,25 @@ class Matches:
             return row.ref
         return self.destination.get_ref(node_id)
 
+    def name_peer(self, peer: PeerPointer) -> ObjectRef:
+        """Return the name by which a write keeps an existing peer: its identity if that is reliable, or else its id."""
+        node = self.destination.nodes.get(peer.id)
+        if node is not None and node.ref is not None and self._has_stable_name(node):
+            return node.ref
+        return ObjectRef.build(peer.kind, {NODE_ID: peer.id})
+
+    def _has_stable_name(self, node: Node) -> bool:
+        """Return whether the writer finds exactly this node by its identity, at any point of the plan."""
+        ref, nodes = node.ref, self.destination.nodes
+        if ref is None or not all(is_usable(part) and not isinstance(part, list) for part in ref.identity.values()):
+            return False
+        is_renamed = self.get_final_ref(node.id) != ref
+        is_shared = len(self.destination.find(ref)) > 1 or self.get_id(ref) != node.id
+        if is_renamed or is_shared:
+            return False
+        parents = [pointer.id for name in ref.identity for pointer in node.get_pointers(name)]
+        return all(parent in nodes and self._has_stable_name(nodes[parent]) for parent in parents)
+
 
 @dataclass(frozen=True, slots=True, eq=False)
 class DesiredObject:
@@ -215,6 +240,7 @@ class DesiredObject:
         values: Attributes. None means that the object has no value of its own.
         peers: Relationships. An empty tuple means that the object has no peer.
         unwritable: A description of each difference that Infrahub would accept and then ignore.
+        kept: A description of each difference that ``on_drift`` or ``create_only`` leaves alone.
         conflicts: The values of the row that differ from those of their owners.
         rejected: Who rejected each value of the row that is left out of this update, by field.
     """
@@ -226,6 +252,7 @@ class DesiredObject:
     values: Mapping[str, Any]
     peers: Mapping[str, tuple[ObjectRef, ...]]
     unwritable: tuple[str, ...] = ()
+    kept: tuple[str, ...] = ()
     conflicts: tuple[FieldConflict, ...] = ()
     rejected: Mapping[str, str] = field(default_factory=dict)
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 
 from ledger.plan.model import PlannedOperation
 from producers.errors import InvalidRowError
-from producers.planner.checks import check_collisions
+from producers.planner.checks import check_collisions, warn_about_lookalikes
 from producers.planner.deletes import DeletePlan
 from producers.planner.dependencies import Dependencies, find_dependencies
 from producers.planner.diff import Diff, RecordedDelete
@@ -22,6 +22,7 @@ from producers.planner.graph import order_operations
 from producers.planner.match import find_skipped_nodes
 from producers.planner.model import Context, Draft, Matches, Need, Row
 from producers.planner.needs import list_referrer_needs
+from producers.planner.optional_links import can_do_without, explain_unreachable, is_unreachable
 from producers.planner.problems import Problems
 from producers.planner.prune import Pruner
 from producers.planner.root_causes import get_blocked_delete_cause
@@ -49,6 +50,7 @@ class OrderedChanges:
     pruned: DeletePlan
     needs: Sequence[Need]
     untouched: Set[str]
+    warnings: Sequence[str] = ()
 
 
 def order_changes(context: Context, diff: Diff, problems: Problems) -> OrderedChanges:
@@ -60,10 +62,11 @@ def order_changes(context: Context, diff: Diff, problems: Problems) -> OrderedCh
 
     # A write that takes the key of a superseded node is skipped if that delete is blocked. It is not an error.
     removed = pruner.plan().removed.keys() | diff.matches.superseded
-    check_collisions(context, diff.matches, diff.drafts, removed, problems)
+    keys = check_collisions(context, diff.matches, diff.drafts, removed, problems)
     dependencies = find_dependencies(context, diff, removed, problems)
 
     changes = _order_until_stable(context, diff, pruner, dependencies, recorded, problems)
+    changes = replace(changes, warnings=warn_about_lookalikes(keys, diff.drafts, problems))
     return _leave_untouched(changes, find_skipped_nodes(context, diff.matches, problems))
 
 
@@ -77,7 +80,7 @@ def _order_until_stable(
 ) -> OrderedChanges:
     """Skip rows until the remaining changes have an order, and return those. The caller adds ``untouched``."""
     while True:
-        _skip_dependants(diff.matches, dependencies, problems)
+        _skip_dependants(context, diff.matches, dependencies, problems)
         pruned = pruner.plan()  # A row that is skipped no longer moves or unlinks anything.
         drafts = [draft for draft in diff.drafts if not problems.is_skipped(draft.record)]
         if _skip_writes_after_blocked_deletes(drafts, dependencies, pruned, problems):
@@ -103,8 +106,8 @@ def _leave_untouched(changes: OrderedChanges, untouched: Set[str]) -> OrderedCha
     )
 
 
-def _skip_dependants(matches: Matches, dependencies: Dependencies, problems: Problems) -> None:
-    """Skip every row that needs the write of a skipped row, directly or not."""
+def _skip_dependants(context: Context, matches: Matches, dependencies: Dependencies, problems: Problems) -> None:
+    """Skip every row that needs the write of a skipped row, directly or not. An optional link is no such need."""
     pending = [row for row in matches.rows if problems.is_skipped(row.record)]
     if not pending:
         return
@@ -116,11 +119,10 @@ def _skip_dependants(matches: Matches, dependencies: Dependencies, problems: Pro
     while pending:
         skipped = pending.pop()
         reasons = []
-        node = matches.get_node(skipped)
-        # Others can still refer to a skipped row if its node exists under the row's name.
-        if node is None or node.ref != skipped.ref:
-            missing = "which is left out and not at the destination" if node is None else "whose rename is left out"
-            reasons += [(row, f"{name} refers to {skipped.label}, {missing}") for row, name in referrers[skipped.ref]]
+        if is_unreachable(matches, skipped):
+            for row, name in referrers[skipped.ref]:
+                if not can_do_without(context, row, name):
+                    reasons.append((row, explain_unreachable(matches, name, skipped)))
         reasons += [(row, _explain_missing_release(name, skipped.label)) for row, name in waiting[skipped]]
         for row, reason in reasons:
             if not problems.is_skipped(row.record):

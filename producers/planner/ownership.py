@@ -12,12 +12,14 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from ledger.core.schema import Relationship
+from ledger.infrahub.objects import PeerPointer
+from ledger.plan.canonical import same_bytes
 from ledger.plan.describe import format_object, is_reference
-from ledger.plan.model import NODE_ID
 from ledger.plan.validation.keying import is_usable
 from producers.errors import InvalidRowError
 from producers.planner.conflicts import ConflictResolver, LinkKey
 from producers.planner.desired import build_desired_objects
+from producers.planner.drift import DriftReviewer, note_kept
 from producers.planner.extract.records import Node, ObjectRef
 from producers.planner.model import Context, DesiredObject, End, Matches, ObjectId, Row
 from producers.planner.problems import Problems
@@ -54,7 +56,7 @@ def resolve_ownership(context: Context, matches: Matches, problems: Problems) ->
     peer_lists = _PeerLists(context, matches, resolver, problems)
     objects = {}
     for item in resolved:
-        unlinked = resolver.unlink_moved_peers(item)
+        unlinked = resolver.unlink_moved_peers(_restore_kept_key(item))
         objects[item.id] = _add_undeclared_key(peer_lists.complete(unlinked))
     return Resolution(matches, claimed, objects, resolver.forced, resolver.lost_links)
 
@@ -71,11 +73,11 @@ def _add_undeclared_key(item: DesiredObject) -> DesiredObject:
     return item
 
 
-# Keys that lose a conflict
+# Keys that stay as they are
 
 
 def _keep_owned_keys(context: Context, matches: Matches, problems: Problems) -> Matches:
-    """Return the matches with the current name of each object whose rename loses a conflict.
+    """Return the matches with the current name of each object whose rename loses a conflict, or is left to a person.
 
     The node keeps its key, so the writer could not find it, or its children, under the name in the source.
     """
@@ -93,17 +95,30 @@ def _keep_owned_keys(context: Context, matches: Matches, problems: Problems) -> 
             renamed[row.ref] = ref
         else:
             error = InvalidRowError(
-                f"Another source owns the key of {row.label}, and its key {format_object(ref.kind, ref.identity)} "
-                "is incomplete or belongs to another row.",
-                next_action="give the object the same key in both sources",
+                f"{row.label} must keep the key {format_object(ref.kind, ref.identity)}, which another source or a "
+                "person has given it, but that is incomplete or belongs to another row.",
+                next_action="give the object the same key in Infrahub and in all sources",
             )
-            problems.add_error(row.record, error, "key owned by another source")
+            problems.add_error(row.record, error, "key cannot be kept")
     return _rename_rows(matches, renamed)
+
+
+def _restore_kept_key(item: DesiredObject) -> DesiredObject:
+    """Give an object the parts of its key that ``on_drift`` or ``create_only`` keeps. They are in its row's name."""
+    if item.row.ref == item.row.source_ref:
+        return item
+    for name, part in item.row.ref.identity.items():
+        if name in item.values and not same_bytes(item.values[name], part):
+            item = note_kept(item.with_field(name, part), name)
+        elif name in item.peers and is_reference(part) and item.peers[name] != (ObjectRef.from_json(part),):
+            item = note_kept(item.with_field(name, (ObjectRef.from_json(part),)), name)
+    return item
 
 
 def _find_lost_key_fields(context: Context, matches: Matches, problems: Problems) -> dict[Row, list[str]]:
     """Return, for each row that would rename its node, the parts of the identity that it may not change."""
     resolver = ConflictResolver(context, matches, problems)
+    drift = DriftReviewer(context, matches, problems)
     lost_fields: dict[Row, list[str]] = {}
     for row in matches.rows:
         node = matches.get_node(row)
@@ -111,7 +126,9 @@ def _find_lost_key_fields(context: Context, matches: Matches, problems: Problems
             continue
         for name in row.ref.identity:
             is_set = name in row.record.values or name in row.peers
-            if is_set and name not in node.many and resolver.would_lose(row, node.id, name):
+            if not is_set or name in node.many:
+                continue
+            if resolver.would_lose(row, node.id, name) or drift.keeps_key(row, node, name):
                 lost_fields.setdefault(row, []).append(name)
     return lost_fields
 
@@ -178,10 +195,11 @@ class _FinalRefs:
 class _PeerLists:
     """Completes lists of peers. A write replaces the whole list, so it must name every peer that is to stay.
 
-    A peer that the row does not list stays for one of two reasons:
+    A peer that the row does not list stays for one of three reasons:
 
     1. Another source claims the link, as when it gives a device another tag.
     2. The row could not have listed it, because the mapping fills the field only with peers of other kinds.
+    3. The row has a bad link in the field, which may have meant this peer.
     """
 
     def __init__(self, context: Context, matches: Matches, resolver: ConflictResolver, problems: Problems) -> None:
@@ -198,12 +216,15 @@ class _PeerLists:
             return item
         for name in node.many:
             if name in item.peers and name not in item.row.ref.identity:
-                kept = self._list_kept_peers(node, name, listed=self._matches.get_ids(item.peers[name]))
+                listed = self._matches.get_ids(item.peers[name])
+                is_incomplete = name in self._problems.get_incomplete_fields(item.record)
+                kept = self._list_kept_peers(node, name, listed, is_incomplete=is_incomplete)
                 if kept:
-                    item = item.with_field(name, (*item.peers[name], *map(self._name_peer, kept)))
+                    refs = [self._matches.name_peer(PeerPointer(peer.kind, peer.id)) for peer in kept]
+                    item = item.with_field(name, (*item.peers[name], *refs))
         return item
 
-    def _list_kept_peers(self, node: Node, name: str, listed: list[ObjectId]) -> list[Node]:
+    def _list_kept_peers(self, node: Node, name: str, listed: list[ObjectId], *, is_incomplete: bool) -> list[Node]:
         """Return the peers that belong in a list although the row has not ``listed`` them."""
         linked = {pointer.id for pointer in node.many[name] if pointer.id in self._nodes}
         listed_by_others = set(self._context.claims.get_other_peers(node.id, name))
@@ -214,7 +235,7 @@ class _PeerLists:
             if self._belongs_elsewhere(node, peer, reverse, is_linked=peer_id in linked):
                 continue
             is_claimed = peer_id in listed_by_others or self._is_claimed_on_peer(peer, reverse)
-            if is_claimed:
+            if is_claimed or (is_incomplete and not self._has_planned_row(peer)):
                 kept.append(peer)
                 continue
             # Leaving out a peer that the row could have listed removes it. Any other link is up to the peer's row.
@@ -222,6 +243,10 @@ class _PeerLists:
             if not is_listable and not self._is_dropped_by_peer(node, peer, reverse):
                 kept.append(peer)
         return kept
+
+    def _has_planned_row(self, peer: Node) -> bool:
+        row = self._matches.get_row(peer.id)
+        return row is not None and not self._problems.is_skipped(row.record)
 
     def _belongs_elsewhere(self, node: Node, peer: Node, reverse: Relationship | None, *, is_linked: bool) -> bool:
         """Return whether a peer with room for only one link has left the node, or is leaving it in this plan.
@@ -246,20 +271,3 @@ class _PeerLists:
         if reverse.name in row.peers:
             return node.id not in self._matches.get_ids(row.peers[reverse.name])
         return reverse.name in row.record.null_references
-
-    def _name_peer(self, node: Node) -> ObjectRef:
-        if node.ref is not None and self._has_stable_name(node):
-            return node.ref
-        return ObjectRef.build(node.kind, {NODE_ID: node.id})
-
-    def _has_stable_name(self, node: Node) -> bool:
-        """Return whether the writer finds exactly this node by its identity, at any point of the plan."""
-        ref = node.ref
-        if ref is None or not all(is_usable(part) and not isinstance(part, list) for part in ref.identity.values()):
-            return False
-        is_renamed = self._matches.get_final_ref(node.id) != ref
-        is_shared = len(self._context.destination.find(ref)) > 1 or self._matches.get_id(ref) != node.id
-        if is_renamed or is_shared:
-            return False
-        parents = [pointer.id for name in ref.identity for pointer in node.get_pointers(name)]
-        return all(parent in self._nodes and self._has_stable_name(self._nodes[parent]) for parent in parents)

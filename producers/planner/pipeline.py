@@ -9,14 +9,16 @@ from producers.planner.checks import check_drafts, check_rows, warn_about_untrac
 from producers.planner.claims import build_claim_changes
 from producers.planner.coverage import build_coverage
 from producers.planner.declared import Declaration, match_declared_objects
-from producers.planner.diff import compute_diff
+from producers.planner.diff import Diff, compute_diff
+from producers.planner.drift import DriftReviewer
 from producers.planner.extract.records import SourceRecord
 from producers.planner.match import match_rows
 from producers.planner.merge import merge_identical_rows
 from producers.planner.model import ComputedPlan, Context, Matches
 from producers.planner.needs import list_first_delete_needs
-from producers.planner.order import order_changes
-from producers.planner.ownership import resolve_ownership
+from producers.planner.optional_links import drop_unreachable_peers
+from producers.planner.order import OrderedChanges, order_changes
+from producers.planner.ownership import Resolution, resolve_ownership
 from producers.planner.problems import Problems
 from producers.planner.references import resolve_references
 from producers.planner.rejected_values import drop_rejected_values
@@ -35,14 +37,14 @@ def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declarati
     problems = Problems()
 
     matches = _match(context, extracted, problems)  # Which node does each row describe?
-    resolution = resolve_ownership(context, matches, problems)  # Which of its values may this source write?
-    resolution = drop_rejected_values(context, resolution)  # Which of those has nobody rejected?
-    diff = compute_diff(context, resolution, problems)  # Which of those differ from the destination?
-    check_drafts(context, diff.drafts, problems)  # Does the schema accept them?
-    check_templated_creates(context, diff.matches, diff.drafts, problems)  # Can their templates be copied yet?
-    ordered = order_changes(context, diff, problems)  # In which order, and with which deletes?
+    resolution, diff, ordered = _plan_changes(context, matches, problems)
+    # Only now is it known which rows are skipped. An optional link to one of them must not cost its object.
+    while reduced := drop_unreachable_peers(context, matches, problems):
+        matches = reduced
+        resolution, diff, ordered = _plan_changes(context, matches, problems)
 
-    problems.warnings += warn_about_unwritable(resolution.objects.values())
+    problems.warnings += ordered.warnings
+    problems.warnings += warn_about_unwritable(resolution.objects.values(), problems)
     problems.warnings += warn_about_untracked_renames(context, matches, ordered.drafts)
     if not isinstance(extracted, Declaration):
         check_complete_kinds(context, ordered.drafts, context.mapping.kinds, problems)
@@ -58,6 +60,25 @@ def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declarati
         drafts=ordered.drafts,
         problems=problems,
     )
+
+
+def _plan_changes(context: Context, matches: Matches, problems: Problems) -> tuple[Resolution, Diff, OrderedChanges]:
+    allowed = resolve_ownership(context, matches, problems)  # Which values of a row may this source write?
+    diff = compute_diff(context, allowed, problems)  # Which of those differ from the destination?
+
+    resolution = allowed
+    drift = DriftReviewer(context, allowed.matches, problems)
+    if kept := drift.keep_edits(diff.drafts):  # Which differences are people's edits that stay?
+        resolution = replace(resolution, objects={**resolution.objects, **kept})
+    resolution = drop_rejected_values(context, resolution)  # Which has somebody rejected?
+    if resolution is not allowed:
+        diff = compute_diff(context, resolution, problems)
+    drift_needs = drift.report_edits(diff.drafts)
+
+    check_drafts(context, diff.drafts, problems)  # Does the schema accept the rest?
+    check_templated_creates(context, diff.matches, diff.drafts, problems)  # Can their templates be copied yet?
+    ordered = order_changes(context, diff, problems)  # In which order, and with which deletes?
+    return resolution, diff, replace(ordered, needs=[*ordered.needs, *drift_needs])
 
 
 def _match(context: Context, extracted: Sequence[SourceRecord] | Declaration, problems: Problems) -> Matches:

@@ -8,7 +8,7 @@ problems (G11). The caller of the pipeline then either refuses the plan or accep
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 from ledger.core.errors import ApplyLedgerError, Finding
@@ -56,10 +56,13 @@ class Problems:
     * :meth:`block`: The row is valid, but something at the destination is in its way.
     * :meth:`skip`: The row has no problem of its own. It needs one that has, or a setting excludes it.
 
+    A bad link that a row can do without costs only that link: see :meth:`add_link_error` and :meth:`skip_link`.
+
     Attributes:
         holds: Why the write of a row must wait for a person. The row is planned as usual, and set aside at the end.
         delete_holds: Why the delete of a node must wait, if the plan has one, by node id.
         needs_second_pass: Whether some of the source can be planned only after Infrahub has copied a template.
+        undone_edits: What the write of a row undoes that a person has done: fields, or the deletion.
     """
 
     def __init__(self) -> None:
@@ -67,7 +70,10 @@ class Problems:
         self.needs_second_pass = False
         self.holds: dict[SourceRecord, Hold] = {}
         self.delete_holds: dict[str, Hold] = {}
+        self.undone_edits: dict[SourceRecord, set[str]] = {}
         self._errors: dict[SourceRecord, list[Fault]] = {}
+        self._link_errors: dict[SourceRecord, list[Fault]] = {}
+        self._incomplete_fields: dict[SourceRecord, dict[str, _Skip]] = {}
         self._blocked: dict[SourceRecord, Fault] = {}
         self._skips: dict[SourceRecord, _Skip] = {}
 
@@ -89,6 +95,15 @@ class Problems:
         """
         self._skips.setdefault(record, _Skip(reason, because))
 
+    def add_link_error(self, record: SourceRecord, error: ApplyLedgerError, subject: str = "") -> None:
+        """Plan a row without an invalid link in the field of the error. Like any error, this can refuse the plan."""
+        self._link_errors.setdefault(record, []).append(_build_fault(record, error, subject))
+        self._incomplete_fields.setdefault(record, {}).setdefault(error.field, _Skip(error.message.rstrip("."), None))
+
+    def skip_link(self, record: SourceRecord, name: str, reason: str, *, because: SourceRecord | None) -> None:
+        """Plan a row without a link in the field ``name``. ``because`` is the peer's row, if that is skipped."""
+        self._incomplete_fields.setdefault(record, {}).setdefault(name, _Skip(reason, because))
+
     def hold(self, record: SourceRecord, hold: Hold) -> None:
         """Make the write of a row wait for a person's decision. The first hold is kept."""
         self.holds.setdefault(record, hold)
@@ -97,9 +112,21 @@ class Problems:
         """Make any delete that removes a node wait for a person's decision. The first hold is kept."""
         self.delete_holds.setdefault(node_id, hold)
 
+    def undo_edit(self, record: SourceRecord, edit: str) -> None:
+        """Tell the reviewer that the write of a row undoes a manual edit."""
+        self.undone_edits.setdefault(record, set()).add(edit)
+
     def is_skipped(self, record: SourceRecord) -> bool:
         """Return whether a row is left out of the plan."""
         return record in self._errors or record in self._skips or record in self._blocked
+
+    def get_incomplete_fields(self, record: SourceRecord) -> Collection[str]:
+        """Return the relationships of a row from which a link is left out."""
+        return self._incomplete_fields.get(record, ())
+
+    def explain_incomplete_fields(self, record: SourceRecord) -> list[str]:
+        """Return why links of a row are left out."""
+        return [f"a link is left out: {skip.reason}" for skip in self._incomplete_fields.get(record, {}).values()]
 
     def get_errors(self, record: SourceRecord) -> list[Finding]:
         """Return the errors of a row."""
@@ -126,20 +153,34 @@ class Problems:
 
     def list_errors(self) -> list[Finding]:
         """Return the errors that refuse a plan, in the order of the rows. An error of several rows is listed once."""
-        findings: list[Finding] = []
-        for record in sorted(self._errors, key=_get_position):
+        findings = []
+        for record in sorted(self._errors.keys() | self._link_errors.keys(), key=_get_position):
             findings += self.get_errors(record)
+            findings += [fault.finding for fault in self._link_errors.get(record, ())]
         return list(dict.fromkeys(findings))
 
     def iter_faults(self) -> Iterator[tuple[SourceRecord, Fault]]:
         """Yield the faults of all rows, in the order of the mapping and its rows."""
-        for record in sorted(self._errors.keys() | self._blocked.keys(), key=_get_position):
-            for fault in self._get_own_faults(record):
+        for record in sorted({*self._errors, *self._blocked, *self._link_errors}, key=_get_position):
+            for fault in [*self._get_own_faults(record), *self._link_errors.get(record, ())]:
                 yield record, fault
 
     def count_held_back(self) -> Counter[Cause | None]:
         """Return the number of rows that each cause leaves out although they have no fault of their own."""
         return Counter(self.find_root_cause(record) for record in self._skips if not self._get_own_faults(record))
+
+    def count_unlinked(self) -> Counter[Cause | None]:
+        """Return the number of rows that are planned without a link because of each cause."""
+        counts: Counter[Cause | None] = Counter()
+        for record, skips in self._incomplete_fields.items():
+            if not self.is_skipped(record):
+                counts.update(self._find_link_causes(record, skips.values()))
+        return counts
+
+    def _find_link_causes(self, record: SourceRecord, skips: Iterable[_Skip]) -> set[Cause | None]:
+        causes: set[Cause | None] = {fault.cause for fault in self._link_errors.get(record, ())}
+        causes.update(self.find_root_cause(skip.because) for skip in skips if isinstance(skip.because, SourceRecord))
+        return causes
 
     def _get_own_faults(self, record: SourceRecord) -> list[Fault]:
         if record in self._errors:

@@ -15,10 +15,11 @@ from dataclasses import dataclass, replace
 from functools import cache, cached_property
 from typing import Any
 
+from ledger.core.errors import ApplyLedgerError
 from producers.errors import InvalidRowError, UnresolvedReferenceError
 from producers.planner.checks import build_identifier_error, check_unidentified_values, list_missing_identifiers
 from producers.planner.extract.mapping import NAMESPACE_FIELD, FieldMapping, has_namespace
-from producers.planner.extract.records import Node, ObjectRef, SourceRecord
+from producers.planner.extract.records import ExcludedRow, Node, ObjectRef, SourceRecord
 from producers.planner.extract.references import Reference, RowId, UniqueId
 from producers.planner.model import Context, Row
 from producers.planner.peer_index import CopyIndex, NodeIndex, RowIndex, format_unique_id
@@ -42,7 +43,7 @@ def resolve_references(context: Context, records: Sequence[SourceRecord], proble
     records = [_fill_default_namespace(context, record) for record in records]
     for record in records:
         for error in record.errors:
-            problems.add_error(record, error)
+            _add_error(context, record, error, problems)
 
     resolver = _Resolver(context, records, problems)
     resolver.identify(records)
@@ -65,6 +66,20 @@ def resolve_references(context: Context, records: Sequence[SourceRecord], proble
     return SourceRows(rows, unidentified, resolver.referenced)
 
 
+def _add_error(
+    context: Context, record: SourceRecord, error: ApplyLedgerError, problems: Problems, subject: str = ""
+) -> None:
+    """Record an error, which costs only the link if it is about an optional one."""
+    if _is_optional_link(context, record, error.field):
+        problems.add_link_error(record, error, subject)
+    else:
+        problems.add_error(record, error, subject)
+
+
+def _is_optional_link(context: Context, record: SourceRecord, name: str) -> bool:
+    return context.mapping.kinds[record.kind].is_optional_link(name)
+
+
 def _fill_default_namespace(context: Context, record: SourceRecord) -> SourceRecord:
     """Put an address or prefix whose namespace is null into the default one, as Infrahub would."""
     if NAMESPACE_FIELD not in record.null_references or not has_namespace(context.schema.kinds[record.kind]):
@@ -82,6 +97,14 @@ def _fill_default_namespace(context: Context, record: SourceRecord) -> SourceRec
 
 class _PeerPendingError(Exception):
     """A peer in a record's identity may be identified in a later round."""
+
+
+class _PeerUnresolvedError(Exception):
+    """A reference fits no object, or several. ``check`` tells the root causes of that apart."""
+
+    def __init__(self, error: UnresolvedReferenceError, check: str) -> None:
+        self.error = error
+        self.check = check
 
 
 class _PeerSkippedError(Exception):
@@ -140,7 +163,7 @@ class _Resolver:
                 self._identify_record(record, pending_kinds)
             except _PeerPendingError:
                 waiting.append(record)
-            except (_PeerSkippedError, UnresolvedReferenceError):
+            except (_PeerSkippedError, _PeerUnresolvedError):
                 self._unidentifiable.add(record)  # ``resolve_peers`` meets the same problem, and reports it.
         return waiting
 
@@ -161,7 +184,7 @@ class _Resolver:
             self._problems.add_error(record, build_identifier_error(mapped, record, unreported), ", ".join(unreported))
 
     def _build_identity_part(self, record: SourceRecord, name: str, pending_kinds: set[str]) -> Any:
-        field = next(field for field in record.entry.fields if field.name == name)
+        field = record.entry.get_field(name)
         peers = [self._find_identity_peer(record, field, item, pending_kinds) for item in record.references[name]]
         if field.relationship is not None and field.relationship.cardinality == "many":
             return [peer.to_json() for peer in sorted(set(peers))]
@@ -218,30 +241,42 @@ class _Resolver:
     # Peers
 
     def resolve_peers(self, record: SourceRecord) -> dict[str, tuple[ObjectRef, ...]]:
-        """Return the distinct peers of each relationship in order. One that has a problem is left out."""
+        """Return the distinct peers of each relationship in order.
+
+        An optional list keeps its good peers. Any other relationship is left out if it has a bad one.
+        """
         peers = {}
         for field in record.entry.fields:
-            if field.name not in record.references:
+            references = record.references.get(field.name)
+            if references is None:
                 continue
-            try:
-                refs = [self._resolve(record, field, reference) for reference in record.references[field.name]]
-            except UnresolvedReferenceError as exc:
-                self._problems.add_error(record, exc)
-            except _PeerSkippedError as exc:
-                reason = f"{field.name} refers to {exc.peer.label}, which cannot be planned"
-                self._problems.skip(record, reason, because=exc.peer)
-            except _PeerNotCopiedError:
-                self._postpone(record, field)
-            else:
+            results = [self._try_to_resolve(record, field, reference) for reference in references]
+            refs = [ref for ref in results if ref is not None]
+            if len(refs) == len(references) or (refs and _is_optional_link(self._context, record, field.name)):
                 peers[field.name] = tuple(sorted(set(refs)) if len(refs) > 1 else refs)
         return peers
 
-    def _postpone(self, record: SourceRecord, field: FieldMapping) -> None:
-        """Leave a link to the second pass, and the row too if it cannot do without the link."""
-        self._problems.needs_second_pass = True
-        is_optional = field.relationship is not None and field.relationship.optional
-        if not is_optional or field.name in self._context.mapping.kinds[record.kind].identifiers:
-            self._problems.skip(record, f"its {field.name} comes from a template, so it waits for a second pass")
+    def _try_to_resolve(self, record: SourceRecord, field: FieldMapping, reference: Reference) -> ObjectRef | None:
+        """Return the object that a reference means, or else record the problem."""
+        try:
+            return self._resolve(record, field, reference)
+        except _PeerUnresolvedError as exc:
+            _add_error(self._context, record, exc.error, self._problems, subject=f"{field.name} {exc.check}")
+        except _PeerSkippedError as exc:
+            reason = f"{field.name} refers to {exc.peer.label}, which cannot be planned"
+            self._skip_link(record, field, reason, because=exc.peer)
+        except _PeerNotCopiedError:
+            self._problems.needs_second_pass = True
+            reason = f"its {field.name} comes from a template, so it waits for a second pass"
+            self._skip_link(record, field, reason, because=None)
+        return None
+
+    def _skip_link(self, record: SourceRecord, field: FieldMapping, reason: str, because: SourceRecord | None) -> None:
+        """Leave out a link, and the row too if it cannot do without the link."""
+        if _is_optional_link(self._context, record, field.name):
+            self._problems.skip_link(record, field.name, reason, because=because)
+        else:
+            self._problems.skip(record, reason, because=because)
 
     @cached_property
     def _copies(self) -> CopyIndex:
@@ -251,7 +286,7 @@ class _Resolver:
         """Return the only object that fits a reference.
 
         Raises:
-            UnresolvedReferenceError: No object fits, or several do.
+            _PeerUnresolvedError: No object fits, or several do.
             _PeerSkippedError: The row that fits has no identity.
             _PeerNotCopiedError: A template will create the object.
         """
@@ -307,26 +342,46 @@ class _Resolver:
 
     def _build_error(
         self, record: SourceRecord, field: FieldMapping, reference: Reference, found: Sequence[str]
-    ) -> UnresolvedReferenceError:
+    ) -> _PeerUnresolvedError:
         """Return the error for a reference that fits no object, or the several that ``found`` names."""
         peer_kinds = self._get_peer_kinds(record, field)
         kinds = " or ".join(peer_kinds) if len(peer_kinds) <= _MAX_LISTED_KINDS else field.reference
         target = repr(reference.text)
         if found:
+            check = "is ambiguous"
             problem = f"is ambiguous among {kinds}: it could be {' or '.join(found)}"
             advice = "choose identifiers that are unique among the peers"
+        elif excluded := self._find_excluded_row(peer_kinds, reference):
+            location = f"schema_mapping.{excluded.entry.index} ({excluded.entry.kind})"
+            check = f"is excluded by {excluded.filter}"
+            problem = f"is excluded by the filter `{excluded.filter}` of {location}"
+            is_optional = _is_optional_link(self._context, record, field.name)
+            otherwise = "remove the link in the source" if is_optional else "filter this row out too"
+            advice = f"change that filter so that it selects the peer, or {otherwise}"
         elif isinstance(reference, UniqueId):
+            check = "has an unknown name"
             problem = f"does not exist in the source or at the destination as {kinds}"
             advice = "add the peer to the source or to Infrahub, or filter this row out"
         elif reference.object_type:
             target += f" of type {reference.object_type}"
+            check = f"has an unknown {reference.object_type}"
             problem = f"is not among the rows mapped to {field.reference}"
             advice = "map the peer to that kind, or exclude this reference with a filter or a transform"
         elif any(kind in self._context.mapping.kinds for kind in peer_kinds):
-            problem = f"does not exist in the source as {kinds}, or is left out by a filter"
+            check = "has an unknown id"
+            problem = f"does not exist in the source as {kinds}"
             advice = "add the peer to the source, or filter this row out"
         else:
+            check = "has an unmapped kind"
             problem = f"does not exist in the source, because no entry of this configuration is for {kinds}"
             advice = f"add an entry for {kinds}, or map the peer's name instead of its id to find it in Infrahub"
         message = f"{self.rows.describe(record)} refers to {field.name} {target}, which {problem}."
-        return UnresolvedReferenceError(message, next_action=advice).about(field.name)
+        return _PeerUnresolvedError(UnresolvedReferenceError(message, next_action=advice).about(field.name), check)
+
+    def _find_excluded_row(self, kinds: Sequence[str], reference: Reference) -> ExcludedRow | None:
+        untyped = RowId(reference.text) if isinstance(reference, RowId) else reference
+        for kind in kinds:
+            row = self._context.excluded_rows.get((kind, untyped))
+            if row and (isinstance(reference, UniqueId) or reference.accepts(row.url_type, row.entry.endpoint)):
+                return row
+        return None

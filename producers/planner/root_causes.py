@@ -5,8 +5,8 @@ The faults of rows come from ``Problems``. Blocked deletes and open conflicts ar
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from ledger.core.errors import Finding
@@ -16,7 +16,7 @@ from ledger.plan.describe import format_object
 from ledger.plan.problems import MAX_EXAMPLES, Problem
 from producers.errors import PlanningError, PlanRefusedError
 from producers.planner.model import ComputedPlan
-from producers.planner.problems import Cause, Fault
+from producers.planner.problems import Cause, Fault, Problems
 
 _CONFLICT_ADVICE = "make the sources agree, give one precedence in the settings, or plan with --force-conflicts"
 _BLOCKED_DELETE_ADVICE = "remove what blocks the delete in Infrahub, or put the row back into the source"
@@ -36,7 +36,7 @@ def list_problems(source: str, computed: ComputedPlan) -> list[Problem]:
         *_iter_blocked_deletes(computed.coverage),
         *_iter_open_conflicts(source, computed.coverage),
     ]
-    return _group_by_cause(occurrences, computed.problems.count_held_back())
+    return _group_by_cause(occurrences, computed.problems)
 
 
 def require_valid_rows(source: str, computed: ComputedPlan) -> None:
@@ -44,14 +44,14 @@ def require_valid_rows(source: str, computed: ComputedPlan) -> None:
     if computed.problems.list_errors():
         raise PlanRefusedError(
             f"Some rows of {source} cannot be planned.",
-            findings=_group_by_cause(_iter_row_faults(computed), computed.problems.count_held_back()),
+            findings=_group_by_cause(_iter_row_faults(computed), computed.problems),
             next_action="correct the source or the mapping, or plan the rest with --continue-on-error",
         )
 
 
 def require_no_conflicts(source: str, coverage: Iterable[CoverageLine]) -> None:
     """Raise ``PlanRefusedError`` if a plan has open conflicts."""
-    if problems := _group_by_cause(_iter_open_conflicts(source, coverage), held_back={}):
+    if problems := _group_by_cause(_iter_open_conflicts(source, coverage), Problems()):
         message = f"The plan of {source} conflicts with other sources."
         raise PlanRefusedError(message, findings=problems, next_action=_CONFLICT_ADVICE)
 
@@ -96,21 +96,29 @@ def _describe_conflict(source: str, line: CoverageLine, conflict: FieldConflict)
     return _Occurrence(label, Fault(cause, finding))
 
 
-def _group_by_cause(occurrences: Iterable[_Occurrence], held_back: Mapping[Cause | None, int]) -> list[Problem]:
+def _group_by_cause(occurrences: Iterable[_Occurrence], problems: Problems) -> list[Problem]:
+    held_back, unlinked = problems.count_held_back(), problems.count_unlinked()
     groups: dict[Cause, list[_Occurrence]] = defaultdict(list)
     for occurrence in occurrences:
         groups[occurrence.fault.cause].append(occurrence)
-    problems = []
+    grouped = []
     for cause, group in groups.items():
         labels = list(dict.fromkeys(occurrence.label for occurrence in group))
-        findings = tuple(dict.fromkeys(occurrence.fault.finding for occurrence in group))
         problem = Problem(
-            **dict(findings[0]),
+            **dict(group[0].fault.finding),
             key=cause.key,
             count=len(labels),
             examples=labels[:MAX_EXAMPLES],
-            held_back=held_back.get(cause, 0),
-            occurrences=findings,
+            held_back=held_back[cause],
+            unlinked=unlinked[cause],
+            occurrences=tuple(_iter_findings(group)),
         )
-        problems.append(problem)
-    return problems
+        grouped.append(problem)
+    return grouped
+
+
+def _iter_findings(group: Sequence[_Occurrence]) -> Iterator[Finding]:
+    """Yield a finding for each object. One that several objects share, such as a collision, is given their names."""
+    uses = Counter(occurrence.fault.finding for occurrence in group)
+    for label, (_, finding) in group:
+        yield finding if uses[finding] == 1 else finding.model_copy(update={"message": f"{label}: {finding.message}"})

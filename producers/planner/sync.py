@@ -107,6 +107,7 @@ async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: 
             fingerprints=fingerprints,
             issuer=compute_issuer(get_location(source) or fingerprints["address"]),
             incomplete_read=extracted.incomplete_read,
+            excluded_rows=extracted.excluded,
         )
         computed = await run.reporter.run_in_thread(compute_plan, context, extracted.records)
         if not options.continue_on_error:
@@ -133,6 +134,7 @@ async def _build_context(
         flags=config.flags,
         track_renames=config.is_tracking_renames,
         ignore_unclaimed=config.ignore_unclaimed,
+        on_drift=config.on_drift,
         read_cascades=_bind_cascade_reader(run, mapping.schema),
     )
 

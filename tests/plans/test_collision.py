@@ -215,7 +215,7 @@ def test_errors_ignore_input_order() -> None:
 def test_long_collision_list_is_truncated() -> None:
     (error,) = index(*(rack("create", "Data", f"s{number:02}") for number in range(24))).find_collisions()
     assert "24 objects" in error.checked
-    assert "and 4 more" in error.found
+    assert "and 21 more" in error.found
 
 
 @pytest.mark.rules("G12")

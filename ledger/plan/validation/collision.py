@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import unicodedata
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
@@ -147,20 +147,26 @@ class CollisionIndex:
         errors = [self._collision_error(collision) for collision in collisions.values()]
         return sorted(errors, key=lambda error: (error.checked, error.found))
 
-    def find_near_misses(self) -> list[str]:
-        """Return warnings about distinct objects that look alike, at least one of which is being created.
+    def find_near_misses(self, ignored: Container[bytes] = ()) -> list[str]:
+        """Return a warning for each kind with distinct objects that look alike, at least one of which is being created.
 
-        Such identities differ only in case, Unicode composition, invisible characters or a peer.
+        Such identities differ only in case, Unicode composition, invisible characters or a peer. ``ignored`` has the
+        ``identity_bytes`` of objects that will not be created after all.
         """
-        warnings = set()
+        groups: dict[str, set[str]] = defaultdict(set)
         for (kind, _), entries in self._lookalikes.items():
-            if len(entries) < 2 or not any(entry.origin == "create" for entry in entries):
+            if len(entries) < 2:
                 continue
             distinct = {identity_bytes(entry.kind, entry.identity): entry for entry in entries}
-            if len(distinct) > 1:
-                labels = self._format_entries([distinct[key] for key in sorted(distinct)])
-                warnings.add(f"{len(distinct)} {kind} objects look alike but will stay separate: {labels}")
-        return sorted(warnings)
+            remaining = [distinct[key] for key in sorted(distinct) if key not in ignored]
+            if len(remaining) > 1 and any(entry.origin == "create" for entry in remaining):
+                labels = self._format_entries(remaining)
+                groups[kind].add(f"{len(remaining)} {kind} objects look alike but will stay separate: {labels}")
+        warnings = []
+        for _, texts in sorted(groups.items()):
+            more = f" ({len(texts) - 1:,} more like this)" if len(texts) > 1 else ""
+            warnings.append(min(texts) + more)
+        return warnings
 
     def _iter_keys(
         self,

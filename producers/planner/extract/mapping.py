@@ -9,17 +9,18 @@ import hashlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from functools import cache, cached_property, partial
+from itertools import chain
 from typing import Any
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.core.schema import PROFILES_FIELD, Attribute, DestinationSchema, KeyPath, Kind, Relationship
+from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, Attribute, DestinationSchema, KeyPath, Kind, Relationship
 from ledger.core.text import with_close_match
 from ledger.infrahub.objects import FieldSelection
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.errors import SchemaMismatchError, SecretValueRefusedError
 from ledger.plan.validation.keying import get_candidate_keys
 from producers.config.filters import CompiledFilter, compile_filter
-from producers.config.model import EntryTable, FieldTable, SyncConfiguration
+from producers.config.model import DriftPolicy, EntryTable, FieldTable, SyncConfiguration
 from producers.config.transforms import CompiledTransform, compile_transform
 from producers.errors import PlanRefusedError
 
@@ -43,6 +44,8 @@ class FieldMapping:
         static: The value for all rows, if ``is_static``. It can be None.
         is_transformed: Whether the path starts at a column that a transform sets.
         reference: The kind or generic that the configuration gives for the peers of a relationship.
+        on_drift: The field's own policy for manual edits, if it has one.
+        create_only: Whether only a create sets the field.
         attribute, relationship: The field in the schema. Exactly one of them is set.
     """
 
@@ -52,6 +55,8 @@ class FieldMapping:
     is_static: bool = False
     is_transformed: bool = False
     reference: str | None = None
+    on_drift: DriftPolicy | None = None
+    create_only: bool = False
     attribute: Attribute | None = None
     relationship: Relationship | None = None
 
@@ -61,7 +66,7 @@ class FieldMapping:
         return ".".join(self.path)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class EntryMapping:
     """A compiled mapping entry. ``index`` is its position in the file."""
 
@@ -76,6 +81,15 @@ class EntryMapping:
     def label(self) -> str:
         """The entry's name in reviews and errors."""
         return f"{self.index}:{self.endpoint}"
+
+    @cached_property
+    def create_only_fields(self) -> frozenset[str]:
+        """The fields that only a create sets. They are never claimed, so they never conflict."""
+        return frozenset(field.name for field in self.fields if field.create_only)
+
+    def get_field(self, name: str) -> FieldMapping:
+        """Return a field that the entry maps."""
+        return next(field for field in self.fields if field.name == name)
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,6 +112,16 @@ class KindMapping:
     declared_identifiers: tuple[str, ...]
     optional_identifiers: frozenset[str]
     default_namespace_only: bool
+
+    def is_optional_link(self, name: str) -> bool:
+        """Return whether a field is a relationship without which an object is still the same, valid object."""
+        relationship = self.kind.relationships.get(name)
+        if relationship is None or not relationship.optional:
+            return False
+        if name == TEMPLATE_FIELD:  # A template has an effect only when the object is created.
+            return False
+        keys = (self.kind.human_friendly_id, *self.kind.uniqueness_constraints)
+        return name not in self.identifiers and all(path.field != name for path in chain.from_iterable(keys))
 
     @property
     def fields(self) -> tuple[str, ...]:
@@ -393,6 +417,8 @@ class _Compiler:
             static=table.static,
             is_static=table.has_static,
             reference=table.reference,
+            on_drift=table.on_drift,
+            create_only=table.create_only,
             attribute=attribute,
             relationship=relationship,
         )

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import escape_text
@@ -103,6 +103,18 @@ class SourceRecord:
         if self.row_id is not None:
             location += f", id {escape_text(self.row_id)}"
         return f"{name} ({location})"
+
+
+class ExcludedRow(NamedTuple):
+    """A row that a filter of an entry has excluded. ``url_type`` is as in a record."""
+
+    entry: EntryMapping
+    filter: str
+    url_type: str | None
+
+
+ExcludedRows = dict[tuple[str, Reference], ExcludedRow]
+"""Excluded rows by kind and by each reference that could mean them. A row id has no type here."""
 
 
 @dataclass(slots=True, eq=False)

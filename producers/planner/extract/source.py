@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
@@ -16,13 +16,21 @@ from ledger.plan.canonical import canonical_value, same_bytes
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.validation.attribute_values import matches_only_at_start
 from ledger.plan.validation.normal_form import normal_form
+from producers.config.filters import CompiledFilter
 from producers.config.transforms import apply_transforms
 from producers.errors import InvalidRowError
 from producers.planner.extract.cells import convert_for_filter, convert_value
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping, FieldMapping
 from producers.planner.extract.object_types import parse_type_name, parse_url_type
-from producers.planner.extract.records import SourceRecord, describe_typed_value
-from producers.planner.extract.references import Reference, format_row_id, parse_references, parse_static_references
+from producers.planner.extract.records import ExcludedRow, ExcludedRows, SourceRecord, describe_typed_value
+from producers.planner.extract.references import (
+    Reference,
+    RowId,
+    UniqueId,
+    format_row_id,
+    parse_references,
+    parse_static_references,
+)
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.run_directory import EndpointRows
 from producers.sources import Source
@@ -41,6 +49,7 @@ class SourceSide:
 
     Attributes:
         filtered: The number of rows that each entry's filters excluded, by entry index.
+        excluded: Those rows, so that an error can say why a peer is missing.
         rows: Row counts by endpoint.
         seen_fields: The ``(entry index, field)`` pairs that at least one selected row has.
         seen_filter_paths: The ``(endpoint, path)`` pairs of filters that at least one row has.
@@ -50,6 +59,7 @@ class SourceSide:
 
     records: list[SourceRecord] = field(default_factory=list)
     filtered: Counter[int] = field(default_factory=Counter)
+    excluded: ExcludedRows = field(default_factory=dict)
     rows: dict[str, EndpointRows] = field(default_factory=dict)
     seen_fields: set[tuple[int, str]] = field(default_factory=set)
     seen_filter_paths: set[tuple[str, tuple[str, ...]]] = field(default_factory=set)
@@ -138,7 +148,7 @@ def load_source(
     for endpoint, entries in entries_by_endpoint.items():
         read = left_out = 0
         for number, row in _read_rows(source, endpoint):
-            candidates = [_build_record(entry, number, row, side, is_text=is_text) for entry in entries]
+            candidates = [_build_record(mapping, entry, number, row, side, is_text=is_text) for entry in entries]
             records = [record for record in candidates if record is not None]
             for record in records:
                 side.records.append(record)
@@ -185,18 +195,22 @@ def _build_incomplete_error(endpoint: str, found: str) -> IncompleteExtractionEr
 
 
 def _build_record(
-    entry: EntryMapping, number: int, row: Mapping[str, Any], side: SourceSide, *, is_text: bool
+    mapping: CompiledMapping,
+    entry: EntryMapping,
+    number: int,
+    row: Mapping[str, Any],
+    side: SourceSide,
+    *,
+    is_text: bool,
 ) -> SourceRecord | None:
     """Return the record of a row, or None if a filter excludes it. Note in ``side`` which columns the row has."""
     record = SourceRecord(entry=entry, row_number=number, url_type=parse_url_type(row))
     _set_row_id(row.get("id"), record)
-    for condition in entry.filters:
-        with suppress(InvalidRowError):  # For a filter, a path below a plain value is merely absent.
-            if get_path_value(row, condition.path) is not ABSENT:
-                side.seen_filter_paths.add((entry.endpoint, condition.path))
     try:
-        if not all(condition.matches(row, convert_for_filter if is_text else None) for condition in entry.filters):
+        if condition := _find_excluding_filter(entry, row, side, is_text=is_text):
             side.filtered[entry.index] += 1
+            for reference in _list_references_to(record, row, mapping.kinds[entry.kind].declared_identifiers):
+                side.excluded[entry.kind, reference] = ExcludedRow(entry, condition.text, record.url_type)
             return None
         # Transforms work on a copy, so other entries of this endpoint see the original row.
         transformed = apply_transforms(entry.transforms, row) if entry.transforms else row
@@ -215,6 +229,29 @@ def _build_record(
             record.errors.append(_add_row_context(exc, record).about(mapped.name))
             record.invalid_fields |= {mapped.name}
     return record
+
+
+def _find_excluding_filter(
+    entry: EntryMapping, row: Mapping[str, Any], side: SourceSide, *, is_text: bool
+) -> CompiledFilter | None:
+    """Return the first filter that a row fails. Note in ``side`` which of the filtered columns the row has."""
+    for condition in entry.filters:
+        with suppress(InvalidRowError):  # For a filter, a path below a plain value is merely absent.
+            if get_path_value(row, condition.path) is not ABSENT:
+                side.seen_filter_paths.add((entry.endpoint, condition.path))
+    convert = convert_for_filter if is_text else None
+    return next((condition for condition in entry.filters if not condition.matches(row, convert)), None)
+
+
+def _list_references_to(record: SourceRecord, row: Mapping[str, Any], identifiers: Sequence[str]) -> list[Reference]:
+    """Return the id of an excluded row, and its name if that consists of plain columns. It is never transformed."""
+    references: list[Reference] = [] if record.row_id is None else [RowId(record.row_id)]
+    paths = {field.name: field.path for field in record.entry.fields if field.path and not field.is_transformed}
+    with suppress(InvalidRowError):
+        parts = [get_path_value(row, paths[name]) if name in paths else None for name in identifiers]
+        if all(isinstance(part, str | int) for part in parts):
+            references.append(UniqueId("__".join(map(str, parts))))
+    return references
 
 
 def _set_row_id(value: Any, record: SourceRecord) -> None:

@@ -70,6 +70,8 @@ class Lab:
         config: dict[str, Any] | None = None,
         **options: Any,
     ) -> PlannedRun:
+        """Plan an inventory. ``config`` has keys for the top of the file, and the option ``settings`` by field."""
+        settings = options.pop("settings", {})
         rows = {name: [{"name": key} | row for key, row in items.items()] for name, items in inventory.items()}
         identifiers = {"Port": ["host", "name"], "Host": ["place", "name"] if by_place else ["name"]}
         mapping = []
@@ -77,6 +79,7 @@ class Lab:
             fields = [
                 mapped(field, reference=REFERENCES.get(field)) for field in sorted({"name"}.union(*items) - {"id"})
             ]
+            fields = [field | settings.get(field["name"], {}) for field in fields]
             mapping.append(entry(f"Lab{name}", name, identifiers.get(name, ["name"]), *fields))
         loaded = write_config(self.pipeline.folder, rows, mapping, name=source, **(config or {}))
         return await self.pipeline.plan_loaded(loaded, **{"ownership": await self.read_ownership(), **options})
@@ -96,6 +99,10 @@ class Lab:
         objects = [node for node in nodes.values() if not node.kind.name.startswith("Template")]
         (node,) = (node for node in objects if node.values["name"] == name)
         return node
+
+    def edit(self, name: str, /, **fields: Any) -> None:
+        """Change an object as a person would. Peers are given by node id."""
+        self.pipeline.sandbox.store.update(self.find(name).id, fields, branch=self.pipeline.branch)
 
     def get_peers(self, name: str, field: str) -> set[str]:
         nodes, node = self.pipeline.sandbox.store.branches[self.pipeline.branch].nodes, self.find(name)

@@ -1,0 +1,126 @@
+"""What ``on_drift`` and ``create_only`` do about the values that people have set in Infrahub."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.read import load_plan_artifact
+from producers.planner.run import PlannedRun
+from tests.support.harness.lab import Inventory, Lab, is_settled
+
+KEEP: dict[str, Any] = {"config": {"on_drift": "keep"}}
+HOLD: dict[str, Any] = {"config": {"on_drift": "hold"}}
+
+
+def hosts(**fields: Any) -> Inventory:
+    return {"Campus": {"ams": {}, "ber": {}, "cph": {}}, "Tag": {"red": {}, "blue": {}}, "Host": {"h": fields}}
+
+
+def get_line(run: PlannedRun, name: str) -> CoverageLine:
+    (line,) = (line for line in load_plan_artifact(run.run_dir).coverage or () if line.identity["name"] == name)
+    return line
+
+
+def list_holds(run: PlannedRun) -> list[str]:
+    return [hold.cause for hold in (run.held or run).manifest.holds or ()]
+
+
+async def test_overwrite_says_which_edits_it_undoes(lab: Lab) -> None:
+    await lab.sync("a", hosts(note="a", community=None, mtu=1, place="ams", tags=["red"]))
+    lab.edit("h", note="mine", community="mine", place=lab.find("ber").id, tags=[lab.find("blue").id])
+    run = await lab.sync("a", hosts(note="a", community=None, mtu=2, place="ams", tags=["red"]))
+    assert get_line(run, "h").undone_edits == ["community", "note", "place", "tags"]
+    assert lab.find("h").values["note"] == "a"
+
+
+@pytest.mark.parametrize("before", ["a", None])
+async def test_kept_edit_stays_until_the_source_changes_and_then_waits(lab: Lab, before: str | None) -> None:
+    await lab.sync("a", hosts(note=before, mtu=1), **KEEP)
+    lab.edit("h", note="mine")
+    await lab.sync("a", hosts(note=before, mtu=2), **KEEP)
+    assert (lab.find("h").values["note"], lab.find("h").values["mtu"]) == ("mine", 2)
+    line = get_line(await lab.plan("a", hosts(note=before, mtu=2), **KEEP), "h")
+    assert (line.action, line.reason) == ("skip", "note keeps what was set in Infrahub")
+    assert list_holds(await lab.plan("a", hosts(note="b", mtu=2), **KEEP)) == ["manual_edit"]
+
+
+async def test_policy_of_a_field_beats_that_of_the_file(lab: Lab) -> None:
+    options = {**HOLD, "settings": {"note": {"on_drift": "overwrite"}}}
+    await lab.sync("a", hosts(note="a", mtu=1), **options)
+    lab.edit("h", note="mine")
+    assert list_holds(await lab.plan("a", hosts(note="a", mtu=2), **options)) == []
+    lab.edit("h", mtu=9)
+    assert list_holds(await lab.plan("a", hosts(note="a", mtu=1), **options)) == ["manual_edit"]
+
+
+async def test_adopting_an_object_finds_no_edits(lab: Lab) -> None:
+    lab.pipeline.add("LabHost", name="h", note="old", tags=[lab.pipeline.add("LabTag", name="blue")])
+    run = await lab.sync("a", hosts(note="a", tags=["red"]), **HOLD)
+    assert get_line(run, "h").undone_edits == []
+    assert lab.get_peers("h", "tags") == {"red"}
+
+
+async def test_peers_added_or_removed_by_hand_stay_while_the_source_changes_others(lab: Lab) -> None:
+    await lab.sync("a", hosts(tags=["red"]), **KEEP)
+    lab.edit("h", tags=[lab.pipeline.add("LabTag", name="mine")])
+    await lab.sync("a", hosts(tags=["red", "blue"]), **KEEP)
+    assert lab.get_peers("h", "tags") == {"mine", "blue"}
+    await lab.sync("a", hosts(tags=["red"]), **KEEP)
+    assert lab.get_peers("h", "tags") == {"mine"}
+
+
+@pytest.mark.parametrize("ends", [{"place"}, {"hosts"}, {"place", "hosts"}])
+async def test_move_by_hand_is_kept_whichever_end_is_mapped(lab: Lab, ends: set[str]) -> None:
+    def place_in(campus: str) -> Inventory:
+        inventory = hosts(place=campus) if "place" in ends else hosts()
+        if "hosts" in ends:
+            inventory["Campus"] = {name: {"hosts": ["h"] if name == campus else []} for name in inventory["Campus"]}
+        return inventory
+
+    options: dict[str, Any] = {"settings": {max(ends): {"on_drift": "keep"}}}
+    await lab.sync("a", place_in("ams"), **options)
+    lab.edit("h", place=lab.find("ber").id)
+    assert is_settled(await lab.plan("a", place_in("ams"), **options))
+    moved = await lab.plan("a", place_in("cph"), **options)
+    assert (list_holds(moved), moved.held) == (["manual_edit"], None)
+
+
+async def test_rename_by_hand_is_kept_and_children_follow(lab: Lab) -> None:
+    await lab.sync("a", {"Host": {"h": {"mtu": 1}}, "Port": {"p1": {"host": "h"}}}, **KEEP)
+    lab.edit("h", name="mine")
+    await lab.sync("a", {"Host": {"h": {"mtu": 2}}, "Port": {"p1": {"host": "h"}, "p2": {"host": "h"}}}, **KEEP)
+    assert lab.find("mine").values["mtu"] == 2
+    assert lab.get_peers("p2", "host") == {"mine"}
+
+
+async def test_object_deleted_by_hand_waits_together_with_its_old_claim(lab: Lab) -> None:
+    await lab.sync("a", hosts(), **KEEP)
+    lab.pipeline.sandbox.store.delete(lab.find("h").id, branch=lab.pipeline.branch)
+    assert get_line(await lab.plan("a", hosts()), "h").undone_edits == ["the deletion"]
+    run = await lab.plan("a", hosts(), **KEEP)
+    assert (list_holds(run), run.held) == (["manual_edit"], None)
+
+
+async def test_value_left_behind_by_another_source_is_no_edit(lab: Lab) -> None:
+    await lab.sync("a", hosts(note="a"))
+    await lab.sync("b", hosts(note="b"), **KEEP)
+    await lab.sync("a", hosts())
+    await lab.sync("b", hosts(note="b"), **KEEP)
+    assert lab.find("h").values["note"] == "b"
+    lab.edit("h", note="a")
+    assert is_settled(await lab.plan("b", hosts(note="b"), **KEEP))
+
+
+async def test_create_only_sets_a_first_value_that_anybody_may_change(lab: Lab) -> None:
+    options: dict[str, Any] = {"settings": {name: {"create_only": True} for name in ("note", "place", "tags")}}
+    await lab.sync("a", hosts(note="first", place="ams", tags=["red"]), **options)
+    run = await lab.sync("a", hosts(note="second", place="ber", tags=["blue"]), **options)
+    assert get_line(run, "h").action == "skip"
+    assert (lab.find("h").values["note"], lab.get_peers("h", "place")) == ("first", {"ams"})
+    assert lab.get_peers("h", "tags") == {"red"}
+    await lab.sync("b", hosts(note="b"))
+    run = await lab.plan("a", hosts(note="second", place="ber", tags=["blue"]), **options)
+    assert (lab.find("h").values["note"], run.findings) == ("b", ())

@@ -1,0 +1,97 @@
+"""A bad optional link costs the link, and each root cause is reported once."""
+
+from __future__ import annotations
+
+from io import StringIO
+from typing import Any
+
+import pyarrow.parquet as pq
+import pytest
+from rich.console import Console
+
+from ledger.app.lookup import read_plan_origin
+from ledger.plan import read_saved_plan
+from ledger.review.render import render_review
+from producers.errors import PlanRefusedError
+from producers.planner.run import PlannedRun
+from tests.support.harness.lab import Inventory, Lab
+from tests.support.plans.planning import entry, mapped
+
+
+def render(run: PlannedRun, *, detail: bool = False) -> str:
+    text = StringIO()
+    origin = read_plan_origin(run.run_dir)
+    render_review(read_saved_plan(run.run_dir), Console(file=text, width=1000), detail=detail, origin=origin)
+    return text.getvalue()
+
+
+@pytest.mark.rules("C56")
+@pytest.mark.parametrize("hidden", [{"id": 2}, "hidden"])
+async def test_link_to_a_filtered_peer_is_left_out_and_names_the_filter(lab: Lab, hidden: Any) -> None:
+    rows: dict[str, list[dict[str, Any]]] = {
+        "tags": [{"id": 1, "name": "red"}, {"id": 2, "name": "hidden"}],
+        "hosts": [{"name": "h", "tags": [{"id": 1}, hidden]}],
+        "ports": [{"name": "p", "host": "h"}],
+    }
+    filters = [{"field": "name", "operation": "!=", "value": "hidden"}]
+    mapping = [
+        entry("LabTag", "tags", ["name"], mapped("name"), filters=filters),
+        entry("LabHost", "hosts", ["name"], mapped("name"), mapped("tags", reference="LabTag")),
+        entry("LabPort", "ports", ["host", "name"], mapped("name"), mapped("host", reference="LabHost")),
+    ]
+    with pytest.raises(PlanRefusedError, match="excluded by the filter `name != 'hidden'`"):
+        await lab.pipeline.plan(rows, mapping)
+    run = await lab.pipeline.plan(rows, mapping, continue_on_error=True)
+    await lab.apply(run)
+    assert [(problem.count, problem.unlinked, problem.held_back) for problem in run.findings] == [(1, 1, 0)]
+    assert (lab.get_peers("h", "tags"), lab.get_peers("p", "host")) == ({"red"}, {"h"})
+
+
+async def test_existing_links_stay_with_their_claims(lab: Lab) -> None:
+    lab.pipeline.add("LabTag", name="foreign")
+    peers: Inventory = {"Campus": {"ams": {}}, "Tag": {"red": {}, "blue": {}}}
+    await lab.sync("a", {**peers, "Host": {"h": {"place": "ams", "tags": ["red", "foreign"]}}})
+    host = {"place": {"no": "id"}, "tags": ["blue", "misspelt"], "mtu": 9}
+    await lab.sync("a", {**peers, "Host": {"h": host}}, continue_on_error=True)
+    assert (lab.get_peers("h", "place"), lab.get_peers("h", "tags")) == ({"ams"}, {"blue", "foreign"})
+    claim = (await lab.get_state("h")).claims["a"]
+    assert set(claim.list_peers()) == {lab.find(name).id for name in ("ams", "blue", "foreign")}
+    assert claim.values["mtu"] == 9
+
+
+@pytest.mark.parametrize(("by_place", "counts"), [(False, (1, 0)), (True, (0, 1))])
+async def test_skipped_peer_costs_the_object_only_if_it_is_in_the_key(
+    lab: Lab, by_place: bool, counts: tuple[int, int]
+) -> None:
+    inventory: Inventory = {
+        "Campus": {"1": {"name": "ams", "hosts": []}, "2": {"name": "ams", "hosts": None}},
+        "Host": {"h": {"place": "ams"}},
+    }
+    run = await lab.sync("a", inventory, by_place=by_place, continue_on_error=True)
+    assert [(problem.unlinked, problem.held_back) for problem in run.findings] == [counts]
+    assert lab.pipeline.count("LabHost") == counts[0]
+
+
+async def test_one_cause_is_one_short_problem_without_warnings_about_skipped_objects(lab: Lab) -> None:
+    places = [f"c{number}" for number in range(13)]
+    inventory: Inventory = {
+        "Campus": {place: {} for place in places},
+        "Host": {place: {"name": "closet", "place": place} for place in places},
+        "Port": {place + name: {"name": name, "host": f"{place}__closet"} for place in places for name in "abcd"},
+    }
+    run = await lab.plan("a", inventory, by_place=True, continue_on_error=True)
+    (problem,) = run.findings
+    assert (problem.count, len(problem.examples), problem.held_back) == (13, 3, 52)
+    assert run.warnings == ()
+    assert render(run).count("closet") < 10
+    assert render(run, detail=True).count("closet") > 65
+    assert pq.read_table(run.run_dir / "errors.parquet").num_rows == 13
+
+
+async def test_problem_keeps_its_key_while_its_objects_change(lab: Lab) -> None:
+    await lab.sync("a", {"Host": {"h": {"note": "a"}, "i": {"note": "a"}}})
+    first = await lab.plan("b", {"Host": {"h": {"note": "b"}, "x": {"mtu": "big"}}}, continue_on_error=True)
+    rows = {"y": {"mtu": "small"}, "z": {"mtu": "?"}, "h": {"note": "c"}, "i": {"note": "d"}}
+    second = await lab.plan("b", {"Host": rows}, continue_on_error=True)
+    assert [problem.key for problem in first.findings] == [problem.key for problem in second.findings]
+    assert [problem.count for problem in second.findings] == [2, 2]
