@@ -20,7 +20,6 @@ from typing import Any
 
 from ledger.infrahub.objects import PeerPointer
 from ledger.plan.canonical import same_bytes
-from ledger.plan.describe import is_reference
 from ledger.plan.holds import Hold
 from producers.config.model import DriftPolicy
 from producers.planner.extract.mapping import FieldMapping
