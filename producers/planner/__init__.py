@@ -31,6 +31,10 @@ draft, operation, step
     fields which had to wait.
 tier
     The place of an operation in the plan. All operations of a tier run before those of the next.
+problem, cause
+    A difference that cannot be applied until something changes. All objects with one root cause share one problem.
+drift, edit
+    A value at the destination that differs from its owner's claim, because a person has changed it.
 skipped
     Left out of the plan. A skipped row changes nothing, but still shows that its object should exist.
 recorded delete, executed delete

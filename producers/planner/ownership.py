@@ -51,12 +51,12 @@ def resolve_ownership(context: Context, matches: Matches, problems: Problems) ->
     claimed = build_desired_objects(context, matches)
 
     resolver = ConflictResolver(context, matches, problems)
-    resolved = [resolver.resolve(item) for item in claimed.values()]
+    resolved = [_restore_kept_key(resolver.resolve(item)) for item in claimed.values()]
 
     peer_lists = _PeerLists(context, matches, resolver, problems)
     objects = {}
     for item in resolved:
-        unlinked = resolver.unlink_moved_peers(_restore_kept_key(item))
+        unlinked = resolver.unlink_moved_peers(item)
         objects[item.id] = _add_undeclared_key(peer_lists.complete(unlinked))
     return Resolution(matches, claimed, objects, resolver.forced, resolver.lost_links)
 
