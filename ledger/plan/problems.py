@@ -38,7 +38,7 @@ class Problem(Finding):
         if self.held_back:
             sentences.append(f"This holds back {format_count(self.held_back, 'other object')}.")
         if self.unlinked:
-            sentences.append(f"It leaves {format_count(self.unlinked, 'object')} without an optional link.")
+            sentences.append(f"An optional link is left out of {format_count(self.unlinked, 'object')}.")
         return " ".join(sentences)
 
     def __str__(self) -> str:

@@ -139,15 +139,12 @@ class DriftReviewer:
     # Verdicts
 
     def _judge_value(self, row: Row, node: Node, name: str, wanted: Any) -> _Verdict:
-        current = node.values.get(name)
-        if same_bytes(current, wanted):
+        if same_bytes(node.values.get(name), wanted):
             return _Verdict.WRITE
         field = row.record.entry.get_field(name)
         if field.create_only:
             return _Verdict.KEEP
-        own_value = None if name in node.inherited else current  # A default or a profile's value is nobody's edit.
-        edit = self._find_edit((node.id, name), [current, own_value], wanted, is_mapped=self._is_mapped(node))
-        return _decide(edit, field.on_drift or self._context.on_drift)
+        return _decide(self._find_value_edit(node, name, wanted), field.on_drift or self._context.on_drift)
 
     def _judge_peers(
         self, row: Row, node: Node | None, name: str, wanted: Iterable[ObjectRef]
@@ -172,7 +169,7 @@ class DriftReviewer:
             single_ends.append((peer.id, reverse.name))
 
         if single_ends:
-            edits = [self._find_link_edit(end, is_mapped=self._is_mapped(node)) for end in single_ends]
+            edits = [self._find_link_edit(end, node) for end in single_ends]
         else:
             edits = [self._find_list_edit(node, name, peer, is_added=is_added)]
         # If both ends are mapped, they must come to the same verdict.
@@ -186,26 +183,23 @@ class DriftReviewer:
 
     # Edits
 
-    def _find_edit(self, end: End, current: Sequence[Any], wanted: Any, *, is_mapped: bool) -> _Edit:
-        """Compare a field with its claim. It was not edited if any of the ``current`` values is the claimed one."""
-        node_id, name = end
-        state = self._claims.get(node_id)
-        if state is not None and name in state.owners:
-            claim = state.claims[state.owners[name]]
-            is_peer_gone = name in claim.links and claim.links[name] not in self._nodes and None in current
-            if name in claim.unwritten or is_peer_gone:
-                return _Edit.NONE
-            claimed = claim.get(name)
-        elif is_mapped:
-            claimed = None
-        else:
-            return _Edit.NONE
-        if any(same_bytes(value, claimed) for value in current):
+    def _find_value_edit(self, node: Node, name: str, wanted: Any) -> _Edit:
+        end = (node.id, name)
+        claimed = self._get_claimed_value(end)
+        is_default = claimed is None and name in node.inherited  # That includes the value of a profile.
+        if is_default or same_bytes(node.values.get(name), claimed) or not self._is_claim_in_force(end, node):
             return _Edit.NONE
         return _Edit.REPAIR if same_bytes(wanted, claimed) else _Edit.REPLACE
 
-    def _find_link_edit(self, end: End, *, is_mapped: bool) -> _Edit:
-        return self._find_edit(end, [self._current_peers.get(end)], self._wanted_peers.get(end), is_mapped=is_mapped)
+    def _find_link_edit(self, end: End, writer: Node | None) -> _Edit:
+        """Compare an end of cardinality one with its claim. ``writer`` is the node whose write would change it."""
+        if not self._is_claim_in_force(end, writer):
+            return _Edit.NONE
+        claimed, current = self._get_claimed_value(end), self._find_current_peer(end)
+        is_lost_with_peer = current is None and claimed not in self._nodes  # The deletion is the edit, not this.
+        if current == claimed or is_lost_with_peer:
+            return _Edit.NONE
+        return _Edit.REPAIR if self._wanted_peers.get(end) == claimed else _Edit.REPLACE
 
     def _find_list_edit(self, node: Node | None, name: str, peer: PeerPointer, *, is_added: bool) -> _Edit:
         if node is None:
@@ -215,6 +209,26 @@ class DriftReviewer:
         is_removed_by_hand = is_added and is_claimed
         is_added_by_hand = not is_added and not is_claimed and self._is_mapped(node)
         return _Edit.REPAIR if is_removed_by_hand or is_added_by_hand else _Edit.NONE
+
+    def _get_claimed_value(self, end: End) -> Any:
+        node_id, name = end
+        state = self._claims.get(node_id)
+        return state.get_value(name) if state is not None and name in state.owners else None
+
+    def _is_claim_in_force(self, end: End, writer: Node | None) -> bool:
+        """Return whether a field would have its claimed value, or else null, if nobody had edited it."""
+        node_id, name = end
+        state = self._claims.get(node_id)
+        if state is None or name not in state.owners:
+            return self._is_mapped(writer)
+        return name not in state.claims[state.owners[name]].unwritten
+
+    def _find_current_peer(self, end: End) -> ObjectId | None:
+        node_id, name = end
+        node = self._nodes[node_id]
+        if name not in node.one:  # Only the other end of the link was read.
+            return self._current_peers.get(end)
+        return next((pointer.id for pointer in node.get_pointers(name)), None)
 
     def _is_mapped(self, node: Node | None) -> bool:
         """Return whether an earlier plan of this source has mapped a node."""

@@ -127,22 +127,20 @@ async def test_object_of_a_sibling_kind_with_the_same_name_is_another_object(pip
 
 
 @pytest.mark.rules("P61", "P62", "G11")
-@pytest.mark.parametrize(
-    "other", ["created by this plan", "unchanged", "updated by this plan", "only at the destination"]
-)
+@pytest.mark.parametrize("other", ["new", "unchanged", "updated by this plan", "only at the destination"])
 async def test_create_that_would_overwrite_another_object_names_both(pipeline: Pipeline, other: str) -> None:
-    if other != "created by this plan":
+    if other != "new":
         pipeline.add("LabDevice", name="r1", notes="old", site=pipeline.add("LabSite", name="dc1", asset="dc1"))
     first = {"name": "r1", "site": "dc1", "notes": "new" if other == "updated by this plan" else "old"}
     if other == "only at the destination":  # A single row with the key of that object would be an update of it.
         first["site"] = "dc3"
     rows: Rows = {"sites": SITE_ROWS, "devices": [first, {"name": "r1", "site": "dc2"}]}
     error = await refuse(pipeline, rows, SITES, DEVICES)
-    assert names(error) == ["DestinationIdentityCollisionError"]
+    assert [problem.code for problem in error.findings] == ["DestinationIdentityCollisionError"]
     assert has_finding_with(
         error,
         f"LabDevice 'dc1 / r1' [{other}]",
-        "LabDevice 'dc2 / r1' [created by this plan]",
+        "LabDevice 'dc2 / r1' [new]",
     )
 
 

@@ -33,7 +33,7 @@ MAX_LISTED_OBJECTS = 3
 
 _NULL_NOTE = " (null counts as a value)"
 _ORIGIN_TEXT: Mapping[Origin, str] = {
-    "create": "created by this plan",
+    "create": "new",
     "update": "updated by this plan",
     "unchanged": "unchanged",
     "destination": "only at the destination",
@@ -263,10 +263,11 @@ class CollisionIndex:
         key_fields = {path.field for rule in rules for path in rule.parts}
         ignored = sorted({name for entry in entries for name in entry.identity} - key_fields)
         reasons = "; ".join(sorted({f"{rule.name} of {rule.scope}" for rule in rules}))
+        key = " and ".join(path.field for path in rules[0].parts)
         labels = self._format_entries(ordered)
         note = f"; not part of the key: {', '.join(ignored)}" if ignored else ""
         error = DestinationIdentityCollisionError(
-            f"The destination cannot tell {len(entries)} {rules[0].scope} objects apart: {labels}.",
+            f"The destination cannot tell {len(entries)} {rules[0].scope} objects apart by their {key}: {labels}.",
             checked=f"the keys of {len(entries)} objects of {rules[0].scope}",
             expected=f"objects that differ by the {reasons}",
             found=f"the same key{_NULL_NOTE if collision.has_null else ''} for {labels}{note}",
