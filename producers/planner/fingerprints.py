@@ -15,9 +15,10 @@ from producers.config.loader import LoadedConfiguration
 from producers.config.model import EntryTable, SyncConfiguration
 from producers.config.settings import find_secret_settings, list_secrets
 from producers.planner.extract.mapping import CompiledMapping
+from producers.sources.http import PAGING_SETTINGS
 
 _FINGERPRINT_BYTES = 4
-_CONNECTION_SETTINGS = ("timeout", "attempts", "page_size", "verify_ssl", "ca_file")
+_CONNECTION_SETTINGS = ("timeout", "attempts", "page_size", "verify_ssl", "ca_file", *PAGING_SETTINGS)
 """The settings that change how rows are fetched, but not which."""
 
 

@@ -17,6 +17,16 @@ from producers.config.settings import list_secrets, redact_secrets, reveal
 from producers.errors import SourceUnreadableError
 from producers.sources.context import ServerSettings, build_setting_error
 
+PAGING_SETTINGS = (
+    "cursor_param",
+    "page_param",
+    "offset_param",
+    "page_size_param",
+    "cursor_path",
+    "total_path",
+    "paged",
+)
+
 _TRANSIENT_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
 _MAX_RETRY_WAIT = 60
 _MAX_REDIRECTS = 3
