@@ -244,6 +244,20 @@ MUTANTS = (
         "tests/plans/test_verify.py::test_file_edited_by_hand_is_refused",
     ),
     Mutant(
+        "A read without a total or a last page is doubtful",
+        "producers/sources/pager.py",
+        "total is not None or has_run_out or is_declared",
+        "True",
+        "tests/sources/test_paging.py::test_read_without_total_or_end_is_doubtful",
+    ),
+    Mutant(
+        "G12 an adapter gets no copy of a destination's token",
+        "producers/sources/bridge/__init__.py",
+        " and not _holds_credential(text, credentials)",
+        "",
+        "tests/sources/test_bridge.py::test_adapter_gets_no_credential_of_the_destination",
+    ),
+    Mutant(
         "A derived object does not follow the id of a row",
         "producers/planner/merge.py",
         "    _drop_borrowed_row_ids(list(groups.values()))",

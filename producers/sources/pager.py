@@ -118,13 +118,15 @@ class Pager:
             advice = "check the source's url, and that no login page or proxy responds in its place"
             raise self._client.build_error(self._path, f"the server sent {content}", advice) from None
         rows = self._extract_rows(body)
-        envelope = (
-            {key: value for key, value in body.items() if key not in self._keys} if isinstance(body, dict) else {}
-        )
+        sections = body if isinstance(body, dict) else {}
+        envelope = {key: value for key, value in sections.items() if key not in self._keys}
         hints = parse_hints(response, envelope, self._settings)
         if next_query := self._build_next_query(query, rows, hints):
             return SourcePage(rows, hints, next_query)
-        if hints.has_more and is_link(hints.next) and (target := self._parse_link(hints.next, response.url.path)):
+        is_numbered = self._settings.page_param or self._settings.offset_param
+        has_link = hints.has_more and is_link(hints.next) and not is_numbered
+        target = self._parse_link(hints.next, response.url.path) if has_link else None
+        if target is not None:
             return SourcePage(rows, hints, *target)
         if hints.offset is not None and hints.offset + len(rows) < (hints.total or 0):
             return SourcePage(rows, hints, {self._offset_param: hints.offset + len(rows)})
@@ -142,8 +144,9 @@ class Pager:
         if settings.cursor_param:
             cursor = hints.next or hints.cursor
             is_usable = isinstance(cursor, str | int) and "?" not in str(cursor)  # A link is followed instead.
-            is_stuck = not rows and cursor == query.get(settings.cursor_param)
-            return {settings.cursor_param: cursor} if is_usable and not is_stuck else None
+            # Some APIs send a cursor for ever, so an empty page ends the read unless it promises another.
+            is_last = not rows and (not hints.has_more or cursor == query.get(settings.cursor_param))
+            return {settings.cursor_param: cursor} if is_usable and not is_last else None
         if settings.page_param and rows:
             return {settings.page_param: query.get(settings.page_param, 0) + 1}
         if settings.offset_param and rows:
@@ -213,9 +216,7 @@ class Pager:
         if total is not None and count != total:
             raise self._build_incomplete_error(f"{count} of {total} rows arrived")
         if (hints.has_more and last.rows) or pages < (hints.page_count or 0):
-            raise self._build_incomplete_error(
-                f"the server announces more rows, but sends none after the first {count}"
-            )
+            raise self._build_incomplete_error(f"the server announces more than the {count} rows that it sent")
         has_run_out = pages > 1 and last.next_query is None and not hints.has_more
         is_declared = hints.has_more is False or hints.page_count is not None or not self._settings.paged
         self.is_end_certain = total is not None or has_run_out or is_declared

@@ -30,7 +30,7 @@ ANNOUNCING: dict[str, tuple[Style, dict[str, str]]] = {
     "next_page_id": (lambda at, more: {"next_page_id": more and str(more)}, CURSOR),
     "nextToken": (lambda at, more: {"NextToken": str(more)} if more else {}, CURSOR),
     "cursor": (lambda at, more: {"cursor": more and str(more), "result_count": 7}, CURSOR),
-    "endless cursor": (lambda at, more: {"scroll_id": str(more or 7)}, CURSOR),
+    "endless cursor": (lambda at, more: {"scroll_id": str(at + 3)}, CURSOR),
     "pageInfo": (lambda at, more: {"pageInfo": {"hasNextPage": bool(more), "endCursor": str(more)}}, CURSOR),
     "response_metadata": (lambda at, more: {"response_metadata": {"next_cursor": str(more or "")}}, CURSOR),
     "total header": (lambda at, more: {"headers": {"X-Total": "7"}}, PAGE),
