@@ -133,6 +133,15 @@ async def test_only_the_last_claimant_prunes(lab: Lab) -> None:
     assert list_writes(await prune(lab, {"Tag": {}})) == ["delete mine"]
 
 
+async def test_prune_after_a_doubtful_read_is_held(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
+    await load(lab, {"Tag": {name: {} for name in "pqr"}})
+    monkeypatch.setattr("producers.sources.files.JsonLinesSource.incomplete_read", "it gave no total", raising=False)
+    run = await lab.plan("a", {"Tag": {name: {} for name in "pqs"}}, prune=True)
+    assert list_writes(run) == ["create s"]
+    assert run.held is not None
+    assert [hold.cause for hold in run.held.manifest.holds or ()] == ["incomplete_source"]
+
+
 @pytest.mark.rules("C55")
 async def test_prune_of_most_of_a_kind_is_held_unless_allowed(lab: Lab) -> None:
     for names in ("pqrs", "pq"):  # Rows that earlier passes dropped count too.
