@@ -39,6 +39,15 @@ async def test_missing_rows_are_only_recorded_without_a_prune(pipeline: Pipeline
     assert (pipeline.content(), len(pipeline.mutations())) == (before, written)
 
 
+async def test_read_that_may_be_incomplete_holds_the_deletes(
+    pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await apply_ten_tags(pipeline)
+    MemorySource(tags(9), incomplete_read="the last page was full").install(monkeypatch)
+    run = await pipeline.plan(tags(0), [TAGS], prune=True, ownership=await pipeline.read_ownership())
+    assert (run.deletes_count, [hold.cause for hold in run.manifest.holds or ()]) == (1, ["incomplete_source"])
+
+
 async def test_corrupt_source_file_fails_planning(pipeline: Pipeline) -> None:
     loaded = write_config(pipeline.folder, tags(6), [TAGS])
     file = pipeline.folder / "rows" / "tags.jsonl"

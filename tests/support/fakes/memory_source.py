@@ -15,6 +15,7 @@ class MemorySource:
 
     endpoints: Mapping[str, Sequence[Mapping[str, Any]]]
     failures: Mapping[str, tuple[int, Exception]] = field(default_factory=dict)
+    incomplete_read: str | None = None
 
     def count(self, endpoint: str) -> int | None:
         return None
