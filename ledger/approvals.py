@@ -294,12 +294,14 @@ class HeldChange:
         operation: The object's main operation, merged with its steps.
         observed: The previous value of each field that an update changes.
         hold: Why it was held. None if it only needs another held change.
+        is_forced: Whether it takes a field from its owner.
     """
 
     approval: Approval
     operation: PlannedOperation
     observed: Mapping[str, Any] | None
     hold: Hold | None
+    is_forced: bool
 
     @property
     def target(self) -> str:
@@ -349,11 +351,13 @@ def list_held_changes(approval: Approval, artifact: PlanArtifact) -> list[HeldCh
     """Return all changes of a request's plan."""
     holds_by_cause = {hold.cause: hold for hold in reversed(approval.request.holds)}
     causes = {line.operation_id: line.hold for line in artifact.coverage or ()}
+    forced = {claim.node for claim in artifact.claims or () if claim.forced}
     changes = []
     for operation, observed in iter_changes(artifact.operations, artifact.raw.coverage_lines):
         # A plan without holds of its own waits as a whole, because of a rule.
         cause = causes.get(operation.operation_id) if artifact.manifest.holds else "approval_rule"
-        changes.append(HeldChange(approval, operation, observed, holds_by_cause.get(cause) if cause else None))
+        hold = holds_by_cause.get(cause) if cause else None
+        changes.append(HeldChange(approval, operation, observed, hold, is_forced=operation.target in forced))
     return changes
 
 

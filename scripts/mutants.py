@@ -57,7 +57,7 @@ MUTANTS = (
     Mutant(
         "a delete is never planned from cached values",
         "producers/planner/run.py",
-        'if collect_removed(computed.operations) and self.cache.mode == "incremental":',
+        'if self.cache.mode == "incremental" and any(collect_removed(part.content.operations) for part in parts):',
         "if False:",
         "tests/incremental/test_cache.py::test_document_never_deletes_by_a_cached_value",
     ),
@@ -487,6 +487,20 @@ MUTANTS = (
         'operation.action != "create" or same_bytes',
         'operation.action == "create" and same_bytes',
         "tests/planner/test_rejections.py::test_only_the_rejected_change_of_an_object_is_skipped",
+    ),
+    Mutant(
+        "a safe plan does not confirm settings that hide rows",
+        "producers/planner/guards.py",
+        "context.ledger.fingerprints if may_hide_rows else context.fingerprints",
+        "context.fingerprints",
+        "tests/ownership/test_prune.py::test_prune_is_held_until_the_settings_are_confirmed",
+    ),
+    Mutant(
+        "a waiting change stays held",
+        "producers/planner/triage.py",
+        "holds += decisions.find_lasting_holds(holds)",
+        "pass",
+        "tests/planner/test_rejections.py::test_rejected_create_with_other_values_is_held_again",
     ),
     Mutant(
         "G2 lease is checked before sending",

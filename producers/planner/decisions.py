@@ -17,7 +17,7 @@ from ledger.plan.holds import Hold
 from ledger.plan.model import PlannedOperation, group_steps, merge_steps
 from ledger.plan.split import PlanContent
 from producers.planner.match import find_skipped_nodes
-from producers.planner.model import ComputedPlan, Context
+from producers.planner.model import ComputedPlan, Context, End
 
 
 class _WantedChange(NamedTuple):
@@ -159,18 +159,36 @@ class EarlierDecisions:
 
     def _could_ask_for(self, earlier: HeldChange) -> bool:
         """Return whether this pass would have planned a change if the source still asked for it."""
-        operation, matches = earlier.operation, self._computed.matches
+        operation = earlier.operation
         if operation.action == "create":
             return operation.target not in self._skipped_creates and operation.kind not in self._unidentified_kinds
         if operation.action == "update":
-            unwritten = self._unwritten_fields.get(operation.target, set())
-            return operation.target not in self._skipped_nodes and unwritten.isdisjoint(earlier.observed or ())
-        # The plan also lacks a delete without --prune, or if it is blocked. So look at what became of its objects.
-        if operation.target not in self._unmatched_nodes:
+            return self._could_ask_for_update(earlier)
+        return self._is_delete_contradicted(earlier)
+
+    def _could_ask_for_update(self, earlier: HeldChange) -> bool:
+        if earlier.target in self._skipped_nodes:
+            return False
+        fields = {(earlier.target, name) for name in earlier.observed or ()}
+        # An ordinary request cannot be applied once another source owns its field, so a conflict may end it.
+        outlasts_conflicts = earlier.is_forced or earlier.approval.rejection is not None
+        if outlasts_conflicts and not fields.isdisjoint(self._conflicting_fields):
+            return False
+        return fields.isdisjoint(self._unwritten_fields)
+
+    def _is_delete_contradicted(self, earlier: HeldChange) -> bool:
+        """Return whether the object of a delete is gone, or in use again.
+
+        A plan also lacks a delete without ``--prune``, or if it is blocked, so its absence alone says nothing.
+        """
+        if earlier.target not in self._unmatched_nodes:
             return True
-        for member in operation.cascade or ():
-            is_in_source = matches.get_row(member.id) is not None or member.id in matches.referenced
-            if is_in_source or self._context.claims.is_used_by_others(member.id):
+        node_ids = [earlier.target]
+        if earlier.approval.rejection is None:  # A request must not take along a component whose row is back.
+            node_ids = [member.id for member in earlier.operation.cascade or ()]
+        matches, claims = self._computed.matches, self._context.claims
+        for node_id in node_ids:
+            if matches.get_row(node_id) or node_id in matches.referenced or claims.is_used_by_others(node_id):
                 return True
         return False
 
@@ -195,18 +213,22 @@ class EarlierDecisions:
         return kinds | {row.kind for row in matches.rows if not row.has_valid_identity}
 
     @cached_property
-    def _unwritten_fields(self) -> Mapping[str, set[str]]:
-        """The fields of each node for which the source has a value that is invalid, rejected or in an open conflict."""
-        fields: dict[str, set[str]] = defaultdict(set)
+    def _unwritten_fields(self) -> Set[End]:
+        """The fields that the plan leaves alone, because the source's value is invalid or was rejected."""
+        fields: set[End] = set()
         for node_id, row in self._computed.matches.rows_by_node.items():
-            if unusable := row.invalid_fields.union(self._computed.problems.get_incomplete_fields(row.record)):
-                fields[node_id].update(unusable)
+            unusable = row.invalid_fields.union(self._computed.problems.get_incomplete_fields(row.record))
+            fields.update((node_id, name) for name in unusable)
         for draft in self._computed.drafts:
-            fields[draft.desired.id].update(draft.desired.rejected)
+            fields.update((draft.desired.id, name) for name in draft.desired.rejected)
+        return fields
+
+    @cached_property
+    def _conflicting_fields(self) -> Set[End]:
+        """The fields that the plan would write with ``--force-conflicts``."""
+        fields: set[End] = set()
         for line in self._wanted.coverage:
-            for conflict in line.conflicts:
-                if conflict.status == "open" and line.destination_id:
-                    fields[line.destination_id].add(conflict.field)
+            fields.update((line.destination_id or "", item.field) for item in line.conflicts if item.status == "open")
         return fields
 
 

@@ -11,7 +11,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from diffsync.enum import DiffSyncFlags
 
-from ledger.core.text import format_count
 from ledger.plan.holds import Hold
 from ledger.plan.model import PlannedOperation
 from ledger.plan.split import PlanContent
@@ -64,8 +63,7 @@ def _find_mass_deletes(
     holds_by_kind = {}
     for kind, count in known.items():
         if 2 * removed[kind] > count:
-            objects = format_count(count, f"{kind} object")
-            reason = f"the prune deletes {removed[kind]:,} of the source's {objects}, which is more than half"
+            reason = f"the prune deletes more than half of the source's {kind} objects ({removed[kind]:,} of {count:,})"
             holds_by_kind[kind] = Hold(cause="mass_delete", reason=reason)
     holds = []
     for operation in content.operations:

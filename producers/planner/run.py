@@ -175,9 +175,6 @@ class Run:
             PlanRefusedError: The plan has open conflicts, and the options do not allow any.
             FullReadRequiredError: The plan executes deletes, but the destination was read incrementally.
         """
-        # The cache can miss a change. The next full read repairs a wrong update, but not a wrong delete.
-        if collect_removed(computed.operations) and self.cache.mode == "incremental":
-            raise FullReadRequiredError("the plan deletes objects")
         if self.request.options.on_conflict == "fail":
             require_no_conflicts(self.name, computed.coverage)
         coverage = await mark_protected(computed.coverage, self.request.reader, context.destination, lineage)
@@ -224,6 +221,9 @@ class Run:
         parts = [PlanPart(wanted)]
         if not header.reverts:  # Half a revert is of no use, so it waits as a whole if a rule applies.
             parts = triage_changes(context, computed, wanted, self.request)
+        # The cache can miss a change. The next full read repairs a wrong update, but not a wrong delete.
+        if self.cache.mode == "incremental" and any(collect_removed(part.content.operations) for part in parts):
+            raise FullReadRequiredError("the plan deletes objects")
         self.warnings += computed.warnings
         if computed.problems.needs_second_pass:
             self.warnings.append(_TEMPLATE_WARNING)

@@ -90,6 +90,24 @@ async def test_rejected_link_stays_while_other_fields_flow(lab: DocumentLab) -> 
     assert (await lab.get_state("h")).claims["git"].links == {"site": lab.find("s").id}
 
 
+async def test_waiting_update_outlasts_a_conflict_only_if_it_is_forced(lab: DocumentLab) -> None:
+    async def request(**options: Any) -> list[HeldChange]:
+        run = await lab.plan("git", ours, **options)
+        await lab.pipeline.apply(run, policy=Policy(require_approval="always"), ledger_position=len(lab.pipeline.log))
+        async with lab.pipeline.open_ledger() as ledger:
+            return await ledger.list_waiting_changes(lab.pipeline.binding_id, "git")
+
+    ours: Inventory = {"Host": {"h": {"note": "ours"}}}
+    await lab.sync("git", {"Host": {"h": {}}})
+    waiting = await request()
+    await lab.sync("other", {"Host": {"h": {"note": "theirs"}}})
+    assert (await lab.plan("git", ours, waiting=waiting)).manifest.withdraws
+
+    forced = await request(waiting=waiting, force_conflicts=True)
+    assert [change.is_forced for change in forced] == [True]
+    assert (await lab.plan("git", ours, waiting=forced)).manifest.withdraws is None
+
+
 async def test_rejected_create_with_other_values_is_held_again(lab: DocumentLab) -> None:
     first = await lab.plan("git", {"Host": {"h": {"note": "typo"}}})
     run = await lab.plan("git", {"Host": {"h": {"note": "corrected"}}}, rejected=await reject(lab, first))
