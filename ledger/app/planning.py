@@ -190,7 +190,6 @@ async def describe_plan(context: Context, planned: PlannedRun, reader: InfrahubR
         needs_second_pass=planned.needs_second_pass,
         findings=planned.findings,
         warnings=tuple(planned.warnings),
-        skipped_count=planned.skipped_count,
         holds=tuple(manifest.holds or ()),
         duplicate_of=planned.duplicate_of,
         held=None if planned.held is None else await describe_plan(context, planned.held, reader),

@@ -51,7 +51,6 @@ class Plan(BaseModel):
         destination_read: ``incremental`` if only the objects that changed since the last plan were fetched.
         findings: What cannot be applied until something changes, by root cause.
         approval_reasons: Why the destination's ``require_approval`` will make the plan wait, if it will.
-        skipped_count: The number of objects that are left out for another reason than a conflict.
         warnings: Problems that did not prevent the plan, such as a column that no row has.
         holds: Why this plan will wait for a person's decision. Empty for a safe plan.
         needs_second_pass: Whether there may be more to plan once Infrahub has copied the templates that the plan uses.
@@ -77,7 +76,6 @@ class Plan(BaseModel):
     destination_read: Literal["full", "incremental"]
     findings: tuple[Problem, ...]
     approval_reasons: tuple[str, ...] = ()
-    skipped_count: int = 0
     warnings: tuple[SafeText, ...] = ()
     is_repeatable: bool = Field(default=True, exclude=True)
     holds: tuple[Hold, ...] = ()

@@ -78,7 +78,6 @@ class PlannedRun:
     Attributes:
         counts: The number of objects per coverage action.
         deletes_count: The number of objects that executed deletes remove.
-        skipped_count: The number of objects that are left out for another reason than a conflict.
         conflicts: The number of conflicts per status.
         findings: What cannot be applied until something changes, by root cause.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
@@ -96,7 +95,6 @@ class PlannedRun:
     manifest: PlanManifest
     counts: Mapping[str, int]
     deletes_count: int
-    skipped_count: int
     conflicts: Mapping[str, int]
     findings: tuple[Problem, ...]
     warnings: tuple[str, ...]
@@ -262,7 +260,6 @@ class Run:
             manifest=manifest,
             counts=counts,
             deletes_count=len(collect_removed(operations)),
-            skipped_count=sum(line.action == "skip" and not line.conflicts for line in coverage),
             conflicts=Counter(conflict.status for line in coverage for conflict in line.conflicts),
             findings=tuple(findings),
             warnings=tuple(self.warnings),

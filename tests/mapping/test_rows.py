@@ -211,8 +211,9 @@ async def test_continue_on_error_skips_invalid_rows(tmp_path: Path) -> None:
     run = await plan(
         write_config(tmp_path, rows, [TAGS, sites]), FakeDestination(namespaces=()), tmp_path, continue_on_error=True
     )
-    assert run.counts == {"create": 2, "update": 0, "remove": 0, "skip": 4, "none": 0}
-    assert {op.identity["name"] for op in operations(run)} == {"good", "on good"}
+    assert run.counts == {"create": 4, "update": 0, "remove": 0, "skip": 2, "none": 0}
+    assert {op.identity["name"] for op in operations(run)} == {"good", "on good", "on nameless", "on refused"}
+    assert [problem.unlinked for problem in run.findings] == [1, 1]
     assert (run.run_dir / "errors.parquet").exists()
 
 
