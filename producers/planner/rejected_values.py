@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
 
-from ledger.approvals import HeldChange
+from ledger.approvals import HeldChange, list_binding_rejections
 from producers.planner.diff import build_operation, list_changed_fields
 from producers.planner.model import Context, DesiredObject, Matches
 from producers.planner.ownership import Resolution
@@ -20,8 +20,8 @@ from producers.planner.unique_values import list_constraints
 def drop_rejected_values(context: Context, resolution: Resolution) -> Resolution:
     """Return the objects without the rejected values. The source goes on claiming what it claimed for those fields."""
     rejections: dict[str, list[HeldChange]] = defaultdict(list)
-    for change in context.ledger.rejected:
-        if change.operation.action == "update" and not change.is_doubted_rename and change.target in resolution.objects:
+    for change in list_binding_rejections(context.ledger.rejected):
+        if change.operation.action == "update" and change.target in resolution.objects:
             rejections[change.target].append(change)
     if not rejections:
         return resolution

@@ -90,6 +90,16 @@ async def test_rejected_link_stays_while_other_fields_flow(lab: DocumentLab) -> 
     assert (await lab.get_state("h")).claims["git"].links == {"site": lab.find("s").id}
 
 
+async def test_rejected_repair_does_not_hold_other_fields(lab: DocumentLab) -> None:
+    config = {"on_drift": "hold"}
+    hosts: Inventory = {"Site": {"s": {}}, "Host": {"h": {"note": "1", "site": None}}}
+    await lab.sync("git", hosts, config=config)
+    lab.edit("h", note="by hand")
+    rejected = await reject(lab, await lab.plan("git", hosts, config=config))
+    await lab.sync("git", hosts | {"Host": {"h": {"note": "1", "site": "s"}}}, config=config, rejected=rejected)
+    assert (lab.find("h").values["note"], lab.get_peers("h", "site")) == ("by hand", {"s"})
+
+
 async def test_waiting_update_outlasts_a_conflict_only_if_it_is_forced(lab: DocumentLab) -> None:
     async def request(**options: Any) -> list[HeldChange]:
         run = await lab.plan("git", ours, **options)
