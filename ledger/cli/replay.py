@@ -47,7 +47,7 @@ _COLUMNS = {
     "state": ("name", "kind", "position", "recorded_at", "run_id", "in_doubt", "fields"),
     "state-diff": ("change", "name", "kind", "position", "recorded_at", "run_id", "fields"),
 }
-_ORIGIN_KEYS = ("source", "actor", "reason")
+_ORIGIN_KEYS = ("source", "actor", "reason", "remainder", "superseded_by", "withdrawn_by")
 
 RunOption = Annotated[str | None, typer.Option("--run", help="Only the events of this run.")]
 OperationOption = Annotated[str | None, typer.Option("--operation", help="Only the events of this operation.")]
@@ -205,7 +205,7 @@ def summarize_event(kind: str, body: object) -> str:
         return "; ".join(filter(None, [", ".join(filter(None, codes)), _format_values(body, _ORIGIN_KEYS)]))
     if kind == "checkpoint.published":
         return f"events up to {escape_name(str(body.get('position')))}"
-    if kind.startswith(("plan.", "run.")):
+    if kind.startswith(("plan.", "run.", "rejection.")):
         commit = body.get("commit")
         return _format_values(commit if isinstance(commit, Mapping) else body, _ORIGIN_KEYS)
     return _format_values(body, ("kind", "node_id", "error", "reason"))
