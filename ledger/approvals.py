@@ -400,7 +400,7 @@ def _get_changes(approval: Approval, event: StoredEvent) -> dict[str, object]:
             return _get_decision_changes(approval, event, state="approved", field="decision")
         case "waiting", "plan.rejected":
             return _get_decision_changes(approval, event, state="rejected", field="decision")
-        case "rejected", "rejection.lifted":
+        case "rejected" | "withdrawn", "rejection.lifted":
             return _get_decision_changes(approval, event, state="lifted", field="lifted")
         case "rejected", "rejection.withdrawn":
             withdrawal = RejectionWithdrawn.model_validate_json(event.body)

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from consumers.writer.lease import LeaseKeeper, run_to_completion
 from ledger.approvals import Approval, fingerprint_plan, has_changes, list_approval_reasons
-from ledger.events.catalog import ApprovalRequested, Body, PlanSuperseded, RejectionWithdrawn, new_event
+from ledger.events.catalog import Body, PlanSuperseded, RejectionWithdrawn, new_event
 from ledger.events.commit import PlanCommit, commit_id, format_utc
 from ledger.plan.files import generate_run_id
 from ledger.plan.holds import Hold
@@ -88,7 +88,7 @@ async def _narrow(ledger: Ledger, binding_id: int, approval: Approval, targets: 
     required = policy.get_approval_policy(original_commit.source)
     holds = _select_holds(approval, content, list_approval_reasons(content, None, required, original_commit.policy))
     remainder = await asyncio.to_thread(_build_plan, original.manifest, content, holds)
-    request: ApprovalRequested = approval.request.model_copy(
+    request = approval.request.model_copy(
         update={
             "plan_checksum": remainder.manifest.plan_checksum,
             "holds": holds,

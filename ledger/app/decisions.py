@@ -16,10 +16,12 @@ from ledger.app.plans import describe_outdated_request
 from ledger.app.runs import WaitOptions, wait_for_run
 from ledger.app.submit import parse_checksum, select_run_binding, validate_reason
 from ledger.app.tokens import parse_token_id
-from ledger.approvals import Approval, HeldChange
+from ledger.approvals import Approval, iter_changes
 from ledger.core.errors import ConflictError, UnavailableError, UsageError
 from ledger.core.text import shorten_text, with_close_match
 from ledger.plan.describe import format_name, format_object
+from ledger.plan.model import PlannedOperation
+from ledger.plan.read import PlanArtifact
 from ledger.store.errors import DecisionForbiddenError
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
@@ -87,7 +89,7 @@ async def reject_plan(
     ledger = await context.get_ledger()
     row = await select_run_binding(context, parse_run_id(run), target)
     approval = await _get_approval(ledger, row, run)
-    targets = _resolve_names(only, await ledger.list_changes(row.id, approval), run) if only else []
+    targets = _resolve_names(only, await ledger.read_plan(row.id, approval.run_id), run) if only else []
     checksum = _select_checksum(approval, expected_checksum)
     decider = _get_decider(context, token)
     await ledger.decide_plan(
@@ -140,11 +142,11 @@ def _get_decider(context: Context, token: SecretStr | None) -> SecretStr | str:
     return SecretStr(text)
 
 
-def _resolve_names(names: Sequence[str], changes: Sequence[HeldChange], run: str) -> list[str]:
+def _resolve_names(names: Sequence[str], plan: PlanArtifact, run: str) -> list[str]:
     """Return the target of the one change that each name stands for."""
-    changes_by_name: dict[str, list[HeldChange]] = defaultdict(list)
-    for change in changes:
-        kind, identity = change.operation.kind, change.operation.identity
+    changes_by_name: dict[str, list[PlannedOperation]] = defaultdict(list)
+    for change, _ in iter_changes(plan.operations, None):
+        kind, identity = change.kind, change.identity
         name = format_name(identity)
         for spelling in {change.target, name, f"{kind} {name}", format_object(kind, identity)}:
             changes_by_name[spelling].append(change)
@@ -159,7 +161,7 @@ def _resolve_names(names: Sequence[str], changes: Sequence[HeldChange], run: str
                 "an object in a cascade goes with the one whose delete removes it",
             )
         if len(matches) > 1:
-            choices = ", ".join(f"{item.target} ({item.operation.action} {item.operation.kind})" for item in matches)
+            choices = ", ".join(f"{item.target} ({item.action} {item.kind})" for item in matches)
             raise UsageError(
                 f"The plan has {len(matches):,} changes to objects named {name!r}.",
                 next_action=f"use one of these instead: {shorten_text(choices, 1000)}",

@@ -11,6 +11,7 @@ from ledger.core.text import shorten_text
 from ledger.plan.describe import escape_name, format_object
 from ledger.plan.holds import Hold
 from ledger.plan.saved import Resource, SavedPlan
+from ledger.review.changes import split_numbers
 from ledger.review.context import ReviewContext
 from ledger.review.printer import Printer
 from ledger.review.resources import SUMMARY_LIMIT
@@ -75,6 +76,7 @@ def _describe_request(approval: Approval) -> Iterator[str]:
 def _group_changes(holds: Sequence[Hold], resources: Sequence[Resource]) -> Iterator[tuple[str, list[Resource]]]:
     """Yield a heading and the changes for each cause, and then for the changes that only need those."""
     changes = [resource for resource in resources if resource.target is not None]
+    changes.sort(key=lambda change: split_numbers(format_object(change.kind, change.identity)))
     for cause in dict.fromkeys(hold.cause for hold in holds):
         reasons = " and ".join(hold.reason for hold in holds if hold.cause == cause)
         held = [change for change in changes if change.hold == cause]

@@ -21,6 +21,7 @@ SyncState = Literal["paused", "failing", "syncing", "waiting", "problems", "pend
 SyncAction = Literal["trigger", "retry", "pause", "unpause", "forget"]
 
 _MAX_WARNINGS = 20
+_MAX_REJECTED_RUNS = 100
 _MAX_PROBLEMS = 100
 _FAILURES = {"refused": "was refused", "failed": "failed", "interrupted": "was interrupted", "stopped": "was stopped"}
 _NOT_SUPERSEDED = tuple(state for state in get_args(RunState) if state != "superseded")
@@ -81,6 +82,7 @@ class SyncStatus(BaseModel):
     last_change_run: str | None = None
     last_run: str | None = None
     waiting_run: str | None = None
+    rejected_runs: tuple[str, ...] = Field(default=(), description="The latest runs whose changes passes still skip.")
     error: SafeText | None = None
     problems: tuple[OpenProblem, ...] = Field(
         default=(), description="What the last complete pass could not apply, by root cause. At most 100."
@@ -135,6 +137,8 @@ class SyncQueries(RunQueries):
         waiting = await self._find_latest_run(replace(runs, states=("waiting",)))
         if waiting is not None:
             facts["waiting_run"] = waiting.run_id
+        rejected = await self._find_runs(replace(runs, states=("rejected",)), before=None, limit=_MAX_REJECTED_RUNS)
+        facts["rejected_runs"] = [run.run_id for run in rejected if run.approval and run.approval.state == "rejected"]
 
         is_stopped_on_purpose = status.paused and last_result == "stopped"
         if last_result in _FAILURES and not (status.error or is_applying or is_stopped_on_purpose):

@@ -33,7 +33,8 @@ async def test_update_flows_while_a_delete_waits_and_after_it_is_rejected(site: 
 
     await site.app.approve(str(remainder), reason="retired", token=token)
     await site.app.wait(str(remainder))
-    assert ((await site.sync()).waiting_run, sorted(site.read())) == (None, ["a", "b", "c", "d"])
+    status = await site.sync()
+    assert (status.waiting_run, status.rejected_runs, sorted(site.read())) == (None, (run,), ["a", "b", "c", "d"])
 
 
 async def test_returned_row_leaves_its_request_although_another_row_is_invalid(site: Installation) -> None:
