@@ -122,6 +122,7 @@ class Commands:
             "INFRAHUB_INITIAL_AGENT_TOKEN": _AGENT_TOKEN,
             "INFRAHUB_SECURITY_SECRET_KEY": "327f747f-efac-42be-9e73-999f08f86b92",
             "INFRAHUB_TELEMETRY_OPTOUT": "true",
+            "INFRAHUB_API_BACKPRESSURE_ENABLED": "false",  # On a busy machine, it would answer tests with 429.
             "INFRAHUB_WORKFLOW_DRIVER": "local",
             "INFRAHUB_WORKFLOW_ADDRESS": "127.0.0.1",
             "INFRAHUB_WORKFLOW_PORT": str(self.ports.prefect),
