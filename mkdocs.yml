@@ -59,6 +59,7 @@ nav:
   - Concepts:
       - concepts/plans.md
       - concepts/mapping.md
+      - concepts/held-changes.md
       - concepts/freshness.md
       - concepts/incremental-reads.md
       - concepts/lineage.md
