@@ -27,7 +27,7 @@ class Attempts:
         count: The number of runs that tried it.
         position: The position of the last attempt in the log.
         planned_at: When the last attempt was planned. Unlike the log's times, this is from the planner's clock.
-        is_retry_requested: Whether an operator has triggered or unpaused the sync since.
+        is_retry_requested: Whether to try again without delay, as after an operator has triggered the sync.
     """
 
     count: int

@@ -84,17 +84,14 @@ def _match_failed_writes(content: PlanContent, writes: Sequence[FailedWrite]) ->
     denied = {(write.operation.kind, write.operation.action): write for write in writes if write.is_denied}
     retries = {}
     for operation in content.operations:
-        write = by_id.get(operation.operation_id)
-        if write is None or write.is_denied or not _is_same_write(operation, write.operation):
-            write = denied.get((operation.kind, operation.action))
-        if write is not None and not operation.is_recorded_delete:
-            retries[operation.target] = Retry(operation.target, _describe_failure(operation, write), write.attempts)
+        write = denied.get((operation.kind, operation.action)) or by_id.get(operation.operation_id)
+        if write is None or operation.is_recorded_delete:
+            continue
+        attempts = write.attempts
+        if not write.is_denied and not same_bytes(operation.field_values, write.operation.field_values):
+            attempts = replace(attempts, is_retry_requested=True)  # The source may have corrected it.
+        retries[operation.target] = Retry(operation.target, _describe_failure(operation, write), attempts)
     return list(retries.values())
-
-
-def _is_same_write(operation: PlannedOperation, earlier: PlannedOperation) -> bool:
-    """Return False if the source has changed its mind since, so that a correction is tried at once."""
-    return operation.target == earlier.target and same_bytes(operation.field_values, earlier.field_values)
 
 
 def _match_repeated_writes(content: PlanContent, writes: Sequence[RepeatedWrite]) -> Iterator[tuple[Retry, bool]]:

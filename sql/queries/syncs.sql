@@ -123,6 +123,9 @@ with repeated as (
     from (select operation_id, kind, array_agg(node_id) as node_ids from ledger.operation
           where (binding_id, source, action, outcome) = ($1, $2, 'create', 'applied')
             and recorded_at > now() - interval '7 days'
+            -- This saves reading the operations of a first import.
+            and (select count(*) from ledger.run where (binding_id, source) = ($1, $2) and created > 0
+                 and committed_at > now() - interval '7 days') >= $3
           group by operation_id, kind having count(*) >= $3) c
     join ledger.node n on n.binding_id = $1 and n.node_id = any(c.node_ids) and n.deleted_position is null
     group by c.operation_id, c.kind having count(*) >= $3

@@ -11,7 +11,6 @@ import pytest
 import yaml
 
 from ledger.app import Application
-from ledger.events.commit import Policy
 from producers.planner.request import PlanOptions
 from tests.support.harness.pipeline import Pipeline
 from tests.support.plans.planning import LIBRARY, NETBOX, write_config
@@ -63,7 +62,7 @@ async def test_day1_prunes_what_only_netbox_had(app: Application, example: Pipel
     example.add("LocationSite", name="manual", asns=[in_use])
     before = set(branch.nodes)
 
-    result = await app.sync(day1, PlanOptions(prune=True, allow_rowcount_drop=True), policy=Policy(allow_deletes=True))
+    result = await app.sync(day1, PlanOptions(prune=True, allow_rowcount_drop=True))
 
     assert before - set(branch.nodes) == set(dropped)
     assert (result.plan.deletes_count, result.plan.counts["skip"]) == (9, 1)
