@@ -61,7 +61,7 @@ def order_changes(context: Context, diff: Diff, problems: Problems) -> OrderedCh
     recorded = [delete for delete in diff.deletes if delete.node.id not in pruner.candidates]
 
     # A write that takes the key of a superseded node is skipped if that delete is blocked. It is not an error.
-    removed = pruner.plan().removed.keys() | diff.matches.superseded
+    removed = pruner.plan().removed.keys() | (diff.matches.superseded & pruner.candidates)
     keys = check_collisions(context, diff.matches, diff.drafts, removed, problems)
     dependencies = find_dependencies(context, diff, removed, problems)
 

@@ -69,8 +69,10 @@ class Pruner:
 
     def _find_replaced(self, own: Set[str], read_graph: _ReadGraph) -> set[str]:
         """Return the nodes that writes replace, with those of ``own`` that must be deleted before or with them."""
-        replaced = set(self._diff.matches.superseded)  # Even those that must stay, so that the plan says why.
-        drafts = self._list_drafts()
+        drafts, superseded = self._list_drafts(), self._diff.matches.superseded
+        replaced: set[str] = set()
+        for draft in drafts:  # A rename that has lost a conflict takes no key, so not every superseded node goes.
+            replaced.update(node.id for node in self._context.destination.find(draft.row.ref) if node.id in superseded)
         if own and drafts:
             dependencies = find_dependencies(self._context, self._diff, own, Problems())
             for draft in drafts:
