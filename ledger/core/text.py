@@ -35,10 +35,10 @@ def escape_text(text: str) -> str:
 
 
 def remove_invisible(text: str) -> str:
-    """Return what a reader sees of a text: its visible characters, composed, with one plain space between words."""
+    """Return what a reader sees of a text: its visible characters, with one plain space between words."""
     if not (text.isascii() and text.isprintable()):
         text = "".join(char for char in text if char.isspace() or not _is_invisible(char))
-    return unicodedata.normalize("NFC", " ".join(text.split()))
+    return " ".join(text.split())
 
 
 def _is_invisible(char: str) -> bool:
