@@ -1,0 +1,35 @@
+"""The review of a held plan says why each change waits."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from ledger.plan import read_saved_plan
+from ledger.plan.holds import Hold
+from ledger.plan.manifest import PlanHeader
+from ledger.plan.write import write_plan_artifact
+from ledger.review.listing import ChangeList
+from ledger.review.markdown import render_markdown
+from tests.support.plans.committed import CREATED_AT, cover
+from tests.support.plans.operations import create
+
+
+def test_review_tells_held_changes_from_their_dependants(tmp_path: Path) -> None:
+    operations = [create("LabHost", {"name": name}, {"name": name}) for name in ("doubted", "needy")]
+    doubted, needy = cover(operations, {})
+    coverage = [
+        doubted.model_copy(update={"hold": "similar_key"}),
+        needy.model_copy(update={"needs": [operations[0].target]}),
+    ]
+    holds = [Hold(cause="similar_key", reason="it looks like another")]
+    header = PlanHeader(config_version="1", source_snapshot=[], delete_operations_computed=True, holds=holds)
+    write_plan_artifact(tmp_path, header, operations, created_at=CREATED_AT, coverage=coverage)
+    saved = read_saved_plan(tmp_path)
+
+    assert (
+        "waits for a decision by anyone who may commit. "
+        "Held because it looks like another (similar key): + LabHost 'doubted' "
+        "Held only because they need one of these changes: + LabHost 'needy'"
+    ) in " ".join(render_markdown(saved).split())
+    listing = ChangeList(operations, coverage)
+    assert [listing.build_change(item).hold for item in listing.filter("", None, None)] == ["similar_key", "dependant"]
