@@ -184,15 +184,14 @@ async def test_row_with_a_value_that_json_or_postgresql_cannot_store_is_skipped(
     MemorySource(devices(*UNSTORABLE, {})).install(monkeypatch)
     run = await pipeline.plan({}, [SITES, DEVICES], continue_on_error=True)
 
-    assert [finding.code for finding in list_occurrences(run.findings)] == ["UnserializablePayloadValueError"] * len(
-        UNSTORABLE
-    )
-    for (field,), finding in zip(UNSTORABLE, list_occurrences(run.findings), strict=True):
+    findings = list_occurrences(run.findings)
+    assert [finding.code for finding in findings] == ["UnserializablePayloadValueError"] * len(UNSTORABLE)
+    for (field,), finding in zip(UNSTORABLE, findings, strict=True):
         assert f"LabDevice.{field}" in str(finding)
     reasons = [line.reason for line in load_plan_artifact(run.run_dir).coverage or () if line.action == "skip"]
-    assert sorted(map(str, reasons)) == sorted(map(str, list_occurrences(run.findings)))
+    assert set(reasons) == {str(finding) for finding in findings if "LabDevice.tags" not in finding.message}
     assert (await pipeline.apply(run)).exit_code is ExitCode.DONE
-    assert pipeline.count("LabDevice") == 1
+    assert pipeline.count("LabDevice") == 2  # The valid row, and the one that loses only its optional tags.
 
 
 # Fields that one side lacks
