@@ -261,6 +261,7 @@ class ObjectOwnership(BaseModel):
     def rename_fields(self, names: Mapping[str, str]) -> None:
         """Follow a change of the schema. ``names`` has the new name of each renamed field, by its old name."""
         self.claims = {source: claim.rename_fields(names) for source, claim in self.claims.items()}
+        self.dropped_rows = {source: claim.rename_fields(names) for source, claim in self.dropped_rows.items()}
         self.owners = rename_keys(self.owners, names)
 
     def _remember_rename(self, previous: Claim, claim: Claim) -> None:

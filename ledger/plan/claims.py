@@ -69,6 +69,7 @@ class Claim(StrictModel):
                 "values": rename_keys(self.values, names),
                 "links": rename_keys(self.links, names),
                 "peers": rename_keys(self.peers, names),
+                "unwritten": sorted(names.get(name, name) for name in self.unwritten),
             }
         )
 

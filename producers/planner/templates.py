@@ -10,7 +10,7 @@ interfaces of a device. Two things follow:
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence, Set
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from ledger.core.schema import TEMPLATE_FIELD, Kind
@@ -71,7 +71,7 @@ def check_templated_creates(context: Context, matches: Matches, drafts: Sequence
         return
     _skip_creates_from_incomplete_templates(_TemplateTree(context, matches), creates, problems)
     creates = [draft for draft in creates if not problems.is_skipped(draft.record)]
-    _postpone_duplicate_components(context, creates, drafts, problems)
+    _postpone_duplicate_components(creates, drafts, problems)
     for draft in creates:
         # A create cannot send an empty single peer, so it gets that of the template.
         relationships = draft.desired.kind.relationships
@@ -91,30 +91,19 @@ def _skip_creates_from_incomplete_templates(tree: _TemplateTree, creates: Sequen
             )
 
 
-def _postpone_duplicate_components(
-    context: Context, creates: Sequence[Draft], drafts: Sequence[Draft], problems: Problems
-) -> None:
+def _postpone_duplicate_components(creates: Sequence[Draft], drafts: Sequence[Draft], problems: Problems) -> None:
     """Skip the rows of components that Infrahub may copy and would then reject as duplicates.
 
     The create of any other component is an upsert, which finds the copy.
     """
-    parents = {draft.desired.id for draft in creates}
-    component_kinds = context.schema.find_component_kinds({draft.row.kind for draft in creates})
-    components = [draft for draft in drafts if draft.node is None and draft.row.kind in component_kinds]
-    while children := [draft for draft in components if _has_parent_among(draft, parents)]:  # One level at a time.
-        for draft in children:
-            if draft.desired.kind.keyed_by_constraint_alone:
+    templated = {draft.desired.id for draft in creates}
+    for draft in drafts:
+        if draft.node is not None or not draft.desired.kind.keyed_by_constraint_alone:
+            continue
+        for name in _list_parent_fields(draft.desired.kind):
+            if any(parent.id in templated for parent in draft.links.get(name, ())):
                 problems.skip(draft.record, "a template may create it, so it waits for a second pass")
                 problems.needs_second_pass = True
-        parents = {draft.desired.id for draft in children}
-        components = [draft for draft in components if draft.desired.id not in parents]
-
-
-def _has_parent_among(draft: Draft, parents: Set[ObjectId]) -> bool:
-    for name in _list_parent_fields(draft.desired.kind):
-        if any(pointer.id in parents for pointer in draft.links.get(name, ())):
-            return True
-    return False
 
 
 def check_complete_kinds(context: Context, drafts: Sequence[Draft], kinds: Iterable[str], problems: Problems) -> None:
