@@ -153,11 +153,14 @@ class LinkMapper:
     ) -> list[Entry]:
         """Return the entries of one placeholder and of those that it needs itself, or none if it cannot be made."""
         comment = f"Guess: a placeholder, because each {entry.kind.kind} needs a {relationship.name}."
-        linked = [kind for link in reversed(links) for kind in sorted(link.kinds)]
-        for name in (*linked, *self._schema.parsed.concrete_kinds(relationship.peer)):
-            kind = self._schema.parsed.kinds[name]
+        # Of a generic's kinds, only one that the source links to will do. The last link has the widest, as a site.
+        linked = sorted(links[-1].kinds) if links else [relationship.peer]
+        for name in linked:
+            kind = self._schema.parsed.kinds.get(name)
+            if kind is None or kind not in self._schema.kinds:
+                continue
             label = Field("", static=f"unassigned-{name.removeprefix(self._schema.get_namespace(kind)).lower()}")
-            derived = self._derive(entry, kind, label, comment, depth=depth) if kind in self._schema.kinds else []
+            derived = self._derive(entry, kind, label, comment, depth=depth)
             if derived:
                 return derived
         return []

@@ -201,6 +201,7 @@ class NautobotInventory(DemoInventory):
         """Create the location types and the inventory."""
         (region,) = self.server.create("dcim.location-types", [{"name": "Region"}])
         contents = ["dcim.rack", "dcim.device", "ipam.prefix", "ipam.vlan"]
+        contents += ["circuits.circuittermination", "virtualization.cluster"]
         self.server.create("dcim.location-types", [{"name": "Site", "parent": region, "content_types": contents}])
         super().load()
 
