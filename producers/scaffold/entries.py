@@ -87,7 +87,7 @@ def _fill_mandatory(entry: Entry, attribute: Attribute, attributes: AttributeMap
     if not is_key and (has_unknown or (is_text and not attribute.regex)):
         _default_to_unknown(entry, attribute)
     elif field is None:
-        raise UnmappableError(f"{entry.kind.kind} needs a {attribute.name}, which the source does not give")
+        raise UnmappableError(f"{entry.kind.kind} needs a value for {attribute.name}, and no column fits")
     elif field.column is not None and Expression.from_column(field.column).is_path:
         entry.add_filter(
             FilterTable(field=field.column.value or field.column.name, operation="not in", value=[None, ""])

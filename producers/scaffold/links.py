@@ -129,7 +129,7 @@ class LinkMapper:
         if derived:
             _add_placeholder(entry, relationship, derived[-1])
         elif field is None:
-            raise UnmappableError(f"{entry.kind.kind} needs a {relationship.name}, which the source does not give")
+            raise UnmappableError(f"{entry.kind.kind} needs a peer for {relationship.name}, and no column fits")
         elif field.value is not None and field.value.is_path:
             entry.add_filter(FilterTable(field=field.value.text, operation="is_not_empty"))
             entry.comments.append(f"Rows without a {field.value.text} are left out, because the schema needs one.")

@@ -1,0 +1,1 @@
+"""``apply-ledger init``, and the report that ``doctor`` shares with it."""

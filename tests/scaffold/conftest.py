@@ -1,0 +1,137 @@
+"""A source and a sandbox for ``init``, and the means to see what its files would write."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import lzma
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack
+from dataclasses import dataclass, field
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+from pydantic import SecretStr
+
+from ledger.infrahub.reader import open_reader
+from ledger.infrahub.settings import InfrahubSettings
+from ledger.plan.model import PlannedOperation
+from producers.config.loader import load_configuration
+from producers.planner.sync import make_plan
+from producers.scaffold.schema import apply_extension
+from scripts.paths import ROOT
+from tests.support.harness.cli import TOKEN, run_main
+from tests.support.plans.lab_schema import attribute, node
+from tests.support.plans.planning import build_request, operations
+from tests.support.servers import rest_source
+from tests.support.servers.rest_source import RestServer, serve_rows
+from tests.support.servers.sandbox import RunningSandbox
+
+Row = dict[str, Any]
+
+
+@cache
+def load_library() -> dict[str, Any]:
+    """Return schema library 2.0 in the format of ``GET /api/schema``."""
+    document: dict[str, Any] = json.loads(
+        lzma.decompress((ROOT / "tests/data/schema-library/schema-api.json.xz").read_bytes())
+    )
+    return document
+
+
+def kind(name: str, *fields: Row, key: tuple[str, ...] = ("name__value",), **more: Any) -> Row:
+    """Return the kind ``Acme<name>``, which has a name and the given attributes and relationships."""
+    attributes = [attribute("name"), *(item for item in fields if "peer" not in item)]
+    relationships = [item for item in fields if "peer" in item]
+    constraints = [[path.removesuffix("__name__value") for path in key]]
+    definition = node("Acme", name, attributes=attributes, relationships=relationships, hfid=list(key))
+    return definition | {"uniqueness_constraints": constraints, **more}
+
+
+def dropdown(name: str, *choices: str, **more: Any) -> Row:
+    """Return an optional dropdown."""
+    return attribute(name, "Dropdown", choices=[{"name": choice} for choice in choices], **{"optional": True, **more})
+
+
+def row(endpoint: str, number: int, name: str | None, **columns: Any) -> Row:
+    """Return a row of NetBox, which also serves as a link to itself."""
+    url = f"https://netbox.example.com/api/{endpoint.replace('.', '/')}/{number}/"
+    return {"id": number, "url": url, "display": name, "name": name, "slug": (name or "").lower(), **columns}
+
+
+def choice(value: str) -> Row:
+    return {"value": value, "label": value.title()}
+
+
+@dataclass
+class Trial:
+    """One folder, in which ``init`` and ``doctor`` run."""
+
+    folder: Path
+    stack: ExitStack
+    environment: dict[str, str] = field(default_factory=dict)
+    schema: Mapping[str, Any] = field(default_factory=dict)
+
+    def serve_source(self, rows: Mapping[str, list[Row]], name: str = "netbox") -> RestServer:
+        server = self.stack.enter_context(serve_rows(RestServer(dict(rows), max_page_size=1000)))
+        self.environment |= {f"{name.upper()}_URL": server.url, f"{name.upper()}_TOKEN": rest_source.TOKEN}
+        return server
+
+    def serve_kinds(self, *kinds: Row, generics: tuple[Row, ...] = ()) -> RunningSandbox:
+        return self.serve_schema({"nodes": list(kinds), "generics": list(generics)})
+
+    def serve_schema(self, schema: Mapping[str, Any]) -> RunningSandbox:
+        sandbox = self.stack.enter_context(RunningSandbox(schema, token=TOKEN))
+        self.schema = schema
+        self.environment |= {"INFRAHUB_ADDRESS": sandbox.url, "INFRAHUB_API_TOKEN": TOKEN}
+        return sandbox
+
+    def run(self, *arguments: str, code: int = 0) -> str:
+        """Run a command, check its exit code, and return what it printed."""
+        folders = {name: str(self.folder / "home") for name in ("XDG_CONFIG_HOME", "XDG_CACHE_HOME")}
+        variables = {"APPLY_LEDGER_DATA_DIR": str(self.folder / "ledger"), **folders, **self.environment}
+        result = run_main(arguments, cwd=self.folder, env=variables)
+        output = result.stdout + result.stderr
+        assert result.returncode == code, output
+        assert TOKEN not in output
+        return output
+
+    def read(self, name: str = "config.yml") -> str:
+        return (self.folder / name).read_text(encoding="utf-8")
+
+    def load_extension(self) -> RunningSandbox:
+        """Replace the sandbox by an empty one whose schema has the extension."""
+        return self.serve_schema(apply_extension(self.schema, yaml.safe_load(self.read("schema-extension.yml"))))
+
+    def plan(self) -> tuple[PlannedOperation, ...]:
+        """Return the operations of a plan that must have no problem."""
+
+        async def make() -> tuple[PlannedOperation, ...]:
+            settings = InfrahubSettings(url=self.environment["INFRAHUB_ADDRESS"], branch="main", token=SecretStr(TOKEN))
+            async with open_reader(settings) as reader:
+                request = build_request(reader, self.folder / "runs")
+                run = await make_plan(load_configuration(self.folder / "config.yml"), request, environ=self.environment)
+            assert not run.findings
+            return operations(run)
+
+        return asyncio.run(make())
+
+    def list_creates(self, kind_name: str) -> dict[str, Row]:
+        """Return the fields of each planned object of a kind by name. A peer is represented by its name."""
+        creates = {}
+        for operation in self.plan():
+            if operation.kind == kind_name and operation.action == "create":
+                fields = {name: value for name, value in (operation.payload or {}).items() if value is not None}
+                for link in operation.relationships or ():
+                    fields[link.field] = " ".join(peer["name"] for peer in link.peers)
+                creates[fields.pop("name")] = fields
+        return creates
+
+
+@pytest.fixture
+def trial(tmp_path: Path) -> Iterator[Trial]:
+    with ExitStack() as stack:
+        yield Trial(tmp_path, stack)

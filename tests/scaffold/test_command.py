@@ -1,0 +1,125 @@
+"""The files, errors and report of ``init``, and the same report in ``doctor``."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import httpx
+import pytest
+
+from ledger.core.errors import ConfigurationError
+from ledger.infrahub.gateway import open_gateway
+from ledger.infrahub.schema import check_schema_file
+from ledger.infrahub.settings import InfrahubSettings
+from tests.scaffold.conftest import Trial, choice, dropdown, kind, row
+from tests.support.plans.lab_schema import attribute, node, relationship
+from tests.support.servers.rest_source import RestServer
+
+AMS = row("dcim.sites", 1, "AMS")
+
+
+def test_empty_infrahub_gets_directions_to_the_library(trial: Trial) -> None:
+    trial.serve_source({"dcim.sites": [AMS]})
+    trial.serve_kinds(node("Builtin", "Tag", attributes=[attribute("name", unique=True)]))
+    assert "https://github.com/opsmill/schema-library" in trial.run("init", code=1)
+    assert not (trial.folder / "config.yml").exists()
+
+
+@pytest.mark.parametrize("name", ["config.yml", "schema-extension.yml"])
+def test_existing_file_is_never_overwritten(trial: Trial, name: str) -> None:
+    trial.serve_source({"dcim.sites": [AMS], "tenancy.tenants": [row("tenancy.tenants", 1, "Retail")]})
+    trial.serve_kinds(kind("Site"))
+    (trial.folder / name).write_text("mine")
+    assert f"{name} already exists" in trial.run("init", code=1)
+    assert [(path.name, path.read_text()) for path in trial.folder.glob("*.yml")] == [(name, "mine")]
+
+
+def test_credential_is_not_written_to_the_file(trial: Trial) -> None:
+    trial.serve_kinds(kind("Site"))
+    output = trial.run("init", "--source-setting", "token=hunter2", code=64)
+    assert "Set NETBOX_TOKEN" in output
+    assert "hunter2" not in output
+
+
+def test_endpoint_that_the_token_may_not_read_is_reported(trial: Trial, monkeypatch: pytest.MonkeyPatch) -> None:
+    respond = RestServer.respond
+
+    def forbid_racks(server: RestServer, request: httpx.Request) -> httpx.Response:
+        return httpx.Response(403, json={}) if "racks" in request.url.path else respond(server, request)
+
+    monkeypatch.setattr(RestServer, "respond", forbid_racks)
+    trial.serve_source({"dcim.sites": [AMS], "dcim.racks": [row("dcim.racks", 1, "R1")]})
+    trial.serve_kinds(kind("Site"), kind("Rack"))
+    assert "Not counted: dcim.racks" in trial.run("init")
+    assert "AcmeRack" not in trial.read()
+
+
+def test_invalid_rows_are_reported_and_the_next_command_skips_them(trial: Trial) -> None:
+    sites = [AMS | {"status": choice("active")}, row("dcim.sites", 2, "FRA", status=choice("retired"))]
+    trial.serve_source({"dcim.sites": sites})
+    sandbox = trial.serve_kinds(kind("Site", dropdown("status", "active", default_value="active")))
+    sandbox.store.create_branch("day-one")
+    output = trial.run("init", "--no-extension", "--branch", "day-one")
+
+    assert "1 of 2 objects will arrive (50%)" in output
+    assert "retired" in output
+    assert "apply-ledger sync --config-file config.yml --branch day-one --continue-on-error" in output
+
+
+def test_doctor_notices_a_new_custom_field_and_a_new_endpoint(trial: Trial) -> None:
+    server = trial.serve_source({"dcim.sites": [AMS], "dcim.racks": []})
+    trial.serve_kinds(kind("Site"))
+    trial.run("init")
+    server.rows["dcim.sites"] = [AMS | {"custom_fields": {"cost_center": "007", "unused": None}}]
+    server.rows["dcim.racks"] = [row("dcim.racks", 1, "R1")]
+    output = trial.run("doctor", "--config-file", "config.yml")
+
+    assert "1 of 2 objects will arrive (50%)" in output
+    assert "the mapping has no entry for them: dcim.racks (1)" in output
+    assert "not mapped: dcim.sites: custom_fields.cost_center." in output
+
+
+def test_csv_is_matched_by_name_and_type(trial: Trial) -> None:
+    (trial.folder / "data").mkdir()
+    lines = ["Hostname,Serial Number,site,ports,mtu,status", "sw1,007,AMS,48,jumbo,Active", "sw2,008,AMS,,large,"]
+    (trial.folder / "data/devices.csv").write_text("\n".join(lines))
+    (trial.folder / "data/invoices.csv").write_text("number\n1\n")
+    numbers = [attribute(name, "Number", optional=True) for name in ("ports", "mtu")]
+    device = kind(
+        "Device", attribute("serial"), *numbers, dropdown("status", "active"), relationship("site", "AcmeSite")
+    )
+    trial.serve_kinds(kind("Site"), device)
+    output = trial.run("init", "--source", "csv", "--source-setting", "directory=data")
+
+    assert trial.list_creates("AcmeDevice") == {
+        "sw1": {"serial": "007", "ports": 48, "status": "active", "site": "AMS"},
+        "sw2": {"serial": "008", "site": "AMS"},
+    }
+    assert "invoices (1)" in output
+    assert "devices: mtu" in output
+
+
+def test_json_lines_refer_to_each_other_by_id(trial: Trial) -> None:
+    (trial.folder / "sites.jsonl").write_text('{"id": 7, "name": "AMS"}\n')
+    (trial.folder / "devices.jsonl").write_text('{"id": 1, "name": "sw1", "site": {"id": 7}, "serial": 5}\n')
+    trial.serve_kinds(kind("Site"), kind("Device", attribute("serial"), relationship("site", "AcmeSite")))
+    trial.run("init", "--source", "jsonl", "--source-setting", "directory=.", "--config-file", "sub/config.yml")
+    assert "directory: ..\n" in trial.read("sub/config.yml")
+
+    trial.run("init", "--source", "jsonl", "--source-setting", "directory=.")
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"serial": "5", "site": "AMS"}}
+
+
+async def check(status: int, body: Mapping[str, Any]) -> bool:
+    transport = httpx.MockTransport(lambda _: httpx.Response(status, json=body))
+    settings = InfrahubSettings(url="http://infrahub.example.com", branch="main")
+    async with open_gateway(settings, factory=lambda: transport) as gateway:
+        return await check_schema_file(gateway, {"version": "1.0"})
+
+
+async def test_schema_check_tells_acceptance_from_refusal_and_from_no_answer() -> None:
+    assert await check(202, {"diff": {}})
+    assert not await check(403, {"errors": [{"message": "Forbidden"}]})
+    with pytest.raises(ConfigurationError, match="name is reserved"):
+        await check(422, {"data": None, "errors": [{"message": "name is reserved", "extensions": {"code": 422}}]})

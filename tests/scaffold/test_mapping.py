@@ -1,0 +1,244 @@
+"""How ``init`` fits NetBox to a schema that it has never seen."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.scaffold.conftest import Row, Trial, choice, dropdown, kind, row
+from tests.support.plans.lab_schema import attribute, relationship
+
+AMS, FRA = row("dcim.sites", 1, "AMS"), row("dcim.sites", 2, "FRA")
+SITES = {"dcim.sites": [AMS, FRA]}
+SITE = relationship("site", "AcmeSite", optional=False)
+
+
+def device(number: int, name: str | None, site: Row = AMS, **columns: Any) -> Row:
+    return row("dcim.devices", number, name, site=site, **columns)
+
+
+def test_kinds_and_fields_are_found_by_synonym_label_and_relationship(trial: Trial) -> None:
+    platform = row("dcim.platforms", 1, "EOS")
+    rows = [device(1, "sw1", serial="007", platform=platform, asset_tag="A1")]
+    trial.serve_source(SITES | {"dcim.platforms": [platform], "dcim.devices": rows})
+    fields = [
+        attribute("serial_no"),
+        attribute("inventory", label="Asset Tag"),
+        relationship("operating_system", "AcmeFirmware"),
+    ]
+    box = kind("Box", *fields, relationship("housed_in", "AcmeDatacenter", optional=False), label="Equipment")
+    trial.serve_kinds(kind("Datacenter"), kind("Firmware"), box)
+    trial.run("init")
+
+    expected = {"serial_no": "007", "inventory": "A1", "operating_system": "EOS", "housed_in": "AMS"}
+    assert trial.list_creates("AcmeBox") == {"sw1": expected}
+    assert "Guess: this kind, because it is the platform of" in trial.read()
+    assert "Guess: the only link to that kind" in trial.read()
+
+
+def test_field_is_left_out_rather_than_filled_wrongly(trial: Trial) -> None:
+    model = row("dcim.device-types", 1, "MX480")
+    rows = [
+        device(1, "sw1", device_type=model, serial="ABC", position=1.5, asset_tag="A1"),
+        device(2, "sw2", device_type=model, serial="DEF", position=2.0, asset_tag="bad tag"),
+    ]
+    trial.serve_source(SITES | {"dcim.devices": rows})
+    numbers = [attribute(name, "Number", optional=True) for name in ("serial", "position")]
+    tag = attribute("asset_tag", optional=True, regex=r"^\w+$")
+    others = [dropdown("type", "router"), relationship("backup_site", "AcmeSite")]
+    trial.serve_kinds(kind("Site"), kind("Device", *numbers, tag, *others))
+    output = trial.run("init", "--no-extension")
+
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"asset_tag": "A1"}, "sw2": {"position": 2}}
+    assert "dcim.devices: device_type, serial, site" in output
+
+
+def test_units_are_converted_only_if_the_schema_states_them(trial: Trial) -> None:
+    machine = row("virtualization.virtual-machines", 1, "vm1", memory=65536, disk=40000)
+    model = row("dcim.device-types", 1, None, model="MX", weight=10.0, weight_unit=choice("lb"))
+    trial.serve_source({"virtualization.virtual-machines": [machine], "dcim.device-types": [model]})
+    memory = attribute("memory", "Number", optional=True, description="Amount of memory (in GB)")
+    disk, weight = (attribute(name, "Number", optional=True) for name in ("disk", "weight_g"))
+    trial.serve_kinds(kind("VirtualMachine", memory, disk), kind("DeviceType", weight))
+    trial.run("init")
+
+    assert trial.list_creates("AcmeVirtualMachine") == {"vm1": {"memory": 64}}
+    assert trial.list_creates("AcmeDeviceType") == {"MX": {"weight_g": 4536}}
+    assert "disk is not mapped to disk: NetBox uses MB" in trial.read()
+
+
+@pytest.mark.parametrize(("options", "status"), [((), "planned"), (("--no-extension",), "provisioning")])
+def test_missing_choice_is_added_or_else_approximated(trial: Trial, options: tuple[str, ...], status: str) -> None:
+    rows = [device(1, "sw1", status=choice("active")), device(2, "sw2", status=choice("planned"))]
+    trial.serve_source({"dcim.devices": rows})
+    trial.serve_kinds(kind("Device", dropdown("status", "Active", "provisioning", default_value="Active")))
+    trial.run("init", *options)
+    if not options:
+        trial.load_extension()
+
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"status": "Active"}, "sw2": {"status": status}}
+
+
+def test_mandatory_peers_get_placeholders_up_the_hierarchy(trial: Trial) -> None:
+    trial.serve_source({"dcim.sites": [AMS]})
+    site = kind("Site", relationship("parent", "AcmeMetro", optional=False), attribute("shortname"), attribute("tier"))
+    trial.serve_kinds(kind("Country"), kind("Metro", relationship("parent", "AcmeCountry", optional=False)), site)
+    trial.run("init")
+
+    assert trial.list_creates("AcmeSite") == {
+        "AMS": {"shortname": "ams", "tier": "unknown", "parent": "unassigned-metro"}
+    }
+    assert trial.list_creates("AcmeMetro") == {"unassigned-metro": {"parent": "unassigned-country"}}
+
+
+def test_kind_that_cannot_be_filled_is_reported_and_not_referred_to(trial: Trial) -> None:
+    trial.serve_source(SITES | {"dcim.devices": [device(1, "sw1")]})
+    trial.serve_kinds(kind("Site", attribute("floors", "Number")), kind("Device", relationship("site", "AcmeSite")))
+    output = trial.run("init")
+
+    assert "1 of 3 objects will arrive (33%)" in output
+    assert "because AcmeSite needs a value for floors, and no column fits: dcim.sites (2)" in output
+    assert trial.list_creates("AcmeDevice") == {"sw1": {}}
+
+
+def test_peer_of_another_type_is_not_linked(trial: Trial) -> None:
+    region = row("dcim.regions", 1, "Europe")
+    groups = [
+        row("ipam.vlan-groups", 1, "local", scope=AMS, scope_type="dcim.site"),
+        row("ipam.vlan-groups", 2, "wide", scope=region, scope_type="dcim.region"),
+    ]
+    trial.serve_source(SITES | {"dcim.regions": [region], "ipam.vlan-groups": groups})
+    trial.serve_kinds(kind("Site"), kind("VLANGroup", relationship("site", "AcmeSite")))
+    trial.run("init")
+
+    assert trial.list_creates("AcmeVLANGroup") == {"local": {"site": "AMS"}, "wide": {}}
+
+
+def test_endpoint_of_a_plug_in_is_matched_by_name(trial: Trial) -> None:
+    contract = row("plugins.contracts.contracts", 1, "C1", site=FRA, term=36)
+    trial.serve_source(SITES | {"plugins.contracts.contracts": [contract]})
+    trial.serve_kinds(kind("Site"), kind("Contract", SITE, attribute("term", "Number")))
+    trial.run("init")
+
+    assert trial.list_creates("AcmeContract") == {"C1": {"term": 36, "site": "FRA"}}
+
+
+def test_custom_fields_of_every_type_get_a_home(trial: Trial) -> None:
+    region = row("dcim.regions", 1, "Europe")
+    values = {
+        "text": ("Owner__Team", "17.10"),
+        "longtext": ("story", "a\nb"),
+        "integer": ("id", 0),
+        "decimal": ("ratio", 1.5),
+        "boolean": ("managed", False),
+        "date": ("since", "2026-01-31"),
+        "datetime": ("seen", "2026-01-31T10:00:00Z"),
+        "url": ("wiki", "https://wiki.example.com/"),
+        "json": ("items", {"a": [1]}),
+        "select": ("status", choice("gold")),
+        "multiselect": ("rules", [choice("pci")]),
+        "object": ("area", region),
+        "multiobject": ("backups", [FRA]),
+    }
+    peers = {"object": "dcim.region", "multiobject": "dcim.site"}
+    definitions = [
+        row("extras.custom-fields", number, name, type=choice(field_type), object_types=["dcim.site"])
+        | {"related_object_type": peers.get(field_type), "choice_set": {"id": 1}}
+        for number, (field_type, (name, _)) in enumerate(values.items(), start=1)
+    ]
+    custom = dict(values.values())
+    sites = [
+        AMS | {"status": choice("active"), "custom_fields": custom},
+        FRA | {"custom_fields": dict.fromkeys(custom)},
+    ]
+    choice_set = {"id": 1, "extra_choices": [["gold", "Gold"], ["silver", "Silver"]]}
+    rows = {"dcim.sites": sites, "dcim.regions": [region], "extras.custom-fields": definitions}
+    trial.serve_source(rows | {"extras.custom-field-choice-sets": [choice_set]})
+    trial.serve_kinds(kind("Site", attribute("status", optional=True)))
+    assert "not mapped" not in trial.run("init")
+    trial.load_extension()
+
+    assert trial.list_creates("AcmeSite")["AMS"] == {
+        "status": "active",
+        "owner_team": "17.10",
+        "story": "a\nb",
+        "cf_id": 0,
+        "ratio": "1.5",
+        "managed": False,
+        "since": "2026-01-31",
+        "seen": "2026-01-31T10:00:00Z",
+        "wiki": "https://wiki.example.com/",
+        "items": {"a": [1]},
+        "cf_status": "gold",
+        "rules": ["pci"],
+        "area": "Europe",
+        "backups": "FRA",
+    }
+    assert "name: silver" in trial.read("schema-extension.yml")
+
+
+# Twins
+
+
+def test_only_twins_and_unnamed_devices_are_qualified_and_a_later_twin_is_a_problem(trial: Trial) -> None:
+    rows = [device(1, "con"), device(2, "con", FRA), device(3, None), device(4, "sw1")]
+    trial.serve_source(SITES | {"dcim.devices": rows})
+    trial.serve_kinds(kind("Site"), kind("Device", SITE))
+    trial.run("init")
+    assert trial.list_creates("AcmeDevice").keys() == {"con (ams)", "con (fra)", "device-3", "sw1"}
+
+    rows.append(device(5, "sw1", FRA))
+    output = trial.run("doctor", "--config-file", "config.yml")
+    assert "5 of 7 objects will arrive" in output
+    assert "AcmeDevice 'sw1'" in output
+
+
+@pytest.mark.parametrize(
+    ("existing", "created"),
+    [
+        ({}, {"ams/R1", "fra/R1", "fra/R2"}),
+        ({"R1": "FRA", "R2": "FRA"}, {"ams/R1"}),
+        ({"ams/R1": "AMS", "fra/R2": "FRA"}, {"fra/R1"}),
+        ({"ams/R1": "AMS", "R1": "FRA", "fra/R2": "FRA"}, set()),
+    ],
+    ids=["empty", "plain", "qualified", "mixed"],
+)
+def test_qualifying_never_creates_an_object_again(trial: Trial, existing: dict[str, str], created: set[str]) -> None:
+    places = [("R1", AMS), ("R1", FRA), ("R2", FRA)]
+    racks = [row("dcim.racks", number, name, site=site) for number, (name, site) in enumerate(places, start=1)]
+    trial.serve_source(SITES | {"dcim.racks": racks})
+    store = trial.serve_kinds(kind("Site"), kind("Rack", SITE)).store
+    sites = {name: store.create("AcmeSite", {"name": name}) for name in ("AMS", "FRA")}
+    for name, site in existing.items():
+        store.create("AcmeRack", {"name": name, "site": sites[site]})
+    trial.run("init")
+
+    assert {(operation.action, operation.identity["name"]) for operation in trial.plan()} == {
+        ("create", name) for name in created
+    }
+
+
+def test_names_are_not_qualified_if_the_key_includes_the_site(trial: Trial) -> None:
+    racks = [row("dcim.racks", 1, "R1", site=AMS), row("dcim.racks", 2, "R1", site=FRA)]
+    trial.serve_source(SITES | {"dcim.racks": racks})
+    trial.serve_kinds(kind("Site"), kind("Rack", SITE, key=("site__name__value", "name__value")))
+    trial.run("init")
+
+    assert [operation.identity["name"] for operation in trial.plan() if operation.kind == "AcmeRack"] == ["R1", "R1"]
+
+
+@pytest.mark.parametrize(
+    ("existing", "created"),
+    [(False, {"Cisco", "Cisco (provider)"}), (True, {"Cisco (manufacturer)"})],
+    ids=["empty", "provider exists"],
+)
+def test_key_of_a_generic_is_tested_across_its_kinds(trial: Trial, existing: bool, created: set[str]) -> None:
+    trial.serve_source({name: [row(name, 1, "Cisco")] for name in ("dcim.manufacturers", "circuits.providers")})
+    kinds = [kind(name, inherit_from=["AcmeCompany"]) for name in ("Manufacturer", "Provider")]
+    store = trial.serve_kinds(*kinds, generics=(kind("Company"),)).store
+    if existing:
+        store.create("AcmeProvider", {"name": "Cisco"})
+    trial.run("init")
+
+    assert {operation.identity["name"] for operation in trial.plan()} == created
