@@ -40,6 +40,7 @@ nav:
   - Home: index.md
   - Tutorials:
       - tutorials/first-ten-minutes.md
+      - tutorials/from-netbox.md
       - tutorials/documents.md
       - tutorials/python-api.md
       - tutorials/source-plugin.md

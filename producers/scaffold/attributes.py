@@ -15,7 +15,7 @@ from ledger.plan.validation.normal_form import normal_form
 from producers.planner.extract.cells import convert_value
 from producers.planner.extract.mapping import FieldMapping
 from producers.planner.extract.object_types import is_same_type
-from producers.scaffold.catalog import Column, load_vocabulary, stem
+from producers.scaffold.catalog import Column, find_synonyms, load_vocabulary, stem
 from producers.scaffold.draft import Entry, Expression, Field, UnmappableError, has_data
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.schema import Schema, is_built_in
@@ -60,10 +60,13 @@ class AttributeMapper:
         names = self.schema.list_field_names(entry.kind, attribute.name)
         columns = []
         for column in entry.table.columns:
-            if names.isdisjoint(column.list_names()):
-                continue
-            # Without any peer, nothing shows whether the names of a link's peers would fit.
-            if not column.peers or column.custom_type or self._find_peer(entry, column):
+            if not column.peers or column.custom_type:
+                is_fitting = not names.isdisjoint(column.list_names())
+            else:
+                # A rack can be the peer of "location", but not its text. Without any peer, nothing shows what fits.
+                own_names = column.list_names() if column.choices is not None else find_synonyms(column.name)
+                is_fitting = not names.isdisjoint(own_names) and bool(self._find_peer(entry, column))
+            if is_fitting:
                 columns.append(column)
         return sorted(columns, key=lambda column: (bool(column.custom_type), stem(column.name) != stem(attribute.name)))
 
@@ -91,9 +94,7 @@ class AttributeMapper:
         sample = self._find_peer(entry, column)
         keys = ("slug", *_PEER_NAMES) if attribute.choices is not None else _PEER_NAMES
         key = next((key for key in keys if key in sample), "display")
-        return (
-            Expression(f"{link.text}.{key}", is_path=True) if link.is_path else Expression(f"{link} and {link}.{key}")
-        )
+        return Expression.parse(f"{link.text}.{key}" if link.is_path else f"{link} and {link}.{key}")
 
     def _find_peer(self, entry: Entry, column: Column) -> Any:
         """Return a peer that a link has or can have, or an empty one."""
@@ -254,6 +255,4 @@ def _convert_type(entry: Entry, field: Field, column: Column, value: Expression)
             return Expression(f"{value} if {value} == {value} | int else none")
         field.comments.append("Infrahub's numbers are whole, so a fraction is rounded up.")
         return Expression(f"{value} and {value} | round(0, 'ceil')")
-    if attribute.kind == "Color" and column.name == "color":
-        return Expression(f"'#' ~ {value} if {value} else none")
     return value

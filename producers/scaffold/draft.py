@@ -115,6 +115,12 @@ class Entry:
         self.filters.append(condition)
         self.rows = list(filter(compile_filter(condition).matches, self.rows))
 
+    def require(self, value: Expression) -> None:
+        """Leave out the rows that lack a value. A filter can only read a path, so other rows remain as problems."""
+        if value.is_path:
+            self.add_filter(FilterTable(field=value.text, operation="not in", value=[None, "", []]))
+            self.comments.append(f"Rows without {value.text} are left out, because the schema needs it.")
+
     def evaluate(self, name: str) -> list[Any]:
         """Return a field's value for each row."""
         mapped = self.fields[name]

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 
 from ledger.core.schema import Attribute
 from ledger.plan.validation.keying import get_candidate_keys
-from producers.config.model import FilterTable
 from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
 from producers.scaffold.attributes import AttributeMapper
 from producers.scaffold.catalog import Column, find_synonyms, stem
@@ -88,11 +87,8 @@ def _fill_mandatory(entry: Entry, attribute: Attribute, attributes: AttributeMap
         _default_to_unknown(entry, attribute)
     elif field is None:
         raise UnmappableError(f"{entry.kind.kind} needs a value for {attribute.name}, and no column fits")
-    elif field.column is not None and Expression.from_column(field.column).is_path:
-        entry.add_filter(
-            FilterTable(field=field.column.value or field.column.name, operation="not in", value=[None, ""])
-        )
-        entry.comments.append(f"Rows without a {field.column.name} are left out, because the schema needs one.")
+    elif field.column is not None:
+        entry.require(Expression.from_column(field.column))
 
 
 def is_name(column: Column) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from ledger.core.schema import Kind, Relationship
@@ -67,16 +67,20 @@ class LinkMapper:
             if kinds:
                 links.append(_Link(column, kinds, self._find_misfits(entry, column, allowed)))
 
-        names = self._schema.list_field_names(entry.kind, relationship.name)
-        named = [link for link in links if not names.isdisjoint(link.column.list_names())]
-        standard = [link for link in named if not link.column.custom_type]
+        named = [link for link in links if self._is_named(entry, relationship.name, link.column)]
         if named:
-            return standard or named[:1]
-        unnamed = [link for link in links if not link.column.custom_type]
-        if len(unnamed) == 1 and not relationship.optional:
-            column = unnamed[0].column.model_copy(update={"guess": "the only link to that kind"})
-            return [_Link(column, unnamed[0].kinds, unnamed[0].misfits)]
-        return []
+            return [link for link in named if not link.column.custom_type] or named[:1]
+        unused = []
+        for link in links:
+            has_home = any(self._is_named(entry, name, link.column) for name in entry.kind.relationships)
+            if not has_home and not link.column.custom_type:
+                unused.append(link)
+        if len(unused) != 1 or relationship.optional:
+            return []
+        return [replace(unused[0], column=unused[0].column.model_copy(update={"guess": "the only link to that kind"}))]
+
+    def _is_named(self, entry: Entry, field: str, column: Column) -> bool:
+        return not self._schema.list_field_names(entry.kind, field).isdisjoint(column.list_names())
 
     def _find_misfits(self, entry: Entry, column: Column, allowed: set[str]) -> list[str]:
         """Return the types of which a link has peers, but none of an allowed kind."""
@@ -95,8 +99,7 @@ class LinkMapper:
 
     def _map_by_name(self, entry: Entry, relationship: Relationship) -> list[Entry]:
         """Map a column that has a relationship's name. If no table has the peers, they are derived from the column."""
-        names = self._schema.list_field_names(entry.kind, relationship.name)
-        column = next((item for item in entry.table.columns if not names.isdisjoint(item.list_names())), None)
+        column = next((item for item in entry.table.columns if self._is_named(entry, relationship.name, item)), None)
         if column is None:
             return []
         value = Expression.from_column(column)
@@ -125,14 +128,13 @@ class LinkMapper:
 
         key_fields = {path.field for key in get_candidate_keys(entry.kind) for path in key}
         is_required = relationship.name in key_fields or (column is not None and column.required)
-        derived = [] if is_required else self._derive_placeholder(entry, relationship, links, depth=0)
+        derived = [] if is_required else self._derive_placeholder(entry, relationship, links)
         if derived:
             _add_placeholder(entry, relationship, derived[-1])
         elif field is None:
             raise UnmappableError(f"{entry.kind.kind} needs a peer for {relationship.name}, and no column fits")
-        elif field.value is not None and field.value.is_path:
-            entry.add_filter(FilterTable(field=field.value.text, operation="is_not_empty"))
-            entry.comments.append(f"Rows without a {field.value.text} are left out, because the schema needs one.")
+        elif field.value is not None:
+            entry.require(field.value)
         return derived
 
     def _add_named_placeholders(self, entry: Entry, relationship: Relationship, links: Sequence[_Link]) -> list[Entry]:
@@ -149,18 +151,17 @@ class LinkMapper:
         return derived
 
     def _derive_placeholder(
-        self, entry: Entry, relationship: Relationship, links: Sequence[_Link], *, depth: int
+        self, entry: Entry, relationship: Relationship, links: Sequence[_Link] = (), *, depth: int = 0
     ) -> list[Entry]:
         """Return the entries of one placeholder and of those that it needs itself, or none if it cannot be made."""
         comment = f"Guess: a placeholder, because each {entry.kind.kind} needs a {relationship.name}."
-        # Of a generic's kinds, only one that the source links to will do. The last link has the widest, as a site.
-        linked = sorted(links[-1].kinds) if links else [relationship.peer]
-        for name in linked:
-            kind = self._schema.parsed.kinds.get(name)
-            if kind is None or kind not in self._schema.kinds:
+        # Of a generic's kinds, only one that the source links to will do. The last link is the widest: a site, say.
+        names = links[-1].kinds if links else {relationship.peer}
+        for kind in self._schema.kinds:
+            if kind.kind not in names:
                 continue
-            label = Field("", static=f"unassigned-{name.removeprefix(self._schema.get_namespace(kind)).lower()}")
-            derived = self._derive(entry, kind, label, comment, depth=depth)
+            noun = kind.kind.removeprefix(self._schema.get_namespace(kind)).lower()
+            derived = self._derive(entry, kind, Field("", static=f"unassigned-{noun}"), comment, depth=depth)
             if derived:
                 return derived
         return []
@@ -170,11 +171,8 @@ class LinkMapper:
         key = next(iter(get_candidate_keys(kind)), ())
         mandatory = [item for item in kind.attributes.values() if not item.optional and not item.read_only]
         is_named = len(key) == 1 and key[0].relationship is None
-        if (
-            not is_named
-            or depth > _MAX_PLACEHOLDER_DEPTH
-            or any(item.kind != "Text" or item.enum for item in mandatory)
-        ):
+        needs_only_text = all(item.kind == "Text" and not item.enum for item in mandatory)
+        if not is_named or not needs_only_text or depth > _MAX_PLACEHOLDER_DEPTH:
             return []
         entry = Entry(origin.table, kind, origin.rows, list(origin.filters), comments=[comment])
         entry.identifiers = (key[0].field,)
@@ -184,7 +182,7 @@ class LinkMapper:
         needed: list[Entry] = []
         for relationship in _list_writable(kind):
             if not relationship.optional:
-                parents = self._derive_placeholder(entry, relationship, (), depth=depth + 1)
+                parents = self._derive_placeholder(entry, relationship, depth=depth + 1)
                 if not parents:
                     return []
                 _add_placeholder(entry, relationship, parents[-1])

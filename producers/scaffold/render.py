@@ -57,7 +57,7 @@ def _render_entry(entry: Entry) -> Iterator[str]:
     for field in fields:
         if field.name not in transformed:
             yield from _render_comments(field.comments, indent=6)
-        yield f"      - {_render_inline(_describe_field(field))}"
+        yield f"      - {_render_inline(_describe_field(field, entry))}"
 
 
 def _render_expression(expression: str) -> str:
@@ -74,7 +74,7 @@ def _get_result_column(field: str) -> str:
     return f"infrahub_{field}"
 
 
-def _describe_field(field: Field) -> dict[str, Any]:
+def _describe_field(field: Field, entry: Entry) -> dict[str, Any]:
     description: dict[str, Any] = {"name": field.name}
     if field.value is None:
         description["static"] = field.static
@@ -82,6 +82,8 @@ def _describe_field(field: Field) -> dict[str, Any]:
         description["mapping"] = field.value.text if field.value.is_path else _get_result_column(field.name)
     if field.reference is not None:
         description["reference"] = field.reference
+    if field.value is None and field.name not in entry.identifiers:
+        description["create_only"] = True  # A made-up value must not replace a real one.
     return description
 
 

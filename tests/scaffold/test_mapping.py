@@ -92,6 +92,16 @@ def test_mandatory_peers_get_placeholders_up_the_hierarchy(trial: Trial) -> None
     assert trial.list_creates("AcmeMetro") == {"unassigned-metro": {"parent": "unassigned-country"}}
 
 
+def test_made_up_values_do_not_replace_real_ones(trial: Trial) -> None:
+    trial.serve_source({"dcim.sites": [AMS]})
+    site = kind("Site", relationship("parent", "AcmeMetro", optional=False), attribute("tier"))
+    store = trial.serve_kinds(kind("Metro"), site).store
+    store.create("AcmeSite", {"name": "AMS", "tier": "gold", "parent": store.create("AcmeMetro", {"name": "Randstad"})})
+    trial.run("init")
+
+    assert [operation.kind for operation in trial.plan()] == ["AcmeMetro"]
+
+
 def test_kind_that_cannot_be_filled_is_reported_and_not_referred_to(trial: Trial) -> None:
     trial.serve_source(SITES | {"dcim.devices": [device(1, "sw1")]})
     trial.serve_kinds(kind("Site", attribute("floors", "Number")), kind("Device", relationship("site", "AcmeSite")))
