@@ -34,6 +34,13 @@ class Mutant:
 
 MUTANTS = (
     Mutant(
+        "init does not rename what Infrahub already has",
+        "producers/scaffold/twins.py",
+        "entry.table.qualifies_all and existing.keys().isdisjoint(names)",
+        "entry.table.qualifies_all",
+        "tests/scaffold/test_mapping.py::test_qualifying_never_creates_an_object_again",
+    ),
+    Mutant(
         "sync releases only the changes that it has shown",
         "ledger/app/sync.py",
         "return run.run_id == shown.run_id or run.approval.covers(await _compute_fingerprint(shown))",

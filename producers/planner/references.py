@@ -315,6 +315,8 @@ class _Resolver:
     def _find_row(self, record: SourceRecord, field: FieldMapping, reference: RowId) -> SourceRecord:
         declared = field.reference or ""
         records = self.rows.find_by_row_id(self._list_concrete_kinds(declared) or (declared,), reference)
+        if len(records) > 1:  # A row that also gives a placeholder means its own object.
+            records = [found for found in records if not found.entry.is_constant] or records
         if len(records) != 1:
             raise self._build_error(record, field, reference, [self.rows.describe(found) for found in records])
         return records[0]

@@ -180,7 +180,7 @@ class AttributeMapper:
             if ratio == 1:
                 return value
             converted = f"{value} * {_format_factor(ratio)}" if ratio > 1 else f"{value} / {_format_factor(1 / ratio)}"
-        field.comments.append(f"In {unit}, rounded. What would become 0 stays empty.")
+        field.comments.append(f"Converted to {unit} and rounded. What would become 0 stays empty.")
         return Expression(f"(({converted}) | round | int or none) if {value} else none")
 
     # Validation
@@ -226,6 +226,7 @@ def _match_choices(
 
 def _build_lookup(value: Expression, translation: Mapping[Any, Any], *, keeps_others: bool) -> Expression:
     """Return the translated value. One that is not listed is kept, or else becomes null."""
+    translation = {source: translation[source] for source in sorted(translation, key=str)}
     changed = {source: choice for source, choice in translation.items() if source != choice}
     if keeps_others and not changed:
         return value
@@ -233,7 +234,7 @@ def _build_lookup(value: Expression, translation: Mapping[Any, Any], *, keeps_ot
     if not keeps_others:
         return Expression(f"{guard}{translation!r}.get({operand})")
     if all(str(source).lower() == choice for source, choice in translation.items()):
-        return Expression(f"{value} | lower if {value} else none")
+        return Expression(f"({guard}{operand} or '') | lower")
     return Expression(f"{guard}{changed!r}.get({operand}, {operand})")
 
 

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import Any
 
 from ledger.core.schema import Kind, Relationship
 from ledger.plan.validation.keying import get_candidate_keys
@@ -211,12 +210,12 @@ def _build_field(entry: Entry, relationship: Relationship, links: Sequence[_Link
         field.value = Expression.from_column(first.column)
         return field
 
-    values = [_select_peers(entry, relationship, link, field) for link in links]
+    values = [_select_peers(relationship, link, field) for link in links]
     field.value = values[0] if len(values) == 1 else Expression(" or ".join(map(str, values)))
     return field
 
 
-def _select_peers(entry: Entry, relationship: Relationship, link: _Link, field: Field) -> Expression:
+def _select_peers(relationship: Relationship, link: _Link, field: Field) -> Expression:
     column = link.column
     value = Expression.from_column(column)
     if link.misfits:
@@ -225,14 +224,10 @@ def _select_peers(entry: Entry, relationship: Relationship, link: _Link, field: 
             value = Expression(f"{value} | rejectattr({column.peer_type!r}, 'in', {link.misfits!r}) | list")
         else:
             value = Expression(f"none if {Expression.parse(column.peer_type)} in {link.misfits!r} else {value}")
-    if column.many and relationship.cardinality == "one" and any(map(_has_several, value.evaluate(entry.rows))):
+    if column.many and relationship.cardinality == "one":
         field.comments.append("The schema takes one peer, so the field stays empty for a row that has several.")
         value = Expression(f"{value} if ({value} or []) | length == 1 else none")
     return value
-
-
-def _has_several(peers: Sequence[Mapping[str, Any]] | None) -> bool:
-    return peers is not None and len(peers) > 1
 
 
 def _add_placeholder(entry: Entry, relationship: Relationship, placeholder: Entry) -> None:

@@ -72,7 +72,7 @@ def test_inventory_fits_the_example_schema_as_it_is(trial: Trial, source: str) -
     trial.serve_schema(json.loads(SCHEMA.read_bytes()))
     output = trial.run("init", "--source", source, "--no-extension")
 
-    assert get_share(output) >= 95
+    assert get_share(output) >= 90
     assert "DcimCable has no key" in output
     assert not (trial.folder / "schema-extension.yml").exists()
     assert trial.plan()

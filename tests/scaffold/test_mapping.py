@@ -81,15 +81,19 @@ def test_missing_choice_is_added_or_else_approximated(trial: Trial, options: tup
 
 
 def test_mandatory_peers_get_placeholders_up_the_hierarchy(trial: Trial) -> None:
-    trial.serve_source({"dcim.sites": [AMS]})
+    trial.serve_source({"dcim.sites": [AMS], "dcim.devices": [device(1, "sw1")]})
     site = kind("Site", relationship("parent", "AcmeMetro", optional=False), attribute("shortname"), attribute("tier"))
-    trial.serve_kinds(kind("Country"), kind("Metro", relationship("parent", "AcmeCountry", optional=False)), site)
+    metro = kind("Metro", relationship("parent", "AcmeCountry", optional=False))
+    places = [place | {"inherit_from": ["AcmePlace"]} for place in (kind("Country"), metro, site)]
+    located = kind("Device", relationship("location", "AcmePlace"))
+    trial.serve_kinds(*places, located, generics=(kind("Place"),))
     trial.run("init")
+    (trial.folder / "config.yml").write_text(trial.read().replace("reference: AcmeSite", "reference: AcmePlace"))
 
-    assert trial.list_creates("AcmeSite") == {
-        "AMS": {"shortname": "ams", "tier": "unknown", "parent": "unassigned-metro"}
-    }
+    expected = {"shortname": "ams", "tier": "unknown", "parent": "unassigned-metro"}
+    assert trial.list_creates("AcmeSite") == {"AMS": expected}
     assert trial.list_creates("AcmeMetro") == {"unassigned-metro": {"parent": "unassigned-country"}}
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"location": "AMS"}}  # The placeholders come from its row too.
 
 
 def test_made_up_values_do_not_replace_real_ones(trial: Trial) -> None:

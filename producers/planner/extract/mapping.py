@@ -82,6 +82,11 @@ class EntryMapping:
         """The entry's name in reviews and errors."""
         return f"{self.index}:{self.endpoint}"
 
+    @property
+    def is_constant(self) -> bool:
+        """Whether all fields are static, so that all rows give the same object."""
+        return all(field.is_static for field in self.fields)
+
     @cached_property
     def create_only_fields(self) -> frozenset[str]:
         """The fields that only a create sets. They are never claimed, so they never conflict."""

@@ -154,15 +154,14 @@ tables:
     endpoint: ipam.prefixes
     columns:
       {prefix: {fields: [network, cidr]}, description, status, role, namespace, locations, tenant, tags,
-       is_pool: {value: "type.value == 'pool'"}, vlan: {peers: [ipam.vlans]}, vrfs: {peers: [ipam.vrfs], many: true},
-       parent: {peers: [ipam.prefixes]}}
+       is_pool: {value: "type.value == 'pool'"}, vlan: {peers: [ipam.vlans]}, vrfs: {peers: [ipam.vrfs], many: true}}
   - name: ip address
     endpoint: ipam.ip-addresses
     columns:
       {address: {fields: [ip]}, description, dns_name, status, role, tenant, tags,
        namespace: {value: parent.namespace, peers: [ipam.namespaces], fields: [ip_namespace]},
-       interface: {value: interfaces + vm_interfaces, peers: [dcim.interfaces, virtualization.interfaces],
-                   peer_type: object_type, many: true, fields: [port, assigned_to]}}
+       interfaces: {value: interfaces + vm_interfaces, peers: [dcim.interfaces, virtualization.interfaces],
+                    peer_type: object_type, many: true, fields: [port, assigned_to]}}
 
   - {name: circuit type, endpoint: circuits.circuit-types, columns: {name, description}}
   - name: circuit
