@@ -44,6 +44,7 @@ class RestServer:
 
     rows: dict[str, list[dict[str, Any]]]
     url: str = ""
+    token: str = TOKEN
     version: str = "3.2"
     filters_by_id: bool = True
     max_page_size: int = 3
@@ -55,7 +56,7 @@ class RestServer:
         self.requests.append(request)
         if self.responses:
             return self.responses.pop(0)
-        if request.headers.get("authorization") != f"Token {TOKEN}":
+        if request.headers.get("authorization") != f"Token {self.token}":
             return httpx.Response(403, json={"detail": "Invalid token"})
         endpoint = request.url.path.removeprefix("/api/").strip("/").replace("/", ".")
         rows = self.rows.get(endpoint)

@@ -1,0 +1,277 @@
+"""The invariants. They compare Infrahub with the model, and ask the product only how it explains a difference."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from ledger.approvals import HeldChange
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.describe import format_object
+from tests.schedules.month.delivery import PassReport
+from tests.schedules.month.model import Item, Model
+from tests.schedules.month.person import describe_change
+from tests.schedules.month.servers import ATTRIBUTES, PARENT_FIELDS, Node, Nodes
+
+
+@dataclass(frozen=True)
+class Edit:
+    """A value that somebody has set in Infrahub."""
+
+    node_id: str
+    field: str
+    value: str
+    previous: str
+
+
+@dataclass(frozen=True)
+class Writes:
+    """What one source did to Infrahub, in a pass or after a review.
+
+    Attributes:
+        held: The source's changes that were waiting or rejected beforehand.
+        approved: Those that the person has approved.
+    """
+
+    source: str
+    before: Nodes
+    after: Nodes
+    held: Sequence[HeldChange]
+    approved: Sequence[HeldChange]
+
+    def is_approved(self, target: str) -> bool:
+        return any(target in _list_targets(change) for change in self.approved)
+
+
+@dataclass(frozen=True)
+class Difference:
+    """A row without a node, a node without a row, or a field in which the two differ."""
+
+    item: Item | None
+    node: Node | None
+    field: str | None = None
+
+    def __str__(self) -> str:
+        if self.item is None:
+            return f"{self.node} has no row"
+        if self.node is None:
+            return f"{self.item} has no node"
+        return f"{self.item} differs from {self.node} in {self.field}"
+
+
+class Checks:
+    """Each ``check`` method raises ``AssertionError``.
+
+    Attributes:
+        edits: Everything that has been set by hand.
+    """
+
+    def __init__(self, model: Model) -> None:
+        self._model = model
+        self.edits: list[Edit] = []
+        self._sources_by_node: dict[str, set[str]] = defaultdict(set)  # Those that have had a row for it.
+
+    def check_writes(self, writes: Writes) -> None:
+        """Check that writes have harmed no object, and that none of them lacked a decision."""
+        self._note_sources(writes.source, writes.before)
+        self._note_sources(writes.source, writes.after)
+        for node in writes.before.values():
+            if node.id in writes.after:
+                self._check_identity(writes, node, writes.after[node.id])
+            else:
+                self._check_delete(writes, node)
+        self._check_edits(writes)
+        for change in writes.held:
+            # A change without a hold waits only for another one, and is free once that is withdrawn.
+            if change.hold is not None and not writes.is_approved(change.target):
+                assert not _has_run(change, writes), f"{describe_change(change)} ran without approval."
+
+    def check_pass(self, source: str, nodes: Nodes, report: PassReport, held: Sequence[HeldChange]) -> None:
+        """Check that each remaining difference is held, a listed problem, or skipped by a decision or a setting."""
+        assert report.status.error is None, f"The pass of {source} failed: {report.status.error}"
+        explanations = _Explanations(report, held, self._model.export(source))
+        for difference in self._iter_differences(source, nodes):
+            is_explained = explanations.covers(difference) or self._is_kept_edit(source, difference)
+            assert is_explained, f"{difference}, but {source} does not say why. {explanations.describe(difference)}"
+
+    def compare_with_model(self, nodes: Nodes) -> list[str]:
+        """Return each object that is only in the model or only in Infrahub, in the state that it has there."""
+        wanted: Counter[str] = Counter()
+        for item in self._model.items:
+            wanted[f"{item.kind} {item.values} in {item.parent and item.parent.serial}"] += 1
+        found: Counter[str] = Counter()
+        for node in nodes.values():
+            parent = nodes[node.parent_id].identity.serial if node.parent_id else None
+            found[f"{node.kind} {node.values} in {parent}"] += 1
+        return [f"missing: {text}" for text in wanted - found] + [f"surplus: {text}" for text in found - wanted]
+
+    # Writes
+
+    def _check_identity(self, writes: Writes, old: Node, new: Node) -> None:
+        """Allow a node to pass to another object only if that has replaced the old one under the same key."""
+        if old.identity == new.identity:
+            return
+        takeover = f"{old} became {new}"
+        rows = self._model.export(writes.source)
+        assert all(item.identity != old.identity for item in rows), f"{takeover}, although its own row is there."
+        names = {old.name, *(edit.previous for edit in self.edits if (edit.node_id, edit.field) == (old.id, "name"))}
+        assert new.name in names, f"{takeover}, although it had another name."
+        assert new.parent_id == old.parent_id, f"{takeover}, although it had another parent."
+
+    def _check_delete(self, writes: Writes, node: Node) -> None:
+        if self._model.sources[writes.source].approve_deletes:
+            assert writes.is_approved(node.id), f"{node} was deleted without the approval that the schedule requires."
+        item = self._model.find(node.identity)
+        if item is not None and self._sources_by_node[node.id] == {item.source}:
+            has_node = any(other.identity == node.identity for other in writes.after.values())
+            assert has_node, f"{node} was deleted, although the object exists."
+
+    def _check_edits(self, writes: Writes) -> None:
+        if self._model.sources[writes.source].on_drift == "overwrite":
+            return
+        for edit in self.edits:
+            old, new = writes.before.get(edit.node_id), writes.after.get(edit.node_id)
+            if old is None or new is None or self._sources_by_node[edit.node_id] != {writes.source}:
+                continue
+            if old.values[edit.field] == edit.value != new.values[edit.field]:
+                assert writes.is_approved(old.id), f"The edited {edit.field} of {old} was overwritten without approval."
+
+    def _note_sources(self, source: str, nodes: Nodes) -> None:
+        for item in self._model.export(source):
+            for node in nodes.values():
+                if node.identity == item.identity or _has_key(node, item, nodes):
+                    self._sources_by_node[node.id].add(source)
+
+    # Differences
+
+    def _iter_differences(self, source: str, nodes: Nodes) -> Iterator[Difference]:
+        """Compare Infrahub with what a source serves, be that right or wrong."""
+        items = self._model.export(source)
+        for item in items:
+            own_nodes = [node for node in nodes.values() if node.identity == item.identity]
+            if not own_nodes:
+                yield Difference(item, None)
+                continue
+            # An object that has moved between sources can have a second node for a while.
+            node = next((node for node in own_nodes if _has_key(node, item, nodes)), own_nodes[-1])
+            for field, value in item.exported_values.items():
+                if node.values.get(field) != value:
+                    yield Difference(item, node, field)
+            if not _has_parent(node, item, nodes):
+                yield Difference(item, node, PARENT_FIELDS[item.kind])
+
+        # Which of two sources must remove a node is not the model's business. The end of the month shows that one does.
+        identities = {item.identity for item in items}
+        for node in nodes.values():
+            if node.identity not in identities and self._sources_by_node[node.id] == {source}:
+                yield Difference(None, node)
+
+    def _is_kept_edit(self, source: str, difference: Difference) -> bool:
+        node, field = difference.node, difference.field
+        if self._model.sources[source].on_drift != "keep" or node is None or field is None:
+            return False
+        current = (node.id, field, node.values.get(field))
+        return any((edit.node_id, edit.field, edit.value) == current for edit in self.edits)
+
+
+class _Explanations:
+    """What the product says after a pass: its waiting and rejected changes, its problems and its skipped objects."""
+
+    def __init__(self, report: PassReport, held: Sequence[HeldChange], rows: Sequence[Item]) -> None:
+        self._coverage = report.coverage
+        self._problems = report.status.problems
+        self._held = held
+        self._has_nameless_row = any(item.exported_values["name"] is None for item in rows)
+
+    def covers(self, difference: Difference) -> bool:
+        if any(_resolves(change, difference) for change in self._held):
+            return True
+        if any(map(self._is_skipped_for_listed_reason, self._find_lines(difference))):
+            return True
+        # A row without a name may stand for any node, so none is deleted until it is corrected.
+        return difference.item is None and self._has_nameless_row and bool(self._problems)
+
+    def describe(self, difference: Difference) -> str:
+        lines = [f"{line.action}: {line.reason}" for line in self._find_lines(difference)]
+        return f"Its lines in the plan: {lines}"
+
+    def _find_lines(self, difference: Difference) -> list[CoverageLine]:
+        lines = []
+        for line in self._coverage:
+            is_about_node = difference.node is not None and line.destination_id == difference.node.id
+            if is_about_node or (
+                difference.item is not None and _names_item(line.kind, line.identity, difference.item)
+            ):
+                lines.append(line)
+        return lines
+
+    def _is_skipped_for_listed_reason(self, line: CoverageLine) -> bool:
+        if line.reason is None:
+            return False
+        if line.problem is not None:
+            return any(problem.key == line.problem for problem in self._problems)
+        name = format_object(line.kind, line.identity)
+        for problem in self._problems:
+            has_unnamed_objects = problem.count > len(problem.examples) or problem.held_back or problem.unlinked
+            if name in problem.examples or has_unnamed_objects:
+                return True
+        rejections = [change.approval.run_id for change in self._held if change.approval.rejection is not None]
+        return any(run_id in line.reason for run_id in rejections)
+
+
+def _list_targets(change: HeldChange) -> set[str]:
+    return {change.target, *(member.id for member in change.operation.cascade or ())}
+
+
+def _has_run(change: HeldChange, writes: Writes) -> bool:
+    operation = change.operation
+    if operation.action == "create":
+        created = [node for node in writes.after.values() if node.id not in writes.before]
+        wanted = (operation.kind, operation.field_values["serial"], operation.field_values["name"])
+        return any((*node.identity, node.name) == wanted for node in created)
+    old, new = writes.before.get(change.target), writes.after.get(change.target)
+    if operation.action == "delete":
+        return old is not None and new is None
+    if old is None or new is None:
+        return False
+    fields = set(ATTRIBUTES).intersection(change.observed or ())
+    return any(old.values[name] != new.values[name] == operation.field_values[name] for name in fields)
+
+
+def _resolves(change: HeldChange, difference: Difference) -> bool:
+    """Return whether a waiting or rejected change would remove a difference."""
+    operation, item, node, field = change.operation, difference.item, difference.node, difference.field
+    written = operation.field_values
+    if item is not None and node is None:
+        return (operation.kind, written.get("serial")) == item.identity
+    if node is None or node.id not in _list_targets(change):
+        return False
+    if item is None or field is None:
+        return operation.action == "delete" or "serial" in (change.observed or ())
+    if field in ATTRIBUTES:
+        return field in written and bool(written[field] == item.exported_values[field])
+    return field in written
+
+
+def _has_key(node: Node, item: Item, nodes: Nodes) -> bool:
+    return (node.kind, node.name) == (item.kind, item.name) and _has_parent(node, item, nodes)
+
+
+def _has_parent(node: Node, item: Item, nodes: Nodes) -> bool:
+    """Return whether a node has an object's parent. It is the parent's own difference if that is out of date."""
+    if item.parent is None or node.parent_id is None:
+        return True
+    parent = nodes[node.parent_id]
+    return parent.identity == item.parent.identity or parent.name == item.parent.name
+
+
+def _names_item(kind: str, identity: Mapping[str, Any], item: Item) -> bool:
+    """Return whether an identity in a plan is that of a row. A row without a valid key is named by its id."""
+    if kind != item.kind:
+        return False
+    if "_source_id" in identity:
+        return bool(identity["_source_id"] == str(item.row_id))
+    has_parent = item.parent is None or repr(item.parent.name) in repr(identity)
+    return identity.get("name") == item.name and has_parent

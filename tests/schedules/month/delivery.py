@@ -1,0 +1,120 @@
+"""How a source's rows reach Infrahub. The rest of the simulation knows only :class:`Delivery`."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, replace
+from typing import Any, Protocol
+
+import asyncpg
+import pytest
+
+from consumers.writer.hooks import Failpoint
+from consumers.writer.writer import BindingWriter
+from ledger.app import Application, apply, sync
+from ledger.app.plans import Plan
+from ledger.app.schedules import SyncStatus, get_sync, run_pass
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.read import load_plan_artifact
+from tests.schedules.month.model import Model
+from tests.support.ledgers.store import expire_lease
+
+BINDING_ID = 1
+"""The id of the only destination."""
+
+
+@dataclass(frozen=True)
+class PassReport:
+    """What a pass tells the operator: the status of its sync, and the coverage of its last plan."""
+
+    status: SyncStatus
+    coverage: Sequence[CoverageLine]
+
+
+class Delivery(Protocol):
+    """A way to run passes."""
+
+    async def run_pass(self, source: str) -> PassReport:
+        """Run a complete pass, and repeat it if it crashes."""
+
+    async def apply_queued_runs(self) -> None:
+        """Apply what has been approved."""
+
+    def crash_at(self, failpoint: Failpoint) -> None:
+        """Make the writer die when it next reaches a failpoint."""
+
+
+def build_schedules(model: Model) -> str:
+    """Return the settings that schedule the model's sources."""
+    lines = []
+    for source in model.sources.values():
+        lines += ["[[sync]]", f'name = "{source.name}"', f'config_file = "{source.name}.yml"', 'schedule = "@daily"']
+        lines += ["prune = true", f"approve_deletes = {str(source.approve_deletes).lower()}"]
+    return "\n".join(lines)
+
+
+class _Crash(BaseException):
+    """The death of the worker, which no handler of the product may survive."""
+
+
+class ScheduledDelivery:
+    """Runs scheduled passes and their writer in this process."""
+
+    def __init__(self, app: Application, admin_dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
+        self._app = app
+        self._admin_dsn = admin_dsn
+        self._coverage: list[CoverageLine] = []
+        self._failpoint: Failpoint | None = None
+        self._is_dead = False
+        self._plan_source, self._create_writer = sync.plan_source, apply.create_writer
+        monkeypatch.setattr(sync, "plan_source", self._plan_and_read_coverage)
+        monkeypatch.setattr(apply, "create_writer", self._create_mortal_writer)
+
+    async def run_pass(self, source: str) -> PassReport:
+        [entry] = [entry for entry in self._app.settings.sync if entry.name == source]
+        is_complete = False
+        while not is_complete:
+            async with self._restarting_after_crash():
+                assert await run_pass(self._app, entry), "The pass found its source busy."
+                is_complete = True
+        return PassReport(await get_sync(self._app, source), self._coverage)
+
+    async def apply_queued_runs(self) -> None:
+        ledger = await self._app.get_ledger()
+        async with self._restarting_after_crash():
+            for command in await ledger.list_open_commands(BINDING_ID):
+                await self._app.wait(command.run_id)
+
+    def crash_at(self, failpoint: Failpoint) -> None:
+        self._failpoint = failpoint
+
+    async def _plan_and_read_coverage(self, *arguments: Any, **options: Any) -> Plan:
+        """Read the coverage at once, because a pass removes the files of the plans that it does not commit."""
+        plan = await self._plan_source(*arguments, **options)
+        self._coverage = []
+        for part in plan.parts:
+            self._coverage += load_plan_artifact(part.run_dir).coverage or ()
+        return plan
+
+    def _create_mortal_writer(self, *arguments: Any) -> BindingWriter:
+        writer = self._create_writer(*arguments)
+        writer.hooks = replace(writer.hooks, on_failpoint=self._reach)
+        return writer
+
+    def _reach(self, failpoint: Failpoint) -> None:
+        # Every append and the release of the lease have failpoints, so a dead writer cannot clean up.
+        if self._is_dead or failpoint is self._failpoint:
+            self._is_dead = True
+            raise _Crash
+
+    @asynccontextmanager
+    async def _restarting_after_crash(self) -> AsyncIterator[None]:
+        try:
+            yield
+        except _Crash:
+            self._is_dead, self._failpoint = False, None
+            admin = await asyncpg.connect(self._admin_dsn)
+            await expire_lease(admin, BINDING_ID)
+            await admin.close()
+            await self.apply_queued_runs()

@@ -1,0 +1,106 @@
+"""The operator. She knows the real network, and has nothing but what a browser or the HTTP API offers."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable
+
+from pydantic import SecretStr
+
+from ledger.app import Application
+from ledger.app.schedules import trigger_sync
+from ledger.approvals import HeldChange
+from ledger.plan.describe import format_object
+from tests.schedules.month.delivery import BINDING_ID
+from tests.schedules.month.model import Identity, Model
+from tests.schedules.month.servers import Nodes
+
+
+def describe_change(change: HeldChange) -> str:
+    operation = change.operation
+    cause = change.hold.cause if change.hold else "dependant"
+    return f"{operation.action} {format_object(operation.kind, operation.identity)} [{cause}]"
+
+
+def group_by_request(changes: Iterable[HeldChange]) -> dict[str, list[HeldChange]]:
+    """Return changes by run id, in their order."""
+    requests = defaultdict(list)
+    for change in changes:
+        requests[change.approval.run_id].append(change)
+    return requests
+
+
+class Person:
+    """Decides as a remote caller with an approver's token.
+
+    Attributes:
+        approved: The changes that she has approved, until the checks take them.
+    """
+
+    def __init__(self, app: Application, token: SecretStr, model: Model, log: list[str]) -> None:
+        self._api = app.on_behalf_of("grace", authenticated=True)
+        self._token = token
+        self._model = model
+        self._log = log
+        self.approved: list[HeldChange] = []
+
+    async def list_waiting(self, source: str) -> list[HeldChange]:
+        return await (await self._api.get_ledger()).list_waiting_changes(BINDING_ID, source)
+
+    async def list_rejected(self, source: str) -> list[HeldChange]:
+        return await (await self._api.get_ledger()).list_rejected_changes(BINDING_ID, source)
+
+    async def trigger(self, source: str) -> None:
+        await trigger_sync(self._api, source)
+
+    async def review(self, source: str, nodes: Nodes, *, doubted: Collection[str] = ()) -> None:
+        """Reject the waiting changes that are wrong or whose targets are ``doubted``, and approve the others."""
+        for run, changes in group_by_request(await self.list_waiting(source)).items():
+            if changes[0].approval.state != "waiting":  # It was approved, and then refused as out of date.
+                continue
+            unwanted = [item for item in changes if item.target in doubted or not self._is_right(source, item, nodes)]
+            remainder = await self._reject(run, unwanted, whole=len(unwanted) == len(changes)) if unwanted else run
+            if remainder is not None:
+                await self._approve(source, remainder)
+
+    async def lift_rejections(self, source: str, nodes: Nodes) -> None:
+        """Lift each rejection that has no wrong change."""
+        for run, changes in group_by_request(await self.list_rejected(source)).items():
+            if all(self._is_right(source, change, nodes) for change in changes):
+                self._note("lifts the rejection of", changes)
+                await self._api.approve(run, reason="It is right after all.", token=self._token)
+
+    async def _reject(self, run: str, changes: list[HeldChange], *, whole: bool) -> str | None:
+        """Reject some changes of a request, and return the run that has the rest."""
+        self._note("rejects", changes)
+        only = [] if whole else [change.target for change in changes]
+        return (await self._api.reject(run, reason="Not this.", only=only, token=self._token)).remainder
+
+    async def _approve(self, source: str, run: str) -> None:
+        changes = group_by_request(await self.list_waiting(source))[run]
+        self._note("approves", changes)
+        self.approved += changes
+        await self._api.approve(run, reason="Checked.", token=self._token)
+
+    def _is_right(self, source: str, change: HeldChange, nodes: Nodes) -> bool:
+        """Return False if a change deletes or overwrites a real object, or creates one that does not exist."""
+        operation = change.operation
+        if operation.action == "delete":
+            members = [nodes[member.id] for member in operation.cascade or () if member.id in nodes]
+            return not any(self._needs_node(source, node.identity, nodes) for node in members)
+        written = Identity(operation.kind, operation.field_values.get("serial", ""))
+        if operation.action == "create":
+            return self._model.find(written) is not None
+        node = nodes.get(change.target)
+        if node is None or not written.serial or written == node.identity:
+            return True
+        has_own_node = any(other.identity == written for other in nodes.values())
+        return not has_own_node and not self._needs_node(source, node.identity, nodes)
+
+    def _needs_node(self, source: str, identity: Identity, nodes: Nodes) -> bool:
+        item = self._model.find(identity)
+        is_only_node = sum(node.identity == identity for node in nodes.values()) == 1
+        return item is not None and item.source == source and is_only_node
+
+    def _note(self, verb: str, changes: Iterable[HeldChange]) -> None:
+        self._log.append(f"    she {verb} {', '.join(map(describe_change, changes))}")

@@ -1,0 +1,55 @@
+"""A month of ordinary events and accidents, checked against a model. ``tests.schedules.month`` describes the parts."""
+
+from __future__ import annotations
+
+import os
+import random
+from pathlib import Path
+from unittest import mock
+
+import pytest
+from pydantic import SecretStr
+
+from ledger.app import Application, load_settings
+from ledger.app.tokens import Role, create_token
+from tests.schedules.month.checks import Checks
+from tests.schedules.month.delivery import ScheduledDelivery, build_schedules
+from tests.schedules.month.model import Model
+from tests.schedules.month.person import Person
+from tests.schedules.month.servers import run_servers
+from tests.schedules.month.simulation import Clock, Month
+from tests.support.harness.cli import CommandLine, accept_test_cluster
+
+SEEDS_VARIABLE = "MONTH_SEEDS"
+
+
+def list_seeds() -> range:
+    """Return the seeds that the variable selects, as in ``7`` or ``1-100``. The default is the first."""
+    first, _, last = os.environ.get(SEEDS_VARIABLE, "1").partition("-")
+    return range(int(first), int(last or first) + 1)
+
+
+@pytest.mark.parametrize("seed", list_seeds())
+async def test_month_harms_no_object_and_ends_equal_to_the_model(
+    seed: int, tmp_path: Path, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rng, clock = random.Random(seed), Clock()
+    model = Model(rng)
+    log: list[str] = []
+    accept_test_cluster(monkeypatch)
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "apply-ledger.toml").write_text(build_schedules(model))
+    variables = {"APPLY_LEDGER_DSN": private_dsns["admin"], "APPLY_LEDGER_WRITER__SETTLE_SECONDS": "0"}
+
+    with run_servers(tmp_path, seed) as servers:
+        environment = CommandLine(tmp_path, servers.infrahub, "main", tmp_path, variables).environment
+        with mock.patch.dict(os.environ, environment, clear=True):
+            async with Application.open(load_settings()) as app:
+                app.clock = clock.read
+                token = await create_token(app, "grace", Role.APPROVER)
+                person = Person(app, SecretStr(token.text), model, log)
+                delivery = ScheduledDelivery(app, private_dsns["admin"], monkeypatch)
+                try:
+                    await Month(rng, model, servers, delivery, person, Checks(model), clock, log).run()
+                finally:  # pytest shows this if the test fails.
+                    print(f"Repeat this month with {SEEDS_VARIABLE}={seed}.", *log, sep="\n")
