@@ -201,11 +201,11 @@ async def run_pass(context: Context, entry: SyncSettings, wait: WaitOptions = Wa
 
 async def _require_own_source(context: Context, name: str, target: SyncTarget) -> None:
     """Refuse two entries for one source, which would prune each other's objects."""
-    for other in await list_syncs(context):
-        is_other_entry = other.name != name and context.settings.find_sync(other.name) is not None
-        if is_other_entry and (other.source, other.url, other.branch) == target:
+    ledger = await context.get_ledger()
+    for other in await ledger.list_schedule_names(target):
+        if other != name and context.settings.find_sync(other) is not None:
             raise ConflictError(
-                f"Sync '{name}' has the same source as '{other.name}'.", next_action="rename one configuration"
+                f"Sync '{name}' has the same source as '{other}'.", next_action="rename one configuration"
             )
 
 

@@ -7,13 +7,14 @@ on release: do not use the pool for session settings, session locks or LISTEN.
 from __future__ import annotations
 
 import asyncio
+import random
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from inspect import get_annotations
 from typing import Any, Self, TypeVar
 
 import asyncpg
-from tenacity import AsyncRetrying, retry_if_exception, stop_after_delay, wait_random_exponential
 
 from ledger.store.connection import Timeouts, build_session_settings, check_server, validate_dsn
 from ledger.store.errors import DRIVER_ERRORS, is_transient, translate_errors
@@ -23,17 +24,23 @@ T = TypeVar("T")
 PAGE_SIZE = 5000
 """The number of rows that one statement reads from a long table."""
 _CLOSE_TIMEOUT = 5.0
+_FIRST_RETRY_DELAY = 0.02
+_MAX_RETRY_DELAY = 1.0
+_JITTER = random.SystemRandom()
 
 
 async def retry_transient(seconds: float, func: Callable[..., Awaitable[T]], *arguments: Any) -> T:
     """Call ``func``, and retry transient driver errors for up to ``seconds``."""
-    retrying = AsyncRetrying(
-        retry=retry_if_exception(is_transient),
-        stop=stop_after_delay(seconds),
-        wait=wait_random_exponential(multiplier=0.02, max=1.0),
-        reraise=True,
-    )
-    return await retrying(func, *arguments)
+    # Every query passes through here, and setting up tenacity takes longer than most of them.
+    deadline, max_delay = time.monotonic() + seconds, _FIRST_RETRY_DELAY
+    while True:
+        try:
+            return await func(*arguments)
+        except Exception as error:
+            if not is_transient(error) or time.monotonic() >= deadline:
+                raise
+        await asyncio.sleep(_JITTER.uniform(0, max_delay))
+        max_delay = min(2 * max_delay, _MAX_RETRY_DELAY)
 
 
 @asynccontextmanager

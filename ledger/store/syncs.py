@@ -149,6 +149,10 @@ class SyncQueries(RunQueries):
         runs = await self._find_runs(filters, before=None, limit=1)
         return runs[0] if runs else None
 
+    async def list_schedule_names(self, target: SyncTarget) -> list[str]:
+        """Return the names of the schedules of a source."""
+        return [row["name"] for row in await self._session.fetch_all("schedules_of_source", *target)]
+
     async def declare_schedule(
         self, name: str, target: SyncTarget, cron: str, next_pass: datetime, *, approve_deletes: bool = True
     ) -> None:

@@ -63,6 +63,9 @@ where (s.name is not null or url <> '' and (p.forgotten is not true or c.committ
   and ($1::text is null or $1 = coalesce(s.name, source))
 order by 1, s.name nulls last, url, branch;
 
+-- name: schedules_of_source
+select name from ledger.schedule where source = $1 and url = $2 and branch = $3 order by name;
+
 -- name: has_open_run
 -- Whether a run of source $2 is queued or in progress.
 select exists (

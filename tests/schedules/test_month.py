@@ -29,6 +29,7 @@ def list_seeds() -> range:
     return range(int(first), int(last or first) + 1)
 
 
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", list_seeds())
 async def test_month_harms_no_object_and_ends_equal_to_the_model(
     seed: int, tmp_path: Path, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch

@@ -86,7 +86,9 @@ def run_servers(folder: Path, seed: int) -> Iterator[Servers]:
     """Run empty servers. The seed determines the node ids."""
     with ExitStack() as stack:
         infrahub = stack.enter_context(RunningSandbox(_build_schema(), token=TOKEN, seed=str(seed)))
-        apis = {name: stack.enter_context(serve_rows(RestServer({}, max_page_size=100))) for name in SOURCES}
+        apis = {name: RestServer({}, max_page_size=100) for name in SOURCES}
+        for api in apis.values():
+            stack.enter_context(serve_rows(api, poll_interval=0.3))
         yield Servers(infrahub, apis, folder)
 
 
@@ -108,9 +110,10 @@ def _build_configuration(source: Source, url: str) -> dict[str, Any]:
         entries = [_build_entry(SITE), _build_entry(RACK, parent=SITE), _build_entry(CABINET, parent=SITE)]
     else:
         entries = [_build_entry(DEVICE, site=SITE, backup_site=SITE), _build_entry(PORT, parent=DEVICE)]
+    settings = {"url": url, "token": source.token, "verify_ssl": False}  # Loading the system's CAs is slow.
     return {
         "name": source.name,
-        "source": {"name": "netbox", "settings": {"url": url, "token": source.token}},
+        "source": {"name": "netbox", "settings": settings},
         "destination": {"name": "infrahub"},
         "on_drift": source.on_drift,
         "schema_mapping": entries,

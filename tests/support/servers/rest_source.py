@@ -88,8 +88,8 @@ def serve_recording(name: str, *, tls: bool = False) -> AbstractContextManager[R
 
 
 @contextmanager
-def serve_rows(state: RestServer, *, tls: bool = False) -> Iterator[RestServer]:
-    """Run a server in a thread."""
+def serve_rows(state: RestServer, *, tls: bool = False, poll_interval: float = 0.01) -> Iterator[RestServer]:
+    """Run a server in a thread. It takes up to ``poll_interval`` seconds to stop."""
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
@@ -106,7 +106,7 @@ def serve_rows(state: RestServer, *, tls: bool = False) -> Iterator[RestServer]:
             context.load_cert_chain(CERTIFICATE)
             server.socket = context.wrap_socket(server.socket, server_side=True)
         state.url = f"{'https' if tls else 'http'}://127.0.0.1:{server.server_port}"
-        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        threading.Thread(target=server.serve_forever, args=(poll_interval,), daemon=True).start()
         try:
             yield state
         finally:
