@@ -13,6 +13,7 @@ import pytest
 from consumers.writer.hooks import Failpoint
 from consumers.writer.writer import BindingWriter
 from ledger.app import Application, apply, sync
+from ledger.app.planning import plan_source
 from ledger.app.plans import Plan
 from ledger.app.schedules import SyncStatus, get_sync, run_pass
 from ledger.plan.coverage import CoverageLine
@@ -67,7 +68,7 @@ class ScheduledDelivery:
         self._coverage: list[CoverageLine] = []
         self._failpoint: Failpoint | None = None
         self._is_dead = False
-        self._plan_source, self._create_writer = sync.plan_source, apply.create_writer
+        self._create_writer = apply.create_writer
         monkeypatch.setattr(sync, "plan_source", self._plan_and_read_coverage)
         monkeypatch.setattr(apply, "create_writer", self._create_mortal_writer)
 
@@ -91,7 +92,7 @@ class ScheduledDelivery:
 
     async def _plan_and_read_coverage(self, *arguments: Any, **options: Any) -> Plan:
         """Read the coverage at once, because a pass removes the files of the plans that it does not commit."""
-        plan = await self._plan_source(*arguments, **options)
+        plan = await plan_source(*arguments, **options)
         self._coverage = []
         for part in plan.parts:
             self._coverage += load_plan_artifact(part.run_dir).coverage or ()
