@@ -59,7 +59,7 @@ def sync(program: LiveProgram, mapping: list[Row], **rows: list[Row]) -> None:
 
 
 def read_device_ids(program: LiveProgram) -> dict[str, str]:
-    query = 'query { DcimDevice(location__name__value: "identity-site") { edges { node { id name { value } } } } }'
+    query = 'query { DcimDevice(device_type__name__value: "identity-type") { edges { node { id name { value } } } } }'
     nodes = [edge["node"] for edge in program.branch.query(query)["DcimDevice"]["edges"]]
     return {node["name"]["value"]: node["id"] for node in nodes}
 
