@@ -15,7 +15,7 @@ from ledger.plan.validation.normal_form import normal_form
 from producers.planner.extract.cells import convert_value
 from producers.planner.extract.mapping import FieldMapping
 from producers.planner.extract.object_types import is_same_type
-from producers.scaffold.catalog import Column, find_synonyms, load_vocabulary, stem
+from producers.scaffold.catalog import Column, load_vocabulary, stem
 from producers.scaffold.draft import Entry, Expression, Field, UnmappableError, has_data
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.schema import Schema, is_built_in
@@ -60,13 +60,13 @@ class AttributeMapper:
         names = self.schema.list_field_names(entry.kind, attribute.name)
         columns = []
         for column in entry.table.columns:
-            if not column.peers or column.custom_type:
-                is_fitting = not names.isdisjoint(column.list_names())
-            else:
-                # A rack can be the peer of "location", but not its text. Without any peer, nothing shows what fits.
-                own_names = column.list_names() if column.choices is not None else find_synonyms(column.name)
-                is_fitting = not names.isdisjoint(own_names) and bool(self._find_peer(entry, column))
-            if is_fitting:
+            if names.isdisjoint(column.list_names()):
+                continue
+            # Without any peer, nothing shows whether the names of a link's peers would fit.
+            is_unknown = column.peers and not column.custom_type and not self._find_peer(entry, column)
+            # A rack can be the peer of a relationship "location", but it is not what a text of that name means.
+            is_other_place = attribute.name in ("location", "parent") and column.name != attribute.name
+            if not is_unknown and not is_other_place:
                 columns.append(column)
         return sorted(columns, key=lambda column: (bool(column.custom_type), stem(column.name) != stem(attribute.name)))
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from ledger.core.schema import Attribute
+from ledger.plan.validation.attribute_values import check_value
 from ledger.plan.validation.keying import get_candidate_keys
 from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
 from producers.scaffold.attributes import AttributeMapper
@@ -16,7 +18,8 @@ from producers.scaffold.kinds import Pair, build_filters
 from producers.scaffold.links import LinkMapper
 from producers.scaffold.schema import Schema
 
-_UNKNOWN = "unknown"
+_STAND_INS = ("unknown", "other", 0, False)
+"""What a mandatory attribute gets if the source has no value: the first of these that the schema accepts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,9 +85,10 @@ def _fill_mandatory(entry: Entry, attribute: Attribute, attributes: AttributeMap
     if field is not None and all(map(has_data, entry.evaluate(attribute.name))):
         return
 
-    has_unknown = _UNKNOWN in (attribute.choices or ()) or attributes.can_add_choices(entry, attribute)
-    if not is_key and (has_unknown or (is_text and not attribute.regex)):
-        _default_to_unknown(entry, attribute)
+    can_add_choice = attributes.can_add_choices(entry, attribute)
+    stand_ins = [value for value in _STAND_INS if can_add_choice or not check_value(attribute, value)]
+    if stand_ins and not is_key:
+        _add_stand_in(entry, attribute, stand_ins[0])
     elif field is None:
         raise UnmappableError(f"{entry.kind.kind} needs a value for {attribute.name}, and no column fits")
     elif field.column is not None:
@@ -106,13 +110,13 @@ def _copy_name(entry: Entry, attribute: Attribute) -> Field | None:
     return field
 
 
-def _default_to_unknown(entry: Entry, attribute: Attribute) -> None:
-    field = entry.fields.setdefault(attribute.name, Field(attribute.name, static=_UNKNOWN))
+def _add_stand_in(entry: Entry, attribute: Attribute, value: Any) -> None:
+    field = entry.fields.setdefault(attribute.name, Field(attribute.name, static=value))
     if field.value is not None:
-        field.value = Expression(f"{field.value} or {_UNKNOWN!r}")
-    if attribute.choices is not None and _UNKNOWN not in attribute.choices:
-        field.new_choices = [*field.new_choices, _UNKNOWN]
-    field.comments.append("Guess: the schema needs a value.")
+        field.value = Expression(f"{field.value} or {value!r}")
+    if attribute.choices is not None and value not in attribute.choices:
+        field.new_choices = [*field.new_choices, value]
+    field.comments.append(f"Guess: {value!r}, because the schema needs a value that the source does not have.")
 
 
 def _choose_identifiers(entry: Entry) -> tuple[str, ...]:

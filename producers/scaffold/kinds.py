@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
@@ -30,8 +31,8 @@ def pair_tables(tables: Sequence[Table], schema: Schema) -> list[Pair]:
     pending = list(pairs.values())
     while pending:
         for pair in _follow_links(pending.pop(0), tables, schema):
-            is_unpaired = all(other.endpoint != pair.table.endpoint for other in pairs)
-            if is_unpaired and _is_free(pair, pairs.values()):
+            # The kind need not be free: one Organization may be both a manufacturer and a provider.
+            if all(other.endpoint != pair.table.endpoint for other in pairs):
                 pairs[pair.table] = pair
                 pending.append(pair)
     return [pairs[table] for table in tables if table in pairs]
@@ -65,7 +66,7 @@ def _rank(pair: Pair, position: int, schema: Schema) -> tuple[int, int, int]:
     table, kind = pair.table, pair.kind
     # A NetBox location is a room. A schema's Location more likely holds sites, if nothing else does.
     if stem(table.name) == stem("location"):
-        position += 100
+        position = sys.maxsize
     fields = set(map(stem, [*kind.attributes, *kind.relationships]))
     shared = sum(not fields.isdisjoint(column.list_names()) for column in table.columns)
     is_same_namespace = stem(schema.get_namespace(kind)) == stem(table.endpoint.partition(".")[0])
@@ -79,7 +80,7 @@ def _follow_links(pair: Pair, tables: Sequence[Table], schema: Schema) -> list[P
         peer_tables = [table for table in tables if (table.endpoint,) == column.peers]
         kind = _find_peer_kind(pair.kind, column, schema)
         if kind is not None and len(peer_tables) == 1:
-            found.append(Pair(peer_tables[0], kind, f"it is the {column.name} of a {pair.kind.kind}"))
+            found.append(Pair(peer_tables[0], kind, f"it is the {column.name} of {pair.kind.kind}"))
     return found
 
 

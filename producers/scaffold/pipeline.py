@@ -1,4 +1,11 @@
-"""The stages of scaffolding, in order."""
+"""The stages of scaffolding, in order.
+
+1. ``inventory``: Which tables does the source have, and which columns?
+2. ``kinds``: Which kind does each table describe?
+3. ``entries``: Which column fills each field? ``attributes`` and ``links`` answer that, and ``extension`` adds fields.
+4. ``twins``: Which names must change to satisfy the schema's keys?
+5. ``render`` writes the files, and ``report`` tries them.
+"""
 
 from __future__ import annotations
 
@@ -75,11 +82,10 @@ def _draft_mapping(inventory: Inventory, schema: Schema, *, can_extend: bool) ->
     tables = list_tables(inventory)
     proposed = Extension()
     if can_extend:
-        proposed = Extension(nodes=propose_nodes(inventory, pair_tables(tables, schema), schema))
-        with_nodes = _extend(schema, proposed)
-        proposed = replace(
-            proposed, additions=propose_fields(inventory, _pair(inventory, tables, with_nodes), with_nodes)
-        )
+        # A new kind comes first, because it needs fields too, and can be the peer of others.
+        nodes = propose_nodes(inventory, pair_tables(tables, schema), schema)
+        with_nodes = _extend(schema, Extension(nodes))
+        proposed = Extension(nodes, propose_fields(inventory, _pair(inventory, tables, with_nodes), with_nodes))
 
     extended = _extend(schema, proposed)
     draft = draft_entries(inventory, _pair(inventory, tables, extended), extended, can_extend=can_extend)

@@ -37,6 +37,20 @@ def test_kinds_and_fields_are_found_by_synonym_label_and_relationship(trial: Tri
     assert "Guess: the only link to that kind" in trial.read()
 
 
+def test_one_kind_serves_several_tables_if_their_links_ask_for_it(trial: Trial) -> None:
+    maker, carrier = row("dcim.manufacturers", 1, "Arista"), row("circuits.providers", 1, "Colt")
+    platform = row("dcim.platforms", 1, "EOS", manufacturer=maker)
+    circuit = row("circuits.circuits", 1, None, cid="C1", provider=carrier)
+    rows = {"dcim.manufacturers": [maker], "circuits.providers": [carrier]}
+    trial.serve_source(rows | {"dcim.platforms": [platform], "circuits.circuits": [circuit]})
+    vendor, provider = (relationship(name, "AcmeCompany", optional=False) for name in ("vendor", "provider"))
+    trial.serve_kinds(kind("Company"), kind("Platform", vendor), kind("Circuit", provider))
+    trial.run("init")
+
+    assert trial.list_creates("AcmePlatform") == {"EOS": {"vendor": "Arista"}}
+    assert trial.list_creates("AcmeCircuit") == {"C1": {"provider": "Colt"}}
+
+
 def test_field_is_left_out_rather_than_filled_wrongly(trial: Trial) -> None:
     model = row("dcim.device-types", 1, "MX480")
     rows = [
@@ -82,7 +96,8 @@ def test_missing_choice_is_added_or_else_approximated(trial: Trial, options: tup
 
 def test_mandatory_peers_get_placeholders_up_the_hierarchy(trial: Trial) -> None:
     trial.serve_source({"dcim.sites": [AMS], "dcim.devices": [device(1, "sw1")]})
-    site = kind("Site", relationship("parent", "AcmeMetro", optional=False), attribute("shortname"), attribute("tier"))
+    mandatory = [attribute("shortname"), attribute("tier"), attribute("floors", "Number")]
+    site = kind("Site", relationship("parent", "AcmeMetro", optional=False), *mandatory)
     metro = kind("Metro", relationship("parent", "AcmeCountry", optional=False))
     places = [place | {"inherit_from": ["AcmePlace"]} for place in (kind("Country"), metro, site)]
     located = kind("Device", relationship("location", "AcmePlace"))
@@ -90,7 +105,7 @@ def test_mandatory_peers_get_placeholders_up_the_hierarchy(trial: Trial) -> None
     trial.run("init")
     (trial.folder / "config.yml").write_text(trial.read().replace("reference: AcmeSite", "reference: AcmePlace"))
 
-    expected = {"shortname": "ams", "tier": "unknown", "parent": "unassigned-metro"}
+    expected = {"shortname": "ams", "tier": "unknown", "floors": 0, "parent": "unassigned-metro"}
     assert trial.list_creates("AcmeSite") == {"AMS": expected}
     assert trial.list_creates("AcmeMetro") == {"unassigned-metro": {"parent": "unassigned-country"}}
     assert trial.list_creates("AcmeDevice") == {"sw1": {"location": "AMS"}}  # The placeholders come from its row too.
@@ -108,11 +123,11 @@ def test_made_up_values_do_not_replace_real_ones(trial: Trial) -> None:
 
 def test_kind_that_cannot_be_filled_is_reported_and_not_referred_to(trial: Trial) -> None:
     trial.serve_source(SITES | {"dcim.devices": [device(1, "sw1")]})
-    trial.serve_kinds(kind("Site", attribute("floors", "Number")), kind("Device", relationship("site", "AcmeSite")))
+    trial.serve_kinds(kind("Site", attribute("opened", "DateTime")), kind("Device", relationship("site", "AcmeSite")))
     output = trial.run("init")
 
     assert "1 of 3 objects will arrive (33%)" in output
-    assert "because AcmeSite needs a value for floors, and no column fits: dcim.sites (2)" in output
+    assert "because AcmeSite needs a value for opened, and no column fits: dcim.sites (2)" in output
     assert trial.list_creates("AcmeDevice") == {"sw1": {}}
 
 

@@ -110,7 +110,7 @@ tables:
   - name: physical interface
     endpoint: dcim.interfaces
     where: {column: type.value}
-    guesses: [interface l2]
+    guesses: [interface l3, interface l2]
     columns:
       <<: *interface
       # Schemas usually require a LAG's members to be on its own device.

@@ -139,7 +139,7 @@ tables:
   - name: physical interface
     endpoint: dcim.interfaces
     where: {column: type.value}
-    guesses: [interface l2]
+    guesses: [interface l3, interface l2]
     columns:
       <<: *interface
       # Schemas usually require a LAG's members to be on its own device.
@@ -166,7 +166,7 @@ tables:
       {name, description, scope, tenant, tags,
        status: {choices: [planned, staging, active, decommissioning, offline]},
        type: {peers: [virtualization.cluster-types], choices: [], fields: [cluster_type, technology]},
-       group: {peers: [virtualization.cluster-groups], choices: [], fields: [cluster_group]}}
+       group: {peers: [virtualization.cluster-groups], fields: [cluster_group]}}
   - name: virtual machine
     endpoint: virtualization.virtual-machines
     qualified: ["$name ~ ' (' ~ (cluster.name if cluster else 'VM') ~ ')'"]
