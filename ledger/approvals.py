@@ -28,6 +28,7 @@ from ledger.events.catalog import (
 from ledger.events.commit import Policy
 from ledger.events.policy import ApprovalPolicy, ApprovalRules
 from ledger.plan.canonical import canonical_json_bytes, same_bytes
+from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import read_observed_values
 from ledger.plan.holds import Hold
 from ledger.plan.model import PlannedOperation, collect_removed, group_steps, list_deletes, merge_steps
@@ -80,30 +81,29 @@ def match_approval_rules(
         required: The destination's setting.
         policy: The commit's policy, which can only add reasons.
     """
-    requested = None if policy is None else policy.require_approval
     matches = {}
     if required == "always" and has_changes(plan):
-        matches["the destination requires it for every change"] = _collect_targets(plan)
-    elif requested == "always" and has_changes(plan):
-        matches["its commit asks for it"] = _collect_targets(plan)
-
-    removed = collect_removed(plan.operations)
-    deletes_need_approval = requested == "deletes" or (isinstance(required, ApprovalRules) and required.deletes)
-    if removed and deletes_need_approval:
-        deletes = {operation.target for operation in list_deletes(plan.operations)}
-        matches[f"it deletes {format_count(len(removed), 'object')}"] = deletes
+        matches["the destination requires it for every change"] = collect_targets(plan)
+    elif policy is not None and policy.require_approval == "always" and has_changes(plan):
+        matches["its commit asks for it"] = collect_targets(plan)
     if isinstance(required, ApprovalRules):
         matches.update(_match_rules(plan, schema, required))
     return matches
 
 
-def _collect_targets(plan: PlanArtifact | PlanContent) -> set[str]:
+def collect_targets(plan: PlanArtifact | PlanContent) -> set[str]:
+    """Return the targets of all changes of a plan."""
     return PlanContent(plan.operations, claims=plan.claims).targets
 
 
 def _match_rules(
     plan: PlanArtifact | PlanContent, schema: DestinationSchema | None, rules: ApprovalRules
 ) -> Iterator[tuple[str, set[str]]]:
+    removed = collect_removed(plan.operations)
+    if rules.deletes and removed:
+        deletes = {operation.target for operation in list_deletes(plan.operations)}
+        yield f"it deletes {format_count(len(removed), 'object')}", deletes
+
     forced = list_forced_fields(plan)
     if rules.forced_conflicts and forced:
         forcing = {change.node for change in plan.claims or () if change.forced}
@@ -111,9 +111,9 @@ def _match_rules(
 
     if rules.more_than is not None:
         written = {operation.target for operation in plan.operations if operation.action != "delete"}
-        total = len(written.union(collect_removed(plan.operations)))
+        total = len(written.union(removed))
         if total > rules.more_than:
-            yield f"it changes {format_count(total, 'object')}, more than {rules.more_than:,}", _collect_targets(plan)
+            yield f"it changes {format_count(total, 'object')}, more than {rules.more_than:,}", collect_targets(plan)
 
     if rules.kinds:
         guarded: set[str] = set()
@@ -191,18 +191,6 @@ def fingerprint_operation(operation: PlannedOperation, observed: Mapping[str, An
     """
     cascade = {removed.id: [removed.values, removed.links] for removed in operation.cascade or ()}
     return _hash([operation.operation_id, operation.destination_id, operation.field_values, cascade, observed or {}])
-
-
-def fingerprint_parts(operation: PlannedOperation, observed: Mapping[str, Any] | None = None) -> list[str]:
-    """Return the digests by which a rejected change is recognised: its own, and one per field of an update.
-
-    A rejected value therefore stays rejected when another field of the object changes too.
-    """
-    values = operation.field_values
-    parts = [fingerprint_operation(operation, observed)]
-    for name, old_value in (observed or {}).items():
-        parts.append(_hash([operation.destination_id, name, old_value, values.get(name)]))
-    return parts
 
 
 def iter_changes(
@@ -314,21 +302,49 @@ class HeldChange:
         return fingerprint_operation(self.operation, self.observed)
 
     @property
-    def parts(self) -> list[str]:
-        """The digests of :func:`fingerprint_parts`."""
-        return fingerprint_parts(self.operation, self.observed)
-
-    @property
     def is_doubted_rename(self) -> bool:
         """Whether the change was held because its row id seems to have been reassigned."""
         return self.operation.action == "update" and self.hold is not None and self.hold.cause == "reassigned_ids"
 
+    def is_repeated_by(self, later: PlannedOperation, changed: Container[str]) -> bool:
+        """Return whether a later operation on the object also creates or deletes it, or writes one of these values."""
+        if later.action != self.operation.action:
+            return False
+        return later.action != "update" or bool(self.find_repeated_fields(later, changed))
+
+    def forbids(self, later: PlannedOperation, changed: Container[str]) -> bool:
+        """Return whether the rejection of this change covers a later operation on the object."""
+        # A new object with other values may be the correction that the approver asked for.
+        if later.action == "create" and not same_bytes(later.field_values, self.operation.field_values):
+            return False
+        return self.is_repeated_by(later, changed)
+
     def find_repeated_fields(self, update: PlannedOperation, changed: Container[str]) -> list[str]:
         """Return the fields to which a later update gives the same value as this one, among those that it changes."""
         values, later_values = self.operation.field_values, update.field_values
-        return [
-            name for name in self.observed or () if name in changed and same_bytes(values[name], later_values[name])
-        ]
+        shared = [name for name in self.observed or () if name in changed]
+        return [name for name in shared if same_bytes(values.get(name), later_values.get(name))]
+
+
+@dataclass(frozen=True, slots=True)
+class HeldClaim:
+    """A claim that waits for a decision in its own right, although nothing is written to its object."""
+
+    approval: Approval
+    claim: ClaimChange
+
+    @property
+    def target(self) -> str:
+        """The key by which plans name the change."""
+        return self.claim.node
+
+
+def list_standalone_claims(plan: PlanArtifact | PlanContent) -> list[ClaimChange]:
+    """Return the claims of a held plan that do not merely follow its writes: the forced ones, or all if it has none."""
+    if not has_changes(plan):
+        return list(plan.claims or ())
+    written = {operation.target for operation in plan.operations}
+    return [claim for claim in plan.claims or () if claim.forced and claim.node not in written]
 
 
 def list_binding_rejections(rejected: Sequence[HeldChange]) -> list[HeldChange]:

@@ -62,7 +62,7 @@ class FailedWrite:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RepeatedWrite:
+class UnstableWrite:
     """A value or an object that the source has written at least ``MIN_REPEATS`` times, because it did not stay.
 
     Attributes:

@@ -491,8 +491,8 @@ MUTANTS = (
     Mutant(
         "a rejected write is skipped",
         "producers/planner/decisions.py",
-        'operation.action != "create" or same_bytes',
-        'operation.action == "create" and same_bytes',
+        "if earlier.forbids(operation, wanted.observed):",
+        "if False:",
         "tests/planner/test_rejections.py::test_only_the_rejected_change_of_an_object_is_skipped",
     ),
     Mutant(

@@ -656,7 +656,7 @@ begin
             'allow_stale', 'true|false',
             'allow_deletes', 'true|false',
             'freshness', 'null|"(objects|none)"',
-            'require_approval', 'null|"(always|deletes)"']);
+            'require_approval', 'null|"always"']);
     end if;
     if p_kind is distinct from 'commit' then
         perform ledger.check_fields(v_body, array[

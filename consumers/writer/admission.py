@@ -7,6 +7,7 @@ affect the run (G1). All failures are reported together (G11). Admission writes 
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,7 +16,7 @@ from consumers.freshness import FreshnessMonitor, lacks_observed_values
 from consumers.writer.history import RunHistory
 from consumers.writer.ownership import OwnershipResult, check_ownership
 from consumers.writer.staleness import check_staleness
-from ledger.approvals import HeldChange, fingerprint_parts, iter_changes, list_binding_rejections
+from ledger.approvals import HeldChange, fingerprint_operation, iter_changes, list_binding_rejections
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ErrorGroup, Finding, RefusalError, Remedy
 from ledger.core.schema import DestinationSchema
@@ -264,18 +265,20 @@ class Admission:
 def _find_rejected_changes(
     artifact: PlanArtifact, schema: DestinationSchema, rejected: Sequence[HeldChange]
 ) -> list[Finding]:
-    # A row that is matched by key after its rename was rejected may write some of the same values, but not all.
-    rejections = {change.fingerprint: change.approval for change in rejected if change.is_doubted_rename}
+    # An exact repeat is always refused. A row that is matched by key after its rename was rejected makes none.
+    by_fingerprint = {change.fingerprint: change for change in rejected}
+    by_target: dict[str, list[HeldChange]] = defaultdict(list)
     for change in list_binding_rejections(rejected):
-        rejections.update(dict.fromkeys(change.parts, change.approval))
+        by_target[change.target].append(change)
 
     findings: list[Finding] = []
     secrets = SecretFields(schema)
     for operation, observed in iter_changes(artifact.operations, artifact.raw.coverage_lines):
-        matches = [rejections[part] for part in fingerprint_parts(operation, observed) if part in rejections]
-        if not matches or matches[0].decision is None:
+        similar = (change for change in by_target[operation.target] if change.forbids(operation, observed or ()))
+        earlier = by_fingerprint.get(fingerprint_operation(operation, observed)) or next(similar, None)
+        if earlier is None or earlier.approval.decision is None:
             continue
-        run_id, decision = matches[0].run_id, matches[0].decision
+        run_id, decision = earlier.approval.run_id, earlier.approval.decision
         subject = f"{operation.action} of {format_object(operation.kind, operation.identity, secrets=secrets)}"
         findings += RefusalError(
             f"The {subject} was rejected by {decision.actor}.",

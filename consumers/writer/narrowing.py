@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from consumers.writer.lease import LeaseKeeper, run_to_completion
-from ledger.approvals import Approval, fingerprint_plan, has_changes, list_approval_reasons
+from ledger.approvals import Approval, collect_targets, fingerprint_plan, has_changes, list_approval_reasons
 from ledger.events.catalog import Body, PlanSuperseded, RejectionWithdrawn, new_event
 from ledger.events.commit import PlanCommit, commit_id, format_utc
 from ledger.plan.files import generate_run_id
@@ -63,7 +63,7 @@ async def _withdraw_from_request(
         pending = await ledger.get_approval(binding_id, pending.remainder) if pending.remainder else None
     if pending is None:
         return
-    if targets.isdisjoint(change.target for change in await ledger.list_changes(binding_id, pending)):
+    if targets.isdisjoint(collect_targets(await ledger.read_plan(binding_id, pending.run_id))):
         return
     await _narrow(ledger, binding_id, pending, targets)
     # This also voids an approval that arrives at the same moment.

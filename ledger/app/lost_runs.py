@@ -51,10 +51,8 @@ def _read_newest_applied(run_dirs: Iterable[Path], binding: DestinationBinding) 
 
 async def _has_newer_plan(ledger: Ledger, binding: DestinationBinding, source: str, lost: PlanManifest) -> bool:
     row = await ledger.get_binding(binding)
-    stored = await ledger.get_baseline_manifest(row.id, source) if row else None
-    if stored is None:
-        return False
-    return _get_creation_time(parse_manifest(decode_manifest(stored))) > _get_creation_time(lost)
+    baseline = await ledger.get_baseline_manifest(row.id, source) if row else None
+    return baseline is not None and _get_creation_time(baseline) > _get_creation_time(lost)
 
 
 def _get_creation_time(manifest: PlanManifest) -> datetime:

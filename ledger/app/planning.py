@@ -26,16 +26,17 @@ from ledger.app.ownership import read_ownership, warn_about_misspelt_source
 from ledger.app.passes import get_sync_target
 from ledger.app.plans import Plan
 from ledger.app.policy import predict_policy
-from ledger.approvals import list_approval_reasons, validate_approval_kinds
+from ledger.approvals import validate_approval_kinds
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
 from ledger.infrahub.errors import IncompleteExtractionError
-from ledger.infrahub.reader import InfrahubReader, open_reader
+from ledger.infrahub.reader import open_reader
 from ledger.plan.files import write_durably
-from ledger.plan.manifest import SourceRevision, decode_manifest, parse_manifest
-from ledger.plan.read import load_plan_artifact
+from ledger.plan.manifest import SourceRevision
 from ledger.retries import RetryPolicy
 from ledger.store.errors import LedgerUnavailableError
+from ledger.store.ledger import Ledger
+from ledger.store.log import BindingRow
 from producers.config.loader import LoadedConfiguration
 from producers.documents.parser import parse_document
 from producers.documents.reader import read_files
@@ -108,12 +109,16 @@ async def plan_source(
         for warning in planned.warnings:
             if warning not in already_reported:
                 context.reporter.warning(warning)
-        return await describe_plan(context, planned, reader)
+    plan = describe_plan(planned)
+    warn_about_max_deletes(context, plan, state.max_deletes)
+    return plan
 
 
 async def read_ledger_state(context: Context, source: ResolvedSource, *, apply_here: bool = False) -> LedgerState:
     """Return what the ledger knows about a source. If it is unreachable, warn and return an empty state."""
     binding = source.destination.binding
+    policy = await predict_policy(context, binding)
+    state = LedgerState(approval=policy.get_approval_policy(source.name), max_deletes=policy.max_deletes)
     try:
         ledger = await context.get_ledger()
         row = await ledger.get_binding(binding)
@@ -121,34 +126,33 @@ async def read_ledger_state(context: Context, source: ResolvedSource, *, apply_h
         revision = await ledger.get_source_revision(row.id, source.name) if row else SourceRevision()
         ownership = await read_ownership(context, binding, apply_here=apply_here)
         warn_about_misspelt_source(context, source.name, ownership)
-        policy = await predict_policy(context, binding)
-        approval = policy.get_approval_policy(source.name)
         lost_run = await find_lost_run(ledger, context.settings.cache_dir, binding, source.name)
-        if row is None:
-            return LedgerState(position=0, revision=revision, ownership=ownership, approval=approval, lost_run=lost_run)
-        fingerprints: dict[str, str] = {}
-        if stored := await ledger.get_baseline_manifest(row.id, source.name):
-            fingerprints = parse_manifest(decode_manifest(stored)).source_fingerprints or {}
-        waiting = await ledger.list_waiting_changes(row.id, source.name)
-        return LedgerState(
-            position=row.head_position,
-            failed_writes=await ledger.list_failed_writes(row.id, source.name),
-            repeated_writes=await ledger.list_unstable_writes(row.id, get_sync_target(source)),
-            revision=revision,
-            fingerprints=fingerprints,
-            ownership=ownership,
-            approval=approval,
-            lost_run=lost_run,
-            # A revert waits under the name of the source, whose passes say nothing about it.
-            waiting=[change for change in waiting if change.approval.request.reverts is None],
-            rejected=await ledger.list_rejected_changes(row.id, source.name),
-        )
+        known = replace(state, position=0, revision=revision, ownership=ownership, lost_run=lost_run)
+        return known if row is None else await _add_earlier_runs(known, ledger, row, source)
     except LedgerUnavailableError as error:
         context.reporter.warning(
             f"{error.message} Planning without ownership: conflicts and renames are not detected, and the writer will "
             "refuse the plan if it changes what another source owns."
         )
-        return LedgerState()
+        return state
+
+
+async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow, source: ResolvedSource) -> LedgerState:
+    baseline = await ledger.get_baseline_manifest(row.id, source.name)
+    fingerprints = baseline.source_fingerprints if baseline else None
+    waiting = await ledger.list_waiting_changes(row.id, source.name)
+    waiting_claims = await ledger.list_waiting_claims(row.id, source.name)
+    return replace(
+        state,
+        position=row.head_position,
+        failed_writes=await ledger.list_failed_writes(row.id, source.name),
+        unstable_writes=await ledger.list_unstable_writes(row.id, get_sync_target(source)),
+        fingerprints=fingerprints or {},
+        # A revert waits under the name of the source, whose passes say nothing about it.
+        waiting=[change for change in waiting if change.approval.request.reverts is None],
+        waiting_claims=[claim for claim in waiting_claims if claim.approval.request.reverts is None],
+        rejected=await ledger.list_rejected_changes(row.id, source.name),
+    )
 
 
 async def run_planner(context: Context, source: ResolvedSource, request: PlanRequest) -> PlannedRun:
@@ -170,10 +174,10 @@ async def run_planner(context: Context, source: ResolvedSource, request: PlanReq
     return replace(planned, is_repeatable=is_idempotent and not _is_stream(source.content))
 
 
-async def describe_plan(context: Context, planned: PlannedRun, reader: InfrahubReader) -> Plan:
-    """Return the summary of a new plan, and report why the writer will hold or refuse it."""
+def describe_plan(planned: PlannedRun) -> Plan:
+    """Return the summary of a new plan."""
     manifest = planned.manifest
-    plan = Plan(
+    return Plan(
         run=get_run_name(planned.run_dir),
         run_id=planned.run_id,
         run_dir=planned.run_dir,
@@ -192,24 +196,18 @@ async def describe_plan(context: Context, planned: PlannedRun, reader: InfrahubR
         warnings=tuple(planned.warnings),
         holds=tuple(manifest.holds or ()),
         duplicate_of=planned.duplicate_of,
-        held=None if planned.held is None else await describe_plan(context, planned.held, reader),
+        held=None if planned.held is None else describe_plan(planned.held),
     )
-    if not plan.needs_apply:
-        return plan
-    policy = await predict_policy(context, reader.binding)
-    if plan.deletes_count > policy.max_deletes:
+
+
+def warn_about_max_deletes(context: Context, plan: Plan, max_deletes: int | None) -> None:
+    """Warn if the writer will refuse a plan, or its held part, for the number of its deletes."""
+    count = max(part.deletes_count for part in plan.parts)
+    if max_deletes is not None and count > max_deletes:
         context.reporter.warning(
-            f"The plan deletes more objects ({plan.deletes_count:,}) than max_deletes allows "
-            f"({policy.max_deletes:,}). Delete fewer at a time, or raise that setting of the writer."
+            f"The plan deletes more objects ({count:,}) than max_deletes allows "
+            f"({max_deletes:,}). Delete fewer at a time, or raise that setting of the writer."
         )
-    required = policy.get_approval_policy(planned.run_dir.parent.name)
-    if required == "never":
-        return plan
-    artifact = await asyncio.to_thread(load_plan_artifact, plan.run_dir)
-    reasons = list_approval_reasons(artifact, await reader.schema(), required)
-    if reasons and not plan.holds:  # The review of a held plan gives the reasons.
-        context.reporter.info(f"This plan will wait for approval, because {' and '.join(reasons)}.")
-    return plan.model_copy(update={"approval_reasons": tuple(reasons)})
 
 
 async def create_snapshot(

@@ -50,8 +50,7 @@ class Plan(BaseModel):
         source_rows: Row counts by endpoint.
         destination_read: ``incremental`` if only the objects that changed since the last plan were fetched.
         findings: What cannot be applied until something changes, by root cause.
-        approval_reasons: Why the destination's ``require_approval`` will make the plan wait, if it will.
-        warnings: Problems that did not prevent the plan, such as a column that no row has.
+        warnings: What looks wrong but leaves nothing out, such as a column that no row has.
         holds: Why this plan will wait for a person's decision. Empty for a safe plan.
         needs_second_pass: Whether there may be more to plan once Infrahub has copied the templates that the plan uses.
         held: A second plan with the changes that wait, to be committed after this one. If no change is safe, there
@@ -75,7 +74,6 @@ class Plan(BaseModel):
     source_rows: dict[str, EndpointRows]
     destination_read: Literal["full", "incremental"]
     findings: tuple[Problem, ...]
-    approval_reasons: tuple[str, ...] = ()
     warnings: tuple[SafeText, ...] = ()
     is_repeatable: bool = Field(default=True, exclude=True)
     holds: tuple[Hold, ...] = ()

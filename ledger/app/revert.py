@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 from pathlib import Path
 
@@ -9,12 +10,16 @@ from consumers.writer.history import RunHistory, read_history
 from ledger.app.context import Context
 from ledger.app.destinations import Target, read_destination, resolve_run_destination
 from ledger.app.lookup import find_plan_origin, parse_run_id
-from ledger.app.planning import describe_plan
+from ledger.app.planning import describe_plan, warn_about_max_deletes
 from ledger.app.plans import Plan
+from ledger.app.policy import predict_policy
 from ledger.app.submit import select_run_binding
+from ledger.approvals import list_approval_reasons
 from ledger.core.errors import UnavailableError, UsageError
 from ledger.infrahub.mutations import derive_client_id
+from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.manifest import decode_manifest, parse_manifest
+from ledger.plan.read import load_plan_artifact
 from ledger.store.ledger import Ledger
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.planner.run import PlannedRun, open_run
@@ -48,7 +53,19 @@ async def plan_revert(context: Context, run: str, target: Target = Target()) -> 
                 context.reporter.info(
                     f"Applying this plan pauses the sync '{sync.name}', which would undo it otherwise."
                 )
-        return await describe_plan(context, planned, reader)
+        plan = describe_plan(planned)
+        await _report_policy(context, plan, reader)
+        return plan
+
+
+async def _report_policy(context: Context, plan: Plan, reader: InfrahubReader) -> None:
+    """Say why the writer will refuse a revert or make it wait. It is never divided, so it has no holds of its own."""
+    policy = await predict_policy(context, reader.binding)
+    warn_about_max_deletes(context, plan, policy.max_deletes)
+    required = policy.get_approval_policy(plan.run_dir.parent.name)
+    artifact = await asyncio.to_thread(load_plan_artifact, plan.run_dir)
+    if reasons := list_approval_reasons(artifact, await reader.schema(), required):
+        context.reporter.info(f"This plan will wait for approval, because {' and '.join(reasons)}.")
 
 
 async def save_revert_plan(

@@ -36,7 +36,6 @@ from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan import SavedPlan
-from ledger.plan.manifest import decode_manifest, parse_manifest
 from ledger.plan.read import load_plan_artifact
 from ledger.projections.run import Run
 from ledger.retries import RetryPolicy
@@ -196,6 +195,9 @@ class Pass:
         is_interrupted = any(event is not None and event.is_set() for event in (self.wait.stop, self.wait.detach))
         if is_interrupted or (self.prompts.confirm is not None and not self.prompts.confirm(review)):
             return False
+        return await self._may_commit()
+
+    async def _may_commit(self) -> bool:
         return self.may_commit is None or await self.may_commit()
 
     def _decline(self, plan: Plan) -> SyncResult:
@@ -226,15 +228,19 @@ class Pass:
     async def _finish(self, plan: Plan, safe_run: Run | None) -> SyncResult:
         """Deal with the held changes of the last plan, and record the pass."""
         held = plan if plan.holds else plan.held
-        if held is not None and safe_run is not None and safe_run.state != "applied":
+        if held is None:
+            return await self._record(plan, safe_run)
+        if safe_run is not None and safe_run.state != "applied":
             mark_disposable(held)  # Its changes may need the safe ones.
-            held = None
-        duplicate_of = None if held is None else await _find_duplicate(self.context, self.source, held)
-        is_new_request = held is not None and duplicate_of is None
-        if held is not None and is_new_request and self.may_commit is not None and not await self.may_commit():
+            return await self._record(plan, safe_run)
+        is_new = held.duplicate_of is None
+        if is_new and not await self._may_commit():
             return self._decline(plan)
-        held_run = None if held is None else await self._request_decision(held, duplicate_of)
+        return await self._record(plan, safe_run, await self._request_decision(held), is_new_request=is_new)
 
+    async def _record(
+        self, plan: Plan, safe_run: Run | None, held_run: Run | None = None, *, is_new_request: bool = False
+    ) -> SyncResult:
         has_committed = safe_run is not None or is_new_request
         await record_pass(self.context, get_sync_target(self.source), plan, succeeded=not has_committed)
 
@@ -253,17 +259,17 @@ class Pass:
             exit_code=ExitCode.DONE if last_run is None else last_run.exit_code,
         )
 
-    async def _request_decision(self, held: Plan, duplicate_of: str | None) -> Run:
+    async def _request_decision(self, held: Plan) -> Run:
         """Commit a held plan unless its changes already wait, and return the run that has them."""
         review = await review_plan(self.context, held.run)
         # A request that has waited for days is shown again only to somebody who can answer.
-        if self.prompts.preview is not None and (duplicate_of is None or self.prompts.release is not None):
+        if self.prompts.preview is not None and (held.duplicate_of is None or self.prompts.release is not None):
             self.prompts.preview(review)
-        if duplicate_of is None:
+        if held.duplicate_of is None:
             run = await self._commit(held)
         else:
             mark_disposable(held)
-            run = await get_run(self.context, duplicate_of)
+            run = await get_run(self.context, held.duplicate_of)
             if run.is_pending:  # It has been approved, and may need this process as its writer.
                 run = await wait_for_run(self.context, run.run_id, self.wait)
 
@@ -285,20 +291,6 @@ class Pass:
             raise
 
 
-async def _find_duplicate(context: Context, source: ResolvedSource, held: Plan) -> str | None:
-    """Return the run whose pending request a held plan would only repeat."""
-    if held.has_changes:
-        return held.duplicate_of
-    # The planner recognises requests by their writes, so compare a plan that changes only owners as a whole.
-    ledger = await context.get_ledger()
-    row = await ledger.get_binding(source.destination.binding)
-    pending = await ledger.list_pending_approvals(row.id, source.name) if row else []
-    if not pending:
-        return None
-    fingerprint = await _compute_fingerprint(held)
-    return next((request.run_id for request in pending if request.covers(fingerprint)), None)
-
-
 async def _can_release(run: Run, shown: Plan) -> bool:
     """Return whether a run waits, needs no approver, and has exactly the changes that its committer was shown."""
     if run.state != "waiting" or run.approval is None or run.approval.request.needs_approver:
@@ -317,10 +309,9 @@ async def _has_news(context: Context, source: ResolvedSource, plan: Plan, saved:
         return True
     ledger = await context.get_ledger()
     row = await ledger.get_binding(source.destination.binding)
-    stored = await ledger.get_baseline_manifest(row.id, source.name) if row else None
-    if row is None or stored is None:
+    previous = await ledger.get_baseline_manifest(row.id, source.name) if row else None
+    if row is None or previous is None:
         return bool(saved.operations)
-    previous = parse_manifest(decode_manifest(stored))
     if saved.manifest.source_fingerprints != previous.source_fingerprints:  # The pass has confirmed new ones.
         return True
     if not saved.operations:

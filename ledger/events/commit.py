@@ -41,9 +41,8 @@ class Policy(BaseModel):
         default=None,
         description="How to check that the plan is up to date. By default `objects`, if the plan has observed values.",
     )
-    require_approval: Literal["always", "deletes"] | None = Field(
-        default=None,
-        description="Wait for approval of any change, or of deletes, even if the destination does not require it.",
+    require_approval: Literal["always"] | None = Field(
+        default=None, description="Wait for approval of any change, even if the destination does not require it."
     )
 
 

@@ -36,6 +36,9 @@ class PlanContent:
 
 def find_dependants(content: PlanContent, targets: Iterable[str]) -> dict[str, str]:
     """Return the other changes that need any of ``targets``, directly or not, each with the target that it needs."""
+    origins = {target: target for target in sorted(targets)}
+    if not origins:
+        return {}
     needed_by: dict[str, list[str]] = defaultdict(list)
     for line in content.coverage:
         for needed in line.needs:
@@ -44,7 +47,6 @@ def find_dependants(content: PlanContent, targets: Iterable[str]) -> dict[str, s
         for needed in claim.needs:
             needed_by[needed].append(claim.node)
 
-    origins = {target: target for target in sorted(targets)}
     pending = deque(origins)
     while pending:
         needed = pending.popleft()

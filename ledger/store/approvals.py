@@ -9,7 +9,7 @@ from itertools import groupby
 
 from pydantic import SecretStr
 
-from ledger.approvals import Approval, HeldChange, fold_approval, list_held_changes
+from ledger.approvals import Approval, HeldChange, HeldClaim, fold_approval, list_held_changes, list_standalone_claims
 from ledger.events.catalog import ApprovalRequested
 from ledger.events.commit import PlanCommit
 from ledger.store.log import parse_event
@@ -68,6 +68,15 @@ class ApprovalQueries(PlanQueries):
         """Return the changes of a source's pending requests, oldest request first."""
         approvals = await self.list_pending_approvals(binding_id, source)
         return [change for approval in approvals for change in await self.list_changes(binding_id, approval)]
+
+    async def list_waiting_claims(self, binding_id: int, source: str) -> list[HeldClaim]:
+        """Return the claims that wait without a write to their objects, oldest request first."""
+        waiting = []
+        for approval in await self.list_pending_approvals(binding_id, source):
+            artifact = await self.read_plan(binding_id, approval.run_id)
+            claims = await asyncio.to_thread(list_standalone_claims, artifact)
+            waiting += [HeldClaim(approval, claim) for claim in claims]
+        return waiting
 
     async def list_rejected_changes(self, binding_id: int, source: str) -> list[HeldChange]:
         """Return the changes that a source may not repeat, oldest rejection first."""

@@ -7,7 +7,7 @@ from itertools import count
 
 from ledger.events.catalog import PolicyChanged
 from ledger.events.policy import Precedence
-from ledger.plan.manifest import SourceRevision
+from ledger.plan.manifest import PlanManifest, SourceRevision, decode_manifest, parse_manifest
 from ledger.store.database import Session
 
 
@@ -44,8 +44,8 @@ class SourceQueries:
         manifest: bytes | None = await self._session.fetch_value("last_applied_manifest", binding_id, source, 0)
         return manifest
 
-    async def get_baseline_manifest(self, binding_id: int, source: str) -> bytes | None:
-        """Return the raw manifest of the last applied run that read the source and has not been reverted.
+    async def get_baseline_manifest(self, binding_id: int, source: str) -> PlanManifest | None:
+        """Return the manifest of the last applied run that read the source and has not been reverted.
 
         If all of them have been reverted, return that of the first. A revert that was itself reverted does not count.
         """
@@ -63,4 +63,4 @@ class SourceQueries:
                     break
             elif not is_reverted:
                 reverted.add(manifest["reverts"])
-        return baseline
+        return None if baseline is None else parse_manifest(decode_manifest(baseline))

@@ -14,7 +14,7 @@ from ledger.core.errors import SafeText, format_sentence
 from ledger.plan.problems import Problem
 from ledger.projections.plan_lines import parse_operation
 from ledger.projections.run import Run, RunState
-from ledger.retries import MIN_REPEATS, Attempts, FailedWrite, RepeatedWrite, build_repeat_key
+from ledger.retries import MIN_REPEATS, Attempts, FailedWrite, UnstableWrite, build_repeat_key
 from ledger.store.runs import RunFilter, RunQueries
 
 SyncState = Literal["paused", "failing", "syncing", "waiting", "problems", "pending", "in_sync"]
@@ -227,7 +227,7 @@ class SyncQueries(RunQueries):
             for row in await self._session.fetch_all("failed_writes", binding_id, source)
         ]
 
-    async def list_unstable_writes(self, binding_id: int, target: SyncTarget) -> list[RepeatedWrite]:
+    async def list_unstable_writes(self, binding_id: int, target: SyncTarget) -> list[UnstableWrite]:
         """Return what a source has written again and again, unless a pass has seen it stay."""
         rows = await self._session.fetch_all("unstable_writes", binding_id, target.source, MIN_REPEATS)
         open_keys = {problem.key for problem in await self.list_open_problems(target)} if rows else set()
@@ -236,7 +236,7 @@ class SyncQueries(RunQueries):
             has_stayed = row["has_later_pass"] and build_repeat_key(row["kind"], row["field"]) not in open_keys
             if not has_stayed:
                 value, attempts = json.loads(row["value"]), _parse_attempts(row)
-                writes.append(RepeatedWrite(target=row["target"], field=row["field"], value=value, attempts=attempts))
+                writes.append(UnstableWrite(target=row["target"], field=row["field"], value=value, attempts=attempts))
         return writes
 
     async def find_final_runs(self, run_ids: list[str]) -> dict[str, bool]:

@@ -11,8 +11,15 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from ledger.approvals import HeldChange, fingerprint_operation, list_binding_rejections
-from ledger.plan.canonical import canonical_operation_id, same_bytes
+from ledger.approvals import (
+    HeldChange,
+    HeldClaim,
+    fingerprint_operation,
+    list_binding_rejections,
+    list_standalone_claims,
+)
+from ledger.plan.canonical import canonical_operation_id
+from ledger.plan.claims import ClaimChange
 from ledger.plan.holds import Hold
 from ledger.plan.model import PlannedOperation, group_steps, merge_steps
 from ledger.plan.split import PlanContent
@@ -27,6 +34,10 @@ class _WantedChange(NamedTuple):
     observed: Mapping[str, Any]
 
 
+Earlier = HeldChange | HeldClaim
+"""A change of an earlier request."""
+
+
 class Withdrawals(NamedTuple):
     """The earlier changes that a pass withdraws.
 
@@ -36,8 +47,8 @@ class Withdrawals(NamedTuple):
         duplicate_of: A waiting run, if the held plan only repeats changes that wait. It then replaces nothing.
     """
 
-    ended: Sequence[HeldChange] = ()
-    replaced: Sequence[HeldChange] = ()
+    ended: Sequence[Earlier] = ()
+    replaced: Sequence[Earlier] = ()
     duplicate_of: str | None = None
 
 
@@ -49,6 +60,7 @@ class EarlierDecisions:
         self._computed = computed
         self._wanted = wanted
         self._waiting = context.ledger.waiting
+        self._waiting_claims = context.ledger.waiting_claims
         # Renames that were rejected as reassigned ids need no leaving out, because the matcher no longer makes them.
         self._rejected = list_binding_rejections(context.ledger.rejected)
         binding = {(change.approval.run_id, change.target) for change in self._rejected}
@@ -59,8 +71,7 @@ class EarlierDecisions:
         reasons = {}
         for earlier, wanted in self._iter_repeated(self._rejected):
             operation = wanted.operation
-            # A new object with other values may be the correction that the approver asked for, so it is held again.
-            if operation.action != "create" or same_bytes(operation.field_values, earlier.operation.field_values):
+            if earlier.forbids(operation, wanted.observed):
                 reasons[operation.target] = f"{operation.action} {earlier.approval.describe_rejection()}"
         return reasons
 
@@ -85,10 +96,11 @@ class EarlierDecisions:
 
     def list_withdrawals(self, safe: PlanContent, held: PlanContent) -> Withdrawals:
         """Return what a pass with these two plans withdraws. Changes that it leaves out are in neither."""
-        if not self._waiting and not self._context.ledger.rejected:
+        if not (self._waiting or self._waiting_claims or self._context.ledger.rejected):
             return Withdrawals()
         safe_targets, held_targets = safe.targets, held.targets
-        ended, replaced = [], []
+        ended: list[Earlier] = []
+        replaced: list[Earlier] = []
         for earlier in [*self._waiting, *self._rejected]:
             wanted = self._find_repeat(earlier)
             if wanted is None:
@@ -99,6 +111,10 @@ class EarlierDecisions:
             elif wanted.operation.target in held_targets:
                 replaced.append(earlier)
 
+        judged_claims = [claim for claim in self._waiting_claims if self._could_ask_for_claim(claim)]
+        ended += [claim for claim in judged_claims if claim.target not in held_targets]
+        replaced += [claim for claim in judged_claims if claim.target in held_targets]
+
         # Their rows must be matched by key until a plan has recorded the new row ids.
         unapplied = self._wanted.targets - safe_targets
         ended += [change for change in self._rebound if change.target not in unapplied and self._could_ask_for(change)]
@@ -107,20 +123,29 @@ class EarlierDecisions:
             return Withdrawals(ended, duplicate_of=duplicate_of)
         return Withdrawals(ended, replaced)
 
-    def _find_duplicate(self, held: PlanContent, ended: Iterable[HeldChange]) -> str | None:
+    def _find_duplicate(self, held: PlanContent, ended: Iterable[Earlier]) -> str | None:
         """Return the newest run with changes of the held plan, if all of them already wait exactly as they are."""
+        claims = {claim.node: claim for claim in list_standalone_claims(held)}
+        targets = {operation.target for operation in held.operations} | claims.keys()
         # A request that loses a change is closed. A run that was refused after its approval will not start by itself.
         closed = {change.approval.run_id for change in ended}
         requests = {}
-        for earlier, wanted in self._iter_repeated(self._waiting):
+        for earlier in self._iter_unchanged(claims):
             is_open = earlier.approval.run_id not in closed and earlier.approval.admission is None
-            if is_open and earlier.fingerprint == fingerprint_operation(wanted.operation, wanted.observed):
-                requests[earlier.target] = earlier.approval.run_id
-        targets = {operation.target for operation in held.operations}
-        targets.update(claim.node for claim in held.claims or () if claim.forced)
-        if not targets or not targets <= requests.keys():
+            if is_open and earlier.target in targets:
+                requests[earlier.target] = earlier.approval
+        if not targets or targets != requests.keys():
             return None
-        return [run_id for target, run_id in requests.items() if target in targets][-1]
+        return max(requests.values(), key=lambda approval: approval.requested_position).run_id
+
+    def _iter_unchanged(self, claims: Mapping[str, ClaimChange]) -> Iterator[Earlier]:
+        """Yield the waiting changes that the source wants exactly as they are. ``claims`` are by target."""
+        for earlier, wanted in self._iter_repeated(self._waiting):
+            if earlier.fingerprint == fingerprint_operation(wanted.operation, wanted.observed):
+                yield earlier
+        for waiting in self._waiting_claims:
+            if waiting.claim == claims.get(waiting.target):
+                yield waiting
 
     # Whether the source asks for an earlier change again
 
@@ -130,11 +155,8 @@ class EarlierDecisions:
                 yield earlier, wanted
 
     def _find_repeat(self, earlier: HeldChange) -> _WantedChange | None:
-        """Return the wanted change that creates or deletes the same object, or that writes one of the same values."""
         wanted = self._wanted_changes.get(earlier.target)
-        if wanted is None or wanted.operation.action != earlier.operation.action:
-            return None
-        if earlier.operation.action == "update" and not earlier.find_repeated_fields(wanted.operation, wanted.observed):
+        if wanted is None or not earlier.is_repeated_by(wanted.operation, wanted.observed):
             return None
         return wanted
 
@@ -175,6 +197,10 @@ class EarlierDecisions:
         if outlasts_conflicts and not fields.isdisjoint(self._conflicting_fields):
             return False
         return fields.isdisjoint(self._unwritten_fields)
+
+    def _could_ask_for_claim(self, earlier: HeldClaim) -> bool:
+        forced = {(earlier.target, name) for name in earlier.claim.forced}
+        return earlier.target not in self._skipped_nodes and forced.isdisjoint(self._conflicting_fields)
 
     def _is_delete_contradicted(self, earlier: HeldChange) -> bool:
         """Return whether the object of a delete is gone, or in use again.
@@ -232,7 +258,7 @@ class EarlierDecisions:
         return fields
 
 
-def group_by_run(changes: Iterable[HeldChange]) -> dict[str, list[str]]:
+def group_by_run(changes: Iterable[Earlier]) -> dict[str, list[str]]:
     """Return the sorted targets of some changes by run id, which is the form of ``withdraws`` in a manifest."""
     targets: dict[str, list[str]] = defaultdict(list)
     for change in changes:

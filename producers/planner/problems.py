@@ -165,16 +165,17 @@ class Problems:
             for fault in [*self._get_own_faults(record), *self._link_errors.get(record, ())]:
                 yield record, fault
 
-    def count_held_back(self) -> Counter[Cause | None]:
-        """Return the number of rows that each cause leaves out although they have no fault of their own."""
-        return Counter(self.find_root_cause(record) for record in self._skips if not self._get_own_faults(record))
+    def count_held_back(self) -> Counter[str]:
+        """Return the number of rows that are left out without a fault of their own, by the key of the cause."""
+        causes = [self.find_root_cause(record) for record in self._skips if not self._get_own_faults(record)]
+        return Counter(cause.key for cause in causes if cause is not None)
 
-    def count_unlinked(self) -> Counter[Cause | None]:
-        """Return the number of rows that are planned without a link because of each cause."""
-        counts: Counter[Cause | None] = Counter()
+    def count_unlinked(self) -> Counter[str]:
+        """Return the number of rows that are planned without a link, by the key of the cause."""
+        counts: Counter[str] = Counter()
         for record, skips in self._incomplete_fields.items():
             if not self.is_skipped(record):
-                counts.update(self._find_link_causes(record, skips.values()))
+                counts.update(cause.key for cause in self._find_link_causes(record, skips.values()) if cause)
         return counts
 
     def _find_link_causes(self, record: SourceRecord, skips: Iterable[_Skip]) -> set[Cause | None]:

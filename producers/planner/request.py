@@ -7,14 +7,14 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 
-from ledger.approvals import HeldChange
+from ledger.approvals import HeldChange, HeldClaim
 from ledger.events.policy import ApprovalPolicy
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership import Ownership
 from ledger.plan.coverage import OnConflict
 from ledger.plan.manifest import PruneMode, SourceRevision
-from ledger.retries import FailedWrite, RepeatedWrite, RetryPolicy
+from ledger.retries import FailedWrite, RetryPolicy, UnstableWrite
 from producers.planner.progress import PlanProgress
 
 
@@ -23,7 +23,8 @@ class PlanOptions:
     """The choices of the person or schedule that asks for a plan.
 
     Attributes:
-        continue_on_error: Skip invalid rows, and the rows that need them, instead of refusing the plan.
+        continue_on_error: Skip invalid rows, and the rows that need them, instead of refusing the plan. Also skip
+            deletes that exceed ``max_deletes``, for which the writer would refuse it.
         allow_rowcount_drop: Do not hold a prune because it deletes more than half of a kind.
         concurrent_load: Read the source and the destination at the same time.
         full_extract: Read the whole destination, and refill the cache.
@@ -62,26 +63,30 @@ class LedgerState:
     Attributes:
         position: The position of the destination's last event.
         failed_writes: The operations that have ended a run of the source and were not applied since, oldest first.
-        repeated_writes: The values that the source keeps writing, because they do not stay.
+        unstable_writes: The values that the source keeps writing, because they do not stay.
         revision: How far the source has got. The writer refuses the plan as stale if this changes.
         fingerprints: Those of the source's last applied plan, which are the confirmed ones. Empty if it has none.
         ownership: The claims of all sources. None plans as if this were the only source, and claims nothing.
         lost_run: A run that the cache shows as applied to this destination, but that the ledger lacks.
         waiting: The source's changes that wait for a decision, oldest request first.
+        waiting_claims: Those of them that change only the owners of an object.
         rejected: Its changes that a person has rejected.
         approval: The changes of this source for which the writer will require an approval.
+        max_deletes: The number of objects that the writer lets one plan delete.
     """
 
     position: int | None = None
     failed_writes: Sequence[FailedWrite] = ()
-    repeated_writes: Sequence[RepeatedWrite] = ()
+    unstable_writes: Sequence[UnstableWrite] = ()
     revision: SourceRevision | None = None
     fingerprints: Mapping[str, str] | None = None
     ownership: Ownership | None = None
     lost_run: str | None = None
     waiting: Sequence[HeldChange] = ()
+    waiting_claims: Sequence[HeldClaim] = ()
     rejected: Sequence[HeldChange] = ()
     approval: ApprovalPolicy = "never"
+    max_deletes: int | None = None
 
     @property
     def rebound_nodes(self) -> Set[str]:
@@ -107,7 +112,7 @@ class PlanRequest:
         clock: Returns the current time, with a time zone.
         progress: Called in the event loop's thread.
         explain: Adds context to an incomplete read of the destination, such as the run that was writing to it.
-        retry_policy: Which of the failed and repeated writes to leave out.
+        retry_policy: Which of the failed and unstable writes to leave out.
     """
 
     reader: InfrahubReader

@@ -5,21 +5,22 @@ A run stops at its first failure, so this is what keeps one bad write from block
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
 from typing import Any, TypeVar
 
+from ledger.core.errors import Finding
 from ledger.plan.canonical import same_bytes
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
 from ledger.plan.model import PlannedOperation, is_placeholder
-from ledger.plan.problems import MAX_EXAMPLES, Problem
 from ledger.plan.split import PlanContent, find_dependants
-from ledger.retries import Attempts, FailedWrite, RepeatedWrite, build_repeat_key
+from ledger.retries import Attempts, FailedWrite, UnstableWrite, build_repeat_key
 from producers.errors import NotConvergingError
 from producers.planner.request import PlanRequest
+from producers.planner.root_causes import Occurrence
 
 _Item = TypeVar("_Item", PlannedOperation, CoverageLine)
 
@@ -33,10 +34,10 @@ _RETRY_ADVICE = (
 
 @dataclass(frozen=True, slots=True)
 class Retry:
-    """A change that was tried before. ``problem`` describes this one object."""
+    """A change that was tried before."""
 
     target: str
-    problem: Problem
+    problem: Occurrence
     attempts: Attempts
 
 
@@ -45,35 +46,33 @@ class Retries:
     """What becomes of the changes that were tried before.
 
     Attributes:
+        problems: Those of the changes that are left out, and of all values that do not stay.
         left_out: The problem of each change that is not tried now, by target.
         due: The failed writes that are tried again. Pass them to :func:`postpone_retries`.
     """
 
-    left_out: Mapping[str, Problem]
+    problems: Sequence[Occurrence]
+    left_out: Mapping[str, Occurrence]
     due: Sequence[Retry]
-    problems: Sequence[Problem]
 
 
 def find_retries(content: PlanContent, request: PlanRequest) -> Retries:
     """Find the changes of a plan that have failed or did not stay, and apply the request's retry policy to them."""
     now, policy = request.clock(), request.retry_policy
-    due, reported = [], []
-    left_out: dict[str, Problem] = {}
+    due, problems = [], []
+    left_out: dict[str, Occurrence] = {}
     for retry in _match_failed_writes(content, request.ledger.failed_writes):
         if policy.leaves_out(retry.attempts, now):
-            reported.append(retry)
+            problems.append(retry.problem)
             left_out[retry.target] = retry.problem
         else:
             due.append(retry)
-    for retry, is_whole_change in _match_repeated_writes(content, request.ledger.repeated_writes):
-        reported.append(retry)
+    for retry, is_whole_change in _match_unstable_writes(content, request.ledger.unstable_writes):
+        problems.append(retry.problem)
         # A value that does not stay must not keep the object's other values out.
         if is_whole_change and policy.leaves_out(retry.attempts, now):
             left_out.setdefault(retry.target, retry.problem)
-
-    dependants = find_dependants(content, left_out) if left_out else {}
-    due = [retry for retry in due if retry.target not in left_out and retry.target not in dependants]
-    return Retries(left_out, due, _merge_problems(reported, Counter(dependants.values())))
+    return Retries(problems, left_out, due)
 
 
 def _match_failed_writes(content: PlanContent, writes: Sequence[FailedWrite]) -> list[Retry]:
@@ -94,7 +93,7 @@ def _match_failed_writes(content: PlanContent, writes: Sequence[FailedWrite]) ->
     return list(retries.values())
 
 
-def _match_repeated_writes(content: PlanContent, writes: Sequence[RepeatedWrite]) -> Iterator[tuple[Retry, bool]]:
+def _match_unstable_writes(content: PlanContent, writes: Sequence[UnstableWrite]) -> Iterator[tuple[Retry, bool]]:
     """Yield each value or object that is to be written yet again, and whether its change has nothing else."""
     if not writes:
         return
@@ -117,52 +116,34 @@ def _match_repeated_writes(content: PlanContent, writes: Sequence[RepeatedWrite]
             yield Retry(write.target, _describe_repeats(line, write), write.attempts), len(repeated) == len(values)
 
 
-def _describe_failure(operation: PlannedOperation, write: FailedWrite) -> Problem:
+def _describe_failure(operation: PlannedOperation, write: FailedWrite) -> Occurrence:
     # Infrahub gives its reason only as text. Writes of the same fields that fail alike probably have one cause.
     fields = ",".join(sorted(write.operation.field_values))
-    return Problem(
-        key=f"failed_write:{operation.action}:{operation.kind}:{fields}:{write.error}",
-        code=write.error,
-        message=write.message,
-        next_action=f"correct the cause in the source or in Infrahub. {_RETRY_ADVICE}",
-        examples=[format_object(operation.kind, operation.identity)],
-    )
+    key = f"failed_write:{operation.action}:{operation.kind}:{fields}:{write.error}"
+    advice = f"correct the cause in the source or in Infrahub. {_RETRY_ADVICE}"
+    finding = Finding(code=write.error, message=write.message, next_action=advice)
+    return Occurrence(key, format_object(operation.kind, operation.identity), finding)
 
 
-def _describe_repeats(line: CoverageLine, write: RepeatedWrite) -> Problem:
+def _describe_repeats(line: CoverageLine, write: UnstableWrite) -> Occurrence:
     name = format_object(line.kind, line.identity)
     subject = name if write.field is None else f"The {write.field} of {name}"
-    return Problem(
-        key=build_repeat_key(line.kind, write.field),
+    finding = Finding(
         code=NotConvergingError.code,
         message=f"{subject} does not stay, although {write.attempts.count:,} passes have written it.",
         next_action="stop whatever undoes the write, or map the value in the form that Infrahub stores; "
         f"`apply-ledger drift` shows what it has now. {_RETRY_ADVICE}",
-        examples=[name],
     )
-
-
-def _merge_problems(retries: Iterable[Retry], held_back: Counter[str]) -> list[Problem]:
-    """Return one problem per key. ``held_back`` has the number of dependants by target."""
-    groups: dict[str, list[Retry]] = defaultdict(list)
-    for retry in retries:
-        groups[retry.problem.key].append(retry)
-    problems = []
-    for group in groups.values():
-        extent = {
-            "count": len(group),
-            "examples": [retry.problem.examples[0] for retry in group[:MAX_EXAMPLES]],
-            "held_back": sum(held_back[retry.target] for retry in group),
-        }
-        problems.append(group[0].problem.model_copy(update=extent))
-    return problems
+    return Occurrence(build_repeat_key(line.kind, write.field), name, finding)
 
 
 def postpone_retries(content: PlanContent, retries: Sequence[Retry]) -> PlanContent:
     """Move retries to the end of the plan, the longest untried first, so that each gets its turn."""
+    planned = content.targets if retries else set()  # A retry is left out if it needs a change that is.
     targets_by_attempt: dict[int, list[str]] = defaultdict(list)  # One denied write stands for a whole kind.
     for retry in retries:
-        targets_by_attempt[retry.attempts.position].append(retry.target)
+        if retry.target in planned:
+            targets_by_attempt[retry.attempts.position].append(retry.target)
     groups = [targets_by_attempt[position] for position in sorted(targets_by_attempt)]
     for targets in groups[:_MAX_ORDERED]:
         content = _move_to_end(content, targets)

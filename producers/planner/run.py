@@ -24,6 +24,7 @@ from ledger.plan.table import write_plan_table
 from ledger.plan.write import write_plan_artifact
 from producers.config.model import FULL_RESYNC_EVERY
 from producers.planner.claim_index import ClaimIndex
+from producers.planner.decisions import group_by_run
 from producers.planner.extract.cache import CACHE_FILE, CachePolicy, CachingReader, FullReadRequiredError
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import CompiledMapping, compute_schema_hash
@@ -217,8 +218,10 @@ class Run:
         computed = order_after_templates(context, computed)
         wanted = record_needs(context, computed)
         parts = [PlanPart(wanted)]
+        problems = list_problems(self.name, computed)
         if not header.reverts:  # Half a revert is of no use, so it waits as a whole if a rule applies.
-            parts = triage_changes(context, computed, wanted, self.request)
+            parts, write_problems = triage_changes(context, computed, wanted, self.request)
+            problems += write_problems
         # The cache can miss a change. The next full read repairs a wrong update, but not a wrong delete.
         if self.cache.mode == "incremental" and any(collect_removed(part.content.operations) for part in parts):
             raise FullReadRequiredError("the plan deletes objects")
@@ -227,7 +230,6 @@ class Run:
             self.warnings.append(_TEMPLATE_WARNING)
         self._write_sidecars(context.mapping)
         created_at = self.request.clock()  # The same for both plans, so that neither makes the other stale.
-        problems = [*list_problems(self.name, computed), *parts[0].problems]
         _log_problems(problems)
         first = self._write_plan(self.directory, header, parts[0], created_at, problems)
         first = replace(first, needs_second_pass=computed.problems.needs_second_pass)
@@ -242,7 +244,8 @@ class Run:
     ) -> PlannedRun:
         """Write one plan, and its ``run.json`` last."""
         operations, coverage = part.content.operations, part.content.coverage
-        triaged = {"holds": list(part.holds), "source_fingerprints": part.fingerprints, "withdraws": part.withdraws}
+        withdraws = group_by_run(part.withdraws)
+        triaged = {"holds": list(part.holds), "source_fingerprints": part.fingerprints, "withdraws": withdraws}
         manifest = write_plan_artifact(
             directory,
             header.model_copy(update={name: value for name, value in triaged.items() if value}),

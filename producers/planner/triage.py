@@ -6,19 +6,27 @@ know about decisions. Whatever needs a change shares its fate (ADR 0035).
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from ledger.approvals import match_approval_rules
+from ledger.core.errors import Finding
 from ledger.plan.describe import format_object
 from ledger.plan.holds import Hold, HoldCause
+from ledger.plan.model import collect_removed, list_deletes
 from ledger.plan.problems import Problem
 from ledger.plan.split import PlanContent, find_dependants, skip_changes, split_plan
-from producers.planner.decisions import EarlierDecisions, group_by_run
+from producers.errors import PlanningError
+from producers.planner.decisions import Earlier, EarlierDecisions
 from producers.planner.guards import find_holds, select_fingerprints
-from producers.planner.model import ComputedPlan, Context
+from producers.planner.model import ComputedPlan, Context, Matches
 from producers.planner.request import LedgerState, PlanRequest
 from producers.planner.retries import find_retries, postpone_retries
+from producers.planner.root_causes import Occurrence, group_occurrences
+
+_Holds = Sequence[tuple[str, Hold]]
+"""Targets, each with a reason for which it waits. A target can have several."""
 
 _PRECEDENCE: Mapping[HoldCause, int] = {
     "unconfirmed_delete": -2,
@@ -38,41 +46,49 @@ class PlanPart:
 
     Attributes:
         holds: Why it must wait. It is safe if it has none.
-        fingerprints, withdraws: The values for its manifest.
+        fingerprints: The settings that count as confirmed once it is applied.
+        withdraws: The waiting and rejected changes that it ends or replaces.
         duplicate_of: A run that already waits with the same changes, so that this plan need not be committed.
     """
 
     content: PlanContent
     holds: Sequence[Hold] = ()
     fingerprints: Mapping[str, str] | None = None
-    withdraws: Mapping[str, list[str]] | None = None
+    withdraws: Sequence[Earlier] = ()
     duplicate_of: str | None = None
-    problems: Sequence[Problem] = ()
 
 
 def triage_changes(
     context: Context, computed: ComputedPlan, wanted: PlanContent, request: PlanRequest
-) -> list[PlanPart]:
-    """Return the plans of a pass in the order in which to commit them: a safe one, a held one, or both.
+) -> tuple[list[PlanPart], list[Problem]]:
+    """Return the plans of a pass, and the problems of the changes that it cannot apply.
 
-    The first also lists the objects that do not change.
+    There is a safe plan, a held plan, or both in that order. The first also lists the objects that do not change.
     """
     decisions = EarlierDecisions(context, computed, wanted)
-    content = leave_out(wanted, decisions.find_rejected())
+    content = _leave_out(wanted, decisions.find_rejected())
+
     retries = find_retries(content, request)
-    content = postpone_retries(_leave_out_problems(content, retries.left_out), retries.due)
+    held_back = _count_held_back(content, retries.left_out)
+    content = _leave_out_problems(content, retries.left_out)
+    content = postpone_retries(content, retries.due)
 
-    holds = [
-        *find_holds(context, content),
-        *_collect_stage_holds(computed).items(),
-        *_find_rule_holds(context, content, request.ledger).items(),
-    ]
+    holds = [*find_holds(context, content), *_collect_stage_holds(computed), *_find_rule_holds(context, content)]
     holds += decisions.find_lasting_holds(holds)
-    first, *others = _divide(context, computed, decisions, content, holds)
-    return [replace(first, problems=retries.problems), *others]
+
+    # This comes after the guards, which must still hold the creates of a wrong export that deletes too much.
+    excess = _find_excess_deletes(context, content, holds)
+    held_back += _count_held_back(content, excess)
+    content = _leave_out_problems(content, excess)
+
+    parts = _divide(context, computed.matches, decisions, content, holds)
+    return parts, group_occurrences([*retries.problems, *excess.values()], held_back)
 
 
-def leave_out(content: PlanContent, reasons: Mapping[str, str]) -> PlanContent:
+# What is left out
+
+
+def _leave_out(content: PlanContent, reasons: Mapping[str, str]) -> PlanContent:
     """Return a plan that skips some changes, each for its reason by target, and the changes that need them."""
     if not reasons:
         return content
@@ -85,68 +101,106 @@ def leave_out(content: PlanContent, reasons: Mapping[str, str]) -> PlanContent:
     return skip_changes(content, all_reasons)
 
 
-def _leave_out_problems(content: PlanContent, problems: Mapping[str, Problem]) -> PlanContent:
-    if not problems:
-        return content
-    coverage = []
-    for line in content.coverage:
-        problem = problems.get(line.target or "")
-        coverage.append(line if problem is None else line.model_copy(update={"problem": problem.key}))
-    reasons = {target: problem.message for target, problem in problems.items()}
-    return leave_out(replace(content, coverage=coverage), reasons)
+def _leave_out_problems(content: PlanContent, problems: Mapping[str, Occurrence]) -> PlanContent:
+    content = _mark_lines(content, "problem", {target: problem.key for target, problem in problems.items()})
+    return _leave_out(content, {target: problem.finding.message for target, problem in problems.items()})
 
 
-def _collect_stage_holds(computed: ComputedPlan) -> dict[str, Hold]:
+def _count_held_back(content: PlanContent, problems: Mapping[str, Occurrence]) -> Counter[str]:
+    """Return the number of other changes that need those with ``problems``, by the key of the problem."""
+    return Counter(problems[needed].key for needed in find_dependants(content, problems).values())
+
+
+def _find_excess_deletes(context: Context, content: PlanContent, holds: _Holds) -> dict[str, Occurrence]:
+    """Return the problem of each delete for which the writer would refuse the safe or the held plan, by target."""
+    limit = context.ledger.max_deletes
+    if limit is None or not context.options.continue_on_error or len(collect_removed(content.operations)) <= limit:
+        return {}
+    problems = {}
+    for part in _split_at_holds(content, holds):
+        count = len(collect_removed(part.operations))
+        if count <= limit:
+            continue
+        finding = Finding(
+            code=PlanningError.code,
+            message=f"The plan would delete more objects ({count:,}) than max_deletes allows ({limit:,}).",
+            next_action="restore the rows, or raise max_deletes under [[destination]] and restart the worker",
+        )
+        for delete in list_deletes(part.operations):
+            problems[delete.target] = Occurrence("max_deletes", format_object(delete.kind, delete.identity), finding)
+    return problems
+
+
+# What is held
+
+
+def _collect_stage_holds(computed: ComputedPlan) -> _Holds:
     by_record, by_node = computed.problems.holds, computed.problems.delete_holds
     holds = {draft.operation.target: by_record[draft.record] for draft in computed.drafts if draft.record in by_record}
     for operation in computed.operations:
         for removed in operation.cascade or ():
             if removed.id in by_node:
                 holds.setdefault(operation.target, by_node[removed.id])
-    return holds
+    return list(holds.items())
 
 
-def _find_rule_holds(context: Context, content: PlanContent, ledger: LedgerState) -> dict[str, Hold]:
+def _find_rule_holds(context: Context, content: PlanContent) -> _Holds:
     holds: dict[str, Hold] = {}
-    for reason, targets in match_approval_rules(content, context.schema, ledger.approval).items():
+    for reason, targets in match_approval_rules(content, context.schema, context.ledger.approval).items():
         holds.update(dict.fromkeys(targets, Hold(cause="approval_rule", reason=reason)))
-    return holds
+    return list(holds.items())
+
+
+# The two plans
 
 
 def _divide(
-    context: Context,
-    computed: ComputedPlan,
-    decisions: EarlierDecisions,
-    content: PlanContent,
-    holds: Sequence[tuple[str, Hold]],
+    context: Context, matches: Matches, decisions: EarlierDecisions, content: PlanContent, holds: _Holds
 ) -> list[PlanPart]:
-    """Return the safe plan and the held one. ``holds`` pairs targets with the reasons for which they wait."""
-    targets = content.targets if holds else set()
-    holds = [(target, hold) for target, hold in holds if target in targets]  # The others are left out.
-    safe_fingerprints = select_fingerprints(context, computed.matches, holds=())
+    planned = content.targets if holds else set()
+    holds = [(target, hold) for target, hold in holds if target in planned]  # The others are left out.
+    by_precedence = sorted(holds, key=lambda item: _PRECEDENCE.get(item[1].cause, 0))
+    content = _mark_lines(content, "hold", {target: hold.cause for target, hold in by_precedence})
+
+    safe_content, held_content = _split_at_holds(content, holds)
+    ended, replaced, duplicate_of = decisions.list_withdrawals(safe_content, held_content)
+    safe = PlanPart(safe_content, fingerprints=select_fingerprints(context, matches, holds=()), withdraws=ended)
     if not holds:
-        ended = decisions.list_withdrawals(content, PlanContent()).ended
-        return [PlanPart(content, (), safe_fingerprints, group_by_run(ended))]
+        return [safe]
 
-    recorded = dict(sorted(holds, key=lambda item: _PRECEDENCE.get(item[1].cause, 0)))
-    content = _mark_held_lines(content, recorded)
-    safe, held = split_plan(content, recorded.keys() | find_dependants(content, recorded).keys())
-    ended, replaced, duplicate_of = decisions.list_withdrawals(safe, held)
-    distinct_holds = sorted({hold for _, hold in holds}, key=lambda hold: (hold.cause, hold.reason))
-    held_fingerprints = select_fingerprints(context, computed.matches, distinct_holds)
-    held_part = PlanPart(held, distinct_holds, held_fingerprints, group_by_run(replaced), duplicate_of)
-
-    # Even a safe plan without changes is needed for what the held plan cannot record, as it may never be applied.
-    confirms_settings = context.ledger.fingerprints and safe_fingerprints != context.ledger.fingerprints
-    has_news = (duplicate_of and ended) or confirms_settings
-    if safe.targets or (has_news and not context.ledger.lost_run):  # Any applied plan ends the guard on lost runs.
-        return [PlanPart(safe, (), safe_fingerprints, group_by_run(ended)), held_part]
-    return [replace(held_part, content=content, withdraws=group_by_run([*ended, *replaced]))]
+    reasons = sorted({hold for _, hold in holds}, key=lambda hold: (hold.cause, hold.reason))
+    held = PlanPart(held_content, reasons, select_fingerprints(context, matches, reasons), replaced, duplicate_of)
+    if _needs_safe_plan(context.ledger, safe, held):
+        return [safe, held]
+    return [replace(held, content=content, withdraws=[*ended, *replaced])]
 
 
-def _mark_held_lines(content: PlanContent, holds: Mapping[str, Hold]) -> PlanContent:
+def _needs_safe_plan(ledger: LedgerState, safe: PlanPart, held: PlanPart) -> bool:
+    """Return whether the safe plan has changes, or must record something that the held plan cannot."""
+    if safe.content.targets:
+        return True
+    if ledger.lost_run:  # Applying any plan would end the guard on lost runs.
+        return False
+    if safe.withdraws and held.duplicate_of:  # A duplicate is not committed.
+        return True
+    # The held plan may never be applied, so it cannot confirm new settings.
+    return bool(ledger.fingerprints) and safe.fingerprints != ledger.fingerprints
+
+
+def _split_at_holds(content: PlanContent, holds: _Holds) -> tuple[PlanContent, PlanContent]:
+    """Return the safe changes, and the held ones with those that need them."""
+    if not holds:
+        return content, PlanContent()
+    targets = {target for target, _ in holds}
+    return split_plan(content, targets.union(find_dependants(content, targets)))
+
+
+def _mark_lines(content: PlanContent, field: str, values: Mapping[str, str]) -> PlanContent:
+    """Return a plan in which a field of some coverage lines is set. ``values`` are by target."""
+    if not values:
+        return content
     coverage = []
     for line in content.coverage:
-        hold = holds.get(line.target or "")
-        coverage.append(line if hold is None else line.model_copy(update={"hold": hold.cause}))
+        value = values.get(line.target or "")
+        coverage.append(line if value is None else line.model_copy(update={field: value}))
     return replace(content, coverage=coverage)

@@ -90,5 +90,5 @@ def test_idle_pass_records_a_new_policy_which_then_binds_everyone(cli: CommandLi
     (cli.folder / "apply-ledger.toml").unlink()
     cli.source(*make_tags("ab"))
     planned = cli.plan()
-    assert planned["approval_reasons"] == ["it changes BuiltinTag"]
+    assert planned["holds"] == [{"cause": "approval_rule", "reason": "it changes BuiltinTag"}]
     cli.expect(7, "apply", *reviewed(planned))

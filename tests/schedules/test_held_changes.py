@@ -130,10 +130,43 @@ async def test_runs_that_the_ledger_lacks_hold_the_whole_pass(site: Installation
     site.write("abcd")
     await site.sync()
     assert await describe_waiting(site) == {"d": "ledger_behind"}
+    assert (await site.app.get_run(str(claims_only.last_run))).state == "superseded"
     await decide(site, approve=True)
     site.write("abcde")
     await site.sync()
     assert len(site.read()) == 5
+
+
+@pytest.mark.slow
+async def test_request_of_claims_follows_the_source(site: Installation, ledger_dsns: dict[str, str]) -> None:
+    site.cli.expect(ExitCode.DONE, *SYNC, APPLY_LEDGER_DSN=ledger_dsns["writer"])
+    await site.sync()
+    site.write("ab")
+    await site.sync(prune=False)
+    waiting = await (await site.app.get_ledger()).list_waiting_claims(1, "tags")
+    assert sorted(claim.target for claim in waiting) == sorted(map(site.find, "ab"))
+
+
+@pytest.mark.parametrize("approve_deletes", [False, pytest.param(True, marks=pytest.mark.slow)])
+async def test_deletes_over_the_limit_are_a_problem_while_updates_flow(
+    site: Installation, approve_deletes: bool
+) -> None:
+    site.cli.declare("max_deletes = 1")
+    site.cli.expect(ExitCode.DONE, *SYNC)  # This records the limit.
+    site.write("abcde")
+    await site.sync(approve_deletes=approve_deletes)
+    site.write("abc", description="new")
+    status = await site.sync(approve_deletes=approve_deletes)
+    assert (status.state, [(problem.key, problem.count) for problem in status.problems]) == (
+        "problems",
+        [("max_deletes", 2)],
+    )
+    assert site.read() == {"a": "new", "b": "new", "c": "new", "d": "old", "e": "old"}
+    assert (await site.sync(approve_deletes=approve_deletes)).last_run == status.last_run
+
+    site.write("abcd", description="new")
+    status = await site.sync(approve_deletes=approve_deletes)
+    assert (status.problems, status.state) == ((), "waiting" if approve_deletes else "in_sync")
 
 
 @pytest.mark.slow

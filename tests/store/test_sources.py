@@ -15,6 +15,16 @@ from ledger.store.log import Lease
 from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import TinyPlan, applied_operation, make_commit, run_applied, run_stopped
 
+MANIFEST = {
+    "format_version": 2,
+    "created_at": "2026-01-01T00:00:00+00:00",
+    "config_version": "1",
+    "source_snapshot": [],
+    "operations_count": 1,
+    "delete_operations_computed": True,
+    "plan_checksum": "0" * 64,
+}
+
 
 @dataclass
 class Recorder:
@@ -37,7 +47,7 @@ class Recorder:
             run_id=run_id,
             checksum=plan.checksum,
             source=source,
-            manifest=json.dumps({"run_id": run_id, **manifest}).encode(),
+            manifest=json.dumps({**MANIFEST, "run_id": run_id, **manifest}).encode(),
             digest="d" * 64,
         )
         write = applied_operation(self.lease, plan.operation_ids[0], 0, run_id=run_id)
@@ -46,7 +56,7 @@ class Recorder:
 
     async def get_baseline(self) -> str | None:
         manifest = await self.ledger.get_baseline_manifest(self.lease.binding_id, "one")
-        return None if manifest is None else str(json.loads(manifest)["run_id"])
+        return None if manifest is None else manifest.run_id
 
 
 @pytest.fixture

@@ -143,7 +143,7 @@ async def test_only_an_explicit_setting_lifts_the_policy(lab: Lab) -> None:
 async def test_resume_keeps_the_request_of_a_stopped_commit(lab: Lab) -> None:
     lab.pipeline.require_approval = "never"
     plan = await lab.plan("netbox", hosts(a="1"), **PRUNE)
-    run = await commit(lab, plan, Policy(allow_deletes=True, require_approval="deletes"))
+    run = await commit(lab, plan, Policy(allow_deletes=True, require_approval="always"))
     await lab.pipeline.stop(run)
     assert (await drain(lab, run), await resume(lab, run)) == (ExitCode.INTERRUPTED, WAITING)
 
