@@ -172,7 +172,6 @@ ENTRY = '[[sync]]\nname = "a"\ndocument = "a.yml"\nschedule = "0 2 * * *"\n'
         (ENTRY.replace("0 2 * *", "0 2 30 2"), "not a cron expression"),
         (ENTRY.replace("[[sync]]", "[sync]"), "double brackets"),
         (ENTRY + 'config_file = "b.yml"', "either config_file or document"),
-        (ENTRY + "prune = true", "prune does not apply to a document"),
         (ENTRY + "aprove_deletes = false", "approve_deletes"),
         (ENTRY + 'timezone = "Mars/Base"', "invalid timezone"),
         (ENTRY * 2, "used twice"),

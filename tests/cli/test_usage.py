@@ -60,7 +60,8 @@ def test_help_imports_no_heavy_library() -> None:
 @pytest.mark.parametrize("model", [Plan, Receipt, Run, CheckResult])
 def test_fields_of_the_json_output_are_documented(model: type[BaseModel]) -> None:
     page = (ROOT / "docs/reference/output.md").read_text(encoding="utf-8")
-    fields = model.model_json_schema(mode="serialization")["properties"]
+    schema = model.model_json_schema(mode="serialization")
+    fields = schema.get("$defs", {}).get(model.__name__, schema)["properties"]  # A recursive model is a definition.
     assert [name for name in fields if f"`{name}`" not in page] == []
 
 
@@ -84,7 +85,6 @@ def test_every_exit_code_is_documented() -> None:
         ("plan --document a.yml", "requires --name"),
         ("plan --document a.yml --name ../up", "not a valid name"),
         ("plan --document a.yml --name a --config-file config.yml", "--config-file has no effect"),
-        ("plan --document a.yml --name a --prune", "--prune does not apply to a document"),
         (f"diff --from-plan {RUN} --prune", "does not make a plan"),
         ("apply", "--run-id ID"),
         (f"apply {RUN} --run-id {RUN}", "exactly one way"),

@@ -16,7 +16,7 @@ from producers.documents.parser import parse_document
 from producers.documents.reader import DocumentFile
 from producers.documents.snapshot import Snapshot, take_snapshot
 from producers.planner.document import make_document_plan
-from producers.planner.request import LedgerState, PlanRequest
+from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.planner.run import PlannedRun
 from scripts.paths import ROOT
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
@@ -75,7 +75,9 @@ async def plan(pipeline: Pipeline, text: str) -> PlannedRun:
     async with open_reader(pipeline.settings()) as reader:
         document = parse_document([DocumentFile("doc.ndjson", text.encode())], await reader.schema())
         return await make_document_plan(
-            document, PlanRequest(reader, pipeline.root, ledger=ledger, clock=CLOCK), name="doc"
+            document,
+            PlanRequest(reader, pipeline.root, PlanOptions(prune=True), ledger=ledger, clock=CLOCK),
+            name="doc",
         )
 
 

@@ -12,6 +12,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from ledger.core.exit_codes import ExitCode
+from ledger.plan.problems import list_occurrences
 from producers.errors import PlanRefusedError
 from producers.planner.run import PlannedRun
 from tests.support.fakes.memory_source import MemorySource
@@ -162,9 +163,10 @@ async def test_unsupported_value_error_names_kind_and_field(
     with pytest.raises(PlanRefusedError) as caught:
         await pipeline.plan({}, [DEVICES])
     assert caught.value.exit_code is ExitCode.REFUSED
-    messages = {number: str(f) for f in caught.value.findings for number in range(18) if f"id {number})" in str(f)}
-    messages |= {number: str(f) for f in caught.value.findings for number in range(18) if f"'d{number}'" in str(f)}
-    assert len(caught.value.findings) == len(INVALID_VALUES)
+    findings = list_occurrences(caught.value.findings)
+    messages = {number: str(f) for f in findings for number in range(18) if f"id {number})" in str(f)}
+    messages |= {number: str(f) for f in findings for number in range(18) if f"'d{number}'" in str(f)}
+    assert len(findings) == len(INVALID_VALUES)
     for number, (field, _, detail) in enumerate(INVALID_VALUES, start=1):
         assert all(fragment in messages[number] for fragment in ("LabDevice", field, detail)), messages[number]
     assert pipeline.saved_plans() == []
