@@ -36,7 +36,8 @@ problem, cause
 drift, edit
     A value at the destination that differs from its owner's claim, because a person has changed it.
 skipped
-    Left out of the plan. A skipped row changes nothing, but still shows that its object should exist.
+    Left out of the plan, by a problem, a setting or a rejection. A skipped row changes nothing, but still shows that
+    its object should exist.
 recorded delete, executed delete
     A mere note that a node has no row, and a delete that the writer sends.
 first deletes
@@ -44,6 +45,12 @@ first deletes
     a destination that already lacks those nodes.
 change, target
     Everything that a plan does to one object, and the node id or the id of the create by which it is named.
+need, dependant
+    That one change cannot be applied without another, and the change that has this need.
+safe plan, held plan
+    The two plans of a pass: the changes that are applied at once, and those that wait with their dependants.
+request, withdraw
+    A committed held plan. A pass withdraws a change of a request or a rejection that the source no longer asks for.
 hold, guard
     The reason why a change waits for a person, and a check that doubts changes which are valid but look accidental.
 cascade

@@ -8,6 +8,7 @@ from dataclasses import replace
 from producers.planner.checks import check_drafts, check_rows, warn_about_untracked_renames, warn_about_unwritable
 from producers.planner.claims import build_claim_changes
 from producers.planner.coverage import build_coverage
+from producers.planner.decisions import drop_rejected_values
 from producers.planner.declared import Declaration, match_declared_objects
 from producers.planner.diff import Diff, compute_diff
 from producers.planner.drift import DriftReviewer
@@ -21,7 +22,6 @@ from producers.planner.order import OrderedChanges, order_changes
 from producers.planner.ownership import Resolution, resolve_ownership
 from producers.planner.problems import Problems
 from producers.planner.references import resolve_references
-from producers.planner.rejected_values import drop_rejected_values
 from producers.planner.templates import check_complete_kinds, check_templated_creates
 
 

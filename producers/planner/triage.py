@@ -1,7 +1,7 @@
 """Triage: decide which of the wanted changes are applied now, which wait for a person, and which are left out.
 
-The pipeline plans as if nothing were held or rejected. This last stage divides that plan, so no other stage has to
-know about decisions. Whatever needs a change shares its fate (ADR 0035).
+The pipeline plans as if nothing were held, and this last stage divides that plan. Whatever needs a change shares its
+fate (ADR 0035).
 """
 
 from __future__ import annotations
@@ -145,10 +145,11 @@ def _collect_stage_holds(computed: ComputedPlan) -> _Holds:
 
 
 def _find_rule_holds(context: Context, content: PlanContent) -> _Holds:
-    holds: dict[str, Hold] = {}
+    holds = []
     for reason, targets in match_approval_rules(content, context.schema, context.ledger.approval).items():
-        holds.update(dict.fromkeys(targets, Hold(cause="approval_rule", reason=reason)))
-    return list(holds.items())
+        hold = Hold(cause="approval_rule", reason=reason)
+        holds += [(target, hold) for target in targets]
+    return holds
 
 
 # The two plans

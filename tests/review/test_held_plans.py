@@ -15,10 +15,10 @@ from tests.support.plans.operations import create
 
 
 def test_review_tells_held_changes_from_their_dependants(tmp_path: Path) -> None:
-    operations = [create("LabHost", {"name": name}, {"name": name}) for name in ("doubted", "needy")]
-    doubted, needy = cover(operations, {})
+    operations = [create("LabHost", {"name": name}, {"name": name}) for name in ("sw10", "sw9", "needy")]
+    *doubted, needy = cover(operations, {})
     coverage = [
-        doubted.model_copy(update={"hold": "similar_key"}),
+        *(line.model_copy(update={"hold": "similar_key"}) for line in doubted),
         needy.model_copy(update={"needs": [operations[0].target]}),
     ]
     holds = [Hold(cause="similar_key", reason="it looks like another")]
@@ -28,8 +28,9 @@ def test_review_tells_held_changes_from_their_dependants(tmp_path: Path) -> None
 
     assert (
         "waits for a decision by anyone who may commit. "
-        "Held because it looks like another (similar key): + LabHost 'doubted' "
+        "Held because it looks like another (similar key): + LabHost 'sw9' + LabHost 'sw10' "
         "Held only because they need one of these changes: + LabHost 'needy'"
     ) in " ".join(render_markdown(saved).split())
     listing = ChangeList(operations, coverage)
-    assert [listing.build_change(item).hold for item in listing.filter("", None, None)] == ["similar_key", "dependant"]
+    causes = [listing.build_change(item).hold for item in listing.filter("", None, None)]
+    assert causes == ["dependant", "similar_key", "similar_key"]

@@ -170,6 +170,16 @@ async def test_deletes_over_the_limit_are_a_problem_while_updates_flow(
 
 
 @pytest.mark.slow
+async def test_creates_of_a_wrong_export_stay_held_if_its_deletes_exceed_the_limit(site: Installation) -> None:
+    site.cli.declare("max_deletes = 1")
+    site.cli.expect(ExitCode.DONE, *SYNC)
+    site.write("xyz")
+    status = await site.sync(approve_deletes=False)
+    assert [problem.key for problem in status.problems] == ["max_deletes"]
+    assert await describe_waiting(site) == dict.fromkeys("xyz", "mass_delete")
+
+
+@pytest.mark.slow
 async def test_guards_ignore_what_was_applied_to_another_destination(
     site: Installation, ledger_dsns: dict[str, str]
 ) -> None:
