@@ -5,11 +5,12 @@ from __future__ import annotations
 import hashlib
 import re
 import unicodedata
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 from functools import reduce
+from itertools import chain
 from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
@@ -282,14 +283,15 @@ class HeldChange:
         operation: The object's main operation, merged with its steps.
         observed: The previous value of each field that an update changes.
         hold: Why it was held. None if it only needs another held change.
-        is_forced: Whether it takes a field from its owner.
+        forced: The nodes and fields that it takes from their owners. A link can be owned at its far end, so a change
+            of links has all those of its request.
     """
 
     approval: Approval
     operation: PlannedOperation
     observed: Mapping[str, Any] | None
     hold: Hold | None
-    is_forced: bool
+    forced: Set[tuple[str, str]]
 
     @property
     def target(self) -> str:
@@ -367,13 +369,16 @@ def list_held_changes(approval: Approval, artifact: PlanArtifact) -> list[HeldCh
     """Return all changes of a request's plan."""
     holds_by_cause = {hold.cause: hold for hold in reversed(approval.request.holds)}
     causes = {line.operation_id: line.hold for line in artifact.coverage or ()}
-    forced = {claim.node for claim in artifact.claims or () if claim.forced}
+    forced_by_node = {claim.node: {(claim.node, name) for name in claim.forced} for claim in artifact.claims or ()}
+    all_forced = set(chain.from_iterable(forced_by_node.values()))
     changes = []
     for operation, observed in iter_changes(artifact.operations, artifact.raw.coverage_lines):
         # A plan without holds of its own waits as a whole, because of a rule.
         cause = causes.get(operation.operation_id) if artifact.manifest.holds else "approval_rule"
         hold = holds_by_cause.get(cause) if cause else None
-        changes.append(HeldChange(approval, operation, observed, hold, is_forced=operation.target in forced))
+        changes_links = any(link.field in (observed or ()) for link in operation.relationships or ())
+        forced = all_forced if changes_links else forced_by_node.get(operation.target, set())
+        changes.append(HeldChange(approval, operation, observed, hold, forced))
     return changes
 
 

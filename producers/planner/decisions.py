@@ -21,10 +21,12 @@ from ledger.approvals import (
 )
 from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.claims import ClaimChange
+from ledger.plan.coverage import CoverageLine, FieldConflict
 from ledger.plan.holds import Hold
 from ledger.plan.model import PlannedOperation, group_steps, merge_steps
 from ledger.plan.split import PlanContent
 from producers.planner.diff import build_operation, list_changed_fields
+from producers.planner.extract.records import ObjectRef
 from producers.planner.match import find_skipped_nodes
 from producers.planner.model import ComputedPlan, Context, DesiredObject, End, Matches
 from producers.planner.ownership import Resolution
@@ -196,9 +198,10 @@ class EarlierDecisions:
         if earlier.target in self._skipped_nodes:
             return False
         fields = {(earlier.target, name) for name in earlier.observed or ()}
+        if not earlier.forced.isdisjoint(self._conflicting_fields):
+            return False
         # An ordinary request cannot be applied once another source owns its field, so a conflict may end it.
-        outlasts_conflicts = earlier.is_forced or earlier.approval.rejection is not None
-        if outlasts_conflicts and not fields.isdisjoint(self._conflicting_fields):
+        if earlier.approval.rejection is not None and not fields.isdisjoint(self._conflicting_fields):
             return False
         return fields.isdisjoint(self._unwritten_fields)
 
@@ -258,8 +261,15 @@ class EarlierDecisions:
         """The fields that the plan would write with ``--force-conflicts``."""
         fields: set[End] = set()
         for line in self._wanted.coverage:
-            fields.update((line.destination_id or "", item.field) for item in line.conflicts if item.status == "open")
+            for conflict in line.conflicts:
+                if conflict.status == "open":
+                    fields.add((self._find_conflicting_node(line, conflict), conflict.field))
         return fields
+
+    def _find_conflicting_node(self, line: CoverageLine, conflict: FieldConflict) -> str:
+        if conflict.peer is None:
+            return line.destination_id or ""
+        return self._computed.matches.get_id(ObjectRef.build(conflict.peer.peer_kind, conflict.peer.identity))
 
 
 def group_by_run(changes: Iterable[Earlier]) -> dict[str, list[str]]:

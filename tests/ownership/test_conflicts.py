@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from ledger.core.exit_codes import ExitCode
+from ledger.events.commit import Policy
 from ledger.events.policy import Precedence
 from producers.errors import PlanRefusedError
 from producers.planner.run import PlannedRun
@@ -135,6 +136,29 @@ async def test_both_ends_of_link_share_one_owner(lab: Lab) -> None:
     await lab.sync("b", other, force_conflicts=True)
     assert (await lab.sync("a", host(place="north", tags=["red"]))).conflicts == {"open": 1}
     assert (lab.get_peers("h", "place"), lab.get_peers("h", "tags")) == ({"south"}, {"red", "blue"})
+
+
+@pytest.mark.parametrize("is_moved_by_hand", [False, True])
+async def test_forced_request_lasts_until_the_source_gives_the_link_up(lab: Lab, is_moved_by_hand: bool) -> None:
+    await lab.sync("a", host(place="north"))
+    unlinked: Inventory = {"Campus": {"north": {"hosts": []}, "south": {"hosts": []}}}
+    await lab.sync("b", unlinked)
+    if is_moved_by_hand:  # Nothing is left to write, so the request has only a claim.
+        lab.edit("h", place=lab.find("south").id)
+    wanted: Inventory = {"Campus": {"north": {"hosts": []}, "south": {"hosts": ["h"]}}}
+    request = await lab.plan("b", wanted, force_conflicts=True)
+    await lab.pipeline.apply(request, policy=Policy(require_approval="always"), ledger_position=len(lab.pipeline.log))
+    async with lab.pipeline.open_ledger() as ledger:
+        state: dict[str, Any] = {
+            "waiting": await ledger.list_waiting_changes(lab.pipeline.binding_id, "b"),
+            "waiting_claims": await ledger.list_waiting_claims(lab.pipeline.binding_id, "b"),
+        }
+
+    assert (await lab.plan("b", wanted, **state)).manifest.withdraws is None
+    repeated = await lab.plan("b", wanted, force_conflicts=True, approval="always", **state)
+    assert repeated.duplicate_of == request.run_id
+    given_up = await lab.plan("b", unlinked, **state)
+    assert lab.find("h").id in (given_up.manifest.withdraws or {})[request.run_id]
 
 
 async def test_lost_one_to_one_link_does_not_claim_its_free_end(lab: Lab) -> None:

@@ -114,7 +114,7 @@ async def test_waiting_update_outlasts_a_conflict_only_if_it_is_forced(lab: Docu
     assert (await lab.plan("git", ours, waiting=waiting)).manifest.withdraws
 
     forced = await request(waiting=waiting, force_conflicts=True)
-    assert [change.is_forced for change in forced] == [True]
+    assert [change.forced for change in forced] == [{(lab.find("h").id, "note")}]
     assert (await lab.plan("git", ours, waiting=forced)).manifest.withdraws is None
 
 
