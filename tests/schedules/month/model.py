@@ -31,7 +31,8 @@ class Item:
 
     Attributes:
         parent: The site of a rack or a cabinet, or the device of a port. It is part of the key.
-        site, backup_site: The mandatory and the optional peer of a device.
+        site, backup_site: The mandatory and the optional peer of a device. It always has both, because a null leaves
+            a link as it is.
         typos: The columns that are wrong in its row.
         is_hidden: Whether the source's token may not see it.
     """
@@ -133,7 +134,7 @@ class Model:
 
     def add_device(self, source: str, site: Item | None, name: str | None = None) -> Item:
         """Add a device with one port. All such ports have the same name."""
-        device = self.add(DEVICE, source, name, site=site)
+        device = self.add(DEVICE, source, name, site=site, backup_site=site)
         self.add(PORT, source, "eth0", parent=device)
         return device
 
