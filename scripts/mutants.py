@@ -169,7 +169,7 @@ MUTANTS = (
     Mutant(
         "a change of the source does not overwrite a kept edit",
         "producers/planner/drift.py",
-        "if verdict is not _Verdict.UNDO:",
+        "if verdict in (_Verdict.HOLD, _Verdict.KEEP):",
         "if False:",
         "tests/ownership/test_manual_edits.py::test_kept_edit_stays_until_the_source_changes_and_then_waits",
     ),

@@ -20,24 +20,34 @@ key
 ref, name
     A kind with an identity, which is how a plan refers to an object. A rename changes it.
 row id, node id
-    The ids that the source and Infrahub have assigned. A rename changes neither.
+    The ids that the source and Infrahub have assigned. A rename changes neither. The *issuer* of a row id is the
+    address of the source at which it was read.
 peer, link, end
     If a device is in a site, each is the other's peer. The link between them has two ends: the device's ``site``, of
-    cardinality one, and the site's ``devices``, of cardinality many. Each end is the *reverse* of the other.
+    cardinality one, and the site's ``devices``, of cardinality many. Each end is the *reverse* of the other. An end
+    of cardinality one is also called *single*.
+parent, child
+    A peer that is part of an object's identity, and that object. A device is the parent of its interfaces.
 claim, owner
     The ledger's record of the values that a source gives an object, and the source whose value counts for a field.
+dropped, adopted, displaced
+    A node that the source has mapped but no longer has a row for; one that existed before any source mapped it; and a
+    dropped one whose key a renamed row takes.
 draft, operation, step
     A create or update that is still being planned, its form in the plan, and a second operation that writes the
     fields which had to wait.
 tier
     The place of an operation in the plan. All operations of a tier run before those of the next.
-problem, cause
-    A difference that cannot be applied until something changes. All objects with one root cause share one problem.
+problem, root cause, fault
+    A difference that cannot be applied until something changes. All objects with one root cause share one problem. A
+    fault is its occurrence in one row.
 drift, edit
     A value at the destination that differs from its owner's claim, because a person has changed it.
 skipped
     Left out of the plan, by a problem, a setting or a rejection. A skipped row changes nothing, but still shows that
-    its object should exist.
+    its object should exist. The other rows are *planned*.
+incomplete field
+    A relationship of a planned row from which a bad optional link is left out.
 recorded delete, executed delete
     A mere note that a node has no row, and a delete that the writer sends.
 first deletes
@@ -47,8 +57,9 @@ change, target
     Everything that a plan does to one object, and the node id or the id of the create by which it is named.
 need, dependant
     That one change cannot be applied without another, and the change that has this need.
-safe plan, held plan
-    The two plans of a pass: the changes that are applied at once, and those that wait with their dependants.
+pass, safe plan, held plan
+    One round of planning and applying a source, and its two plans: the changes that are applied at once, and those
+    that wait with their dependants.
 request, withdraw
     A committed held plan. A pass withdraws a change of a request or a rejection that the source no longer asks for.
 hold, guard

@@ -12,11 +12,10 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Set
 
+from ledger.infrahub.objects import PeerPointer
 from ledger.plan.canonical import canonical_operation_id, same_bytes
 from ledger.plan.claims import Claim, ClaimChange
-from ledger.plan.model import NODE_ID
-from producers.planner.extract.records import ObjectRef
-from producers.planner.model import Context, DesiredObject, End, ObjectId
+from producers.planner.model import Context, DesiredObject, ObjectId
 from producers.planner.ownership import Resolution
 from producers.planner.problems import Problems
 from producers.planner.renames import choose_issuers
@@ -56,16 +55,10 @@ class _ClaimBuilder:
             for item in self._objects.values()
             if item.node is None
         }
-        # By object and relationship: the peer of each end of cardinality one, and the links that have no such end.
+        # By object and relationship: the peer of each single end, and the links that have no such end.
         self._links: dict[ObjectId, dict[str, str]] = defaultdict(dict)
         self._peer_lists: dict[ObjectId, dict[str, list[str]]] = defaultdict(dict)
-        for item in self._objects.values():
-            for name in problems.get_incomplete_fields(item.record):
-                self._keep_links(item, name)
-        for item in self._objects.values():
-            for name, peers in item.peers.items():
-                for peer in peers:
-                    self._add_link(item, name, peer)
+        self._collect_links(problems)
 
     def iter_changes(self) -> Iterator[ClaimChange]:
         """Yield a change for each claim that is new, different or released, or that takes over a field."""
@@ -123,40 +116,39 @@ class _ClaimBuilder:
 
     # What the planned rows claim
 
-    def _add_link(self, item: DesiredObject, name: str, peer: ObjectRef) -> None:
-        """Claim a link on its ends of cardinality one or, if it has none, in the list of the row that has it."""
-        peer_id = self._resolution.matches.get_id(peer)
-        ends = self._find_ends_of_cardinality_one(item, name, peer, peer_id)
+    def _collect_links(self, problems: Problems) -> None:
+        for item in self._objects.values():
+            for name in problems.get_incomplete_fields(item.record):
+                self._keep_links(item, name)
+        # The links that rows list come second, so that they replace a kept link on the same single end.
+        for item in self._objects.values():
+            for name, peers in item.peers.items():
+                for peer in peers:
+                    self._add_link(item, name, self._resolution.matches.get_pointer(peer))
+
+    def _add_link(self, item: DesiredObject, name: str, peer: PeerPointer) -> None:
+        """Claim a link on its single ends or, if it has none, in the list of the row that has it."""
+        ends = self._context.find_single_ends(item.row.kind, (item.id, name), peer)
         if not ends:
-            self._peer_lists[item.id].setdefault(name, []).append(self._get_claim_id(peer_id))
+            self._peer_lists[item.id].setdefault(name, []).append(self._get_claim_id(peer.id))
             return
         # A link that lost a conflict is not written. It is claimed only where it lost, so that it can take over there
         # later. Claiming its other end would make this source the owner of a value that the destination lacks.
-        lost_ends = self._resolution.lost_links.get((item.id, name, peer_id))
+        lost_ends = self._resolution.lost_links.get((item.id, name, peer.id))
         claimed_ends = lost_ends or ends.keys()
         for object_id, field in claimed_ends:
             self._links[object_id][field] = self._get_claim_id(ends[object_id, field])
-
-    def _find_ends_of_cardinality_one(
-        self, item: DesiredObject, name: str, peer: ObjectRef, peer_id: ObjectId
-    ) -> dict[End, ObjectId]:
-        """Return none, one or both ends of a link, each with the object that it points to."""
-        ends = {}
-        if item.kind.relationships[name].cardinality == "one":
-            ends[item.id, name] = peer_id
-        reverse = self._context.mapping.get_reverse(item.row.kind, name, peer.kind)
-        if reverse is not None and reverse.cardinality == "one":
-            ends[peer_id, reverse.name] = item.id
-        return ends
 
     def _build_new_claim(self, object_id: ObjectId, links: dict[str, str]) -> Claim | None:
         item = self._objects.get(object_id)
         if item is None:  # The source does not map the object, but a row may still set a link from the other end.
             return Claim(links=links) if links else None
-        row_id = item.record.row_id if self._context.track_renames else None
+        rows = {}
+        if self._context.track_renames and item.record.row_id is not None:
+            rows[item.record.entry.endpoint] = item.record.row_id
         return Claim(
-            rows={} if row_id is None else {item.record.entry.endpoint: row_id},
-            issuer=None if row_id is None else self._issuers[item.row.kind],
+            rows=rows,
+            issuer=self._issuers[item.row.kind] if rows else None,
             identity=item.row.source_ref.identity,
             values={name: value for name, value in item.values.items() if value is not None},
             links=links,
@@ -169,12 +161,14 @@ class _ClaimBuilder:
         """Claim again the existing links of an incomplete field that stay although the row does not list them."""
         if item.node is None:
             return
-        matches, written = self._resolution.matches, self._resolution.objects[item.id].peers
-        unlisted = set(matches.get_ids(written.get(name, ()))) - set(matches.get_ids(item.peers.get(name, ())))
+        matches = self._resolution.matches
+        written = self._resolution.objects[item.id].peers  # Unlike ``item``, this has the peers that stay.
+        listed = matches.get_ids(item.peers.get(name, ()))
+        unlisted = set(matches.get_ids(written.get(name, ()))).difference(listed)
         for pointer in item.node.get_pointers(name):
             stays = name not in written or pointer.id in unlisted
             if stays and self._claims.has_own_link(item.node, name, pointer):
-                self._add_link(item, name, ObjectRef.build(pointer.kind, {NODE_ID: pointer.id}))
+                self._add_link(item, name, pointer)
 
     def _carry_over_links(self, node_id: str, previous: Claim) -> dict[str, str]:
         """Return the recorded links that the row of an untouched node could have set."""

@@ -27,9 +27,9 @@ from ledger.plan.model import PlannedOperation, group_steps, merge_steps
 from ledger.plan.split import PlanContent
 from producers.planner.diff import build_operation, list_changed_fields
 from producers.planner.extract.records import ObjectRef
-from producers.planner.match import find_skipped_nodes
 from producers.planner.model import ComputedPlan, Context, DesiredObject, End, Matches
 from producers.planner.ownership import Resolution
+from producers.planner.skipped_nodes import find_skipped_nodes
 from producers.planner.unique_values import list_constraints
 
 

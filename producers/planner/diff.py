@@ -15,7 +15,6 @@ from diffsync.diff import DiffElement
 from diffsync.enum import DiffSyncActions, DiffSyncFlags
 
 from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
-from ledger.infrahub.objects import PeerPointer
 from ledger.plan.canonical import canonical_json_text, canonical_operation_id
 from ledger.plan.model import DECODED, PlannedOperation, RelationshipReference
 from producers.planner.extract.records import Node, SourceRecord
@@ -62,6 +61,10 @@ class Diff:
     unchanged: Sequence[DesiredObject]
     deletes: Sequence[RecordedDelete]
 
+    def list_planned_drafts(self, problems: Problems) -> list[Draft]:
+        """Return the drafts whose rows are not skipped by now."""
+        return [draft for draft in self.drafts if not problems.is_skipped(draft.record)]
+
 
 def compute_diff(context: Context, resolution: Resolution, problems: Problems) -> Diff:
     """Sort the desired objects into drafts and unchanged ones, and record a delete for each node without a row."""
@@ -79,7 +82,7 @@ def compute_diff(context: Context, resolution: Resolution, problems: Problems) -
             else:
                 desired[item.id], observed[item.id] = wanted, current
         elif reason := _explain_not_created(context, matches, unmatched, item):
-            problems.skip(item.record, reason, because=_find_unmatched_parent(resolution, item))
+            problems.skip(item.record, reason, because=_find_new_parent(resolution, item))
         else:
             desired[item.id] = {}
     for node in matches.unmatched:
@@ -117,21 +120,20 @@ def is_ignored(context: Context, node: Node) -> bool:
 def _explain_not_created(context: Context, matches: Matches, unmatched: Set[Node], item: DesiredObject) -> str | None:
     """Return why a row without a node must not be created, if there is a reason."""
     # A create is an upsert. It would overwrite a node that has its identity, unless that node loses its name.
-    if any(
-        matches.get_row(node.id) is None and node not in unmatched for node in context.destination.find(item.row.ref)
-    ):
-        return "it or a peer in its identity matches several objects at the destination"
+    for node in context.destination.find(item.row.ref):
+        if matches.get_row(node.id) is None and node not in unmatched:
+            return "it or a peer in its identity matches several objects at the destination"
     if context.flags & DiffSyncFlags.SKIP_UNMATCHED_SRC:  # diffsync would drop the row without a trace in the review.
         return "not at the destination, and diffsync_flags has SKIP_UNMATCHED_SRC"
     return None
 
 
-def _find_unmatched_parent(resolution: Resolution, item: DesiredObject) -> SourceRecord | None:
-    for name in item.row.ref.identity:
-        for object_id in resolution.matches.get_ids(item.peers.get(name, ())):
-            parent = resolution.objects.get(object_id)
-            if parent is not None and parent.node is None:
-                return parent.record
+def _find_new_parent(resolution: Resolution, item: DesiredObject) -> SourceRecord | None:
+    """Return a parent that has no node either. If that one has a problem, the child counts as held back by it."""
+    for object_id in resolution.matches.get_ids(item.row.parents):
+        parent = resolution.objects.get(object_id)
+        if parent is not None and parent.node is None:
+            return parent.record
     return None
 
 
@@ -227,8 +229,7 @@ def _build_draft(context: Context, matches: Matches, item: DesiredObject, change
     operation = build_operation(item, changed, context.schema)
     links = {}
     for reference in operation.relationships or ():
-        peers = item.peers[reference.field]
-        links[reference.field] = tuple(PeerPointer(peer.kind, matches.get_id(peer)) for peer in peers)
+        links[reference.field] = tuple(map(matches.get_pointer, item.peers[reference.field]))
     return Draft(item, tuple(changed), operation, links)
 
 
@@ -282,7 +283,7 @@ def _build_reference(item: DesiredObject, name: str, schema: DestinationSchema) 
 
 def _get_declared_peer_kind(item: DesiredObject, name: str, schema: DestinationSchema) -> str:
     """Return a kind that both the mapping and the schema allow, for a reference that has no peer to take it from."""
-    declared = next(field.reference or "" for field in item.record.entry.fields if field.name == name)
+    declared = item.record.entry.get_field(name).reference or ""
     mapped_kinds = schema.concrete_kinds(declared) or (declared,)
     peer = item.kind.relationships[name].peer
     allowed_kinds = (peer, *schema.concrete_kinds(peer))

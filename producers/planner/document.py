@@ -21,7 +21,7 @@ from producers.planner.declared_planner import DeclaredPlanner
 from producers.planner.model import ComputedPlan, Context, Row
 from producers.planner.request import PlanRequest
 from producers.planner.run import PlannedRun, Run, open_run
-from producers.planner.templates import check_complete_kinds
+from producers.planner.templates import check_unlisted_copies
 
 
 async def make_document_plan(
@@ -75,7 +75,7 @@ async def _plan(run: Run, document: Document, tenant: str) -> PlannedRun:
         raise DocumentRefusedError(findings)
     reconciles = [operation for operation in writes if operation.action == "reconcile"]
     reconciled_kinds = {kind for operation in reconciles for kind in operation.selector.kinds}
-    check_complete_kinds(planner.context, computed.drafts, reconciled_kinds, computed.problems)
+    check_unlisted_copies(planner.context, computed.drafts, reconciled_kinds, computed.problems)
     if computed.claims is not None:
         # A teardown says nothing about the source's other objects.
         claims = _drop_claims_on_copies(computed, objects, compiler) if writes else []

@@ -60,6 +60,7 @@ class Context:
         track_renames: Match rows by their ids, and record the ids in the claims.
         issuer: A hash of the source's address, which is recorded with those ids.
         ignore_unclaimed: Record deletes only for the objects that this source has dropped.
+        is_sync: Whether the objects come from the rows of a source, and not from a document or a revert.
         fingerprints: Those of a sync's current settings. A document or a revert has none.
         incomplete_read: Why rows may be missing although the source was read without an error.
         on_drift: What to do about manual edits of the fields that have no policy of their own.
@@ -79,6 +80,7 @@ class Context:
     track_renames: bool = False
     issuer: str = ""
     ignore_unclaimed: bool = False
+    is_sync: bool = False
     fingerprints: Mapping[str, str] | None = None
     incomplete_read: str | None = None
     on_drift: DriftPolicy = "overwrite"
@@ -91,11 +93,6 @@ class Context:
         return self.mapping.schema
 
     @property
-    def is_sync(self) -> bool:
-        """Whether the objects come from the rows of a source, and not from a document or a revert."""
-        return self.fingerprints is not None
-
-    @property
     def records_deletes(self) -> bool:
         """Whether the plan accounts for the nodes that have no row."""
         return not self.flags & DiffSyncFlags.SKIP_UNMATCHED_DST
@@ -104,6 +101,21 @@ class Context:
         """Return False for an address or prefix in another namespace, if the mapping only knows the default one."""
         mapped = self.mapping.kinds.get(node.kind)
         return mapped is None or not mapped.default_namespace_only or self.destination.is_in_default_namespace(node)
+
+    def can_drop_link(self, kind: str, name: str) -> bool:
+        """Return whether an object is planned without a bad link in a field. In a document or a revert, it never is."""
+        return self.is_sync and self.mapping.kinds[kind].is_optional_link(name)
+
+    def find_single_ends(self, kind: str, end: End, peer: PeerPointer) -> dict[End, ObjectId]:
+        """Return the single ends of the link from an object of ``kind`` to a peer, with the id that each points to."""
+        object_id, name = end
+        ends = {}
+        if self.schema.kinds[kind].relationships[name].cardinality == "one":
+            ends[end] = peer.id
+        reverse = self.mapping.get_reverse(kind, name, peer.kind)
+        if reverse is not None and reverse.cardinality == "one":
+            ends[peer.id, reverse.name] = object_id
+        return ends
 
     def get_tracked_ids(self, record: SourceRecord) -> Sequence[str]:
         """Return the nodes that a row's id stood for so far. There are several if several entries selected the row."""
@@ -140,6 +152,11 @@ class Row:
         return self.invalid_fields.isdisjoint(self.ref.identity)
 
     @property
+    def parents(self) -> list[ObjectRef]:
+        """The peers in the row's identity."""
+        return [peer for name in self.ref.identity for peer in self.peers.get(name, ())]
+
+    @property
     def label(self) -> str:
         """The row's name in messages."""
         return self.record.describe(self.ref)
@@ -162,7 +179,7 @@ class Matches:
         rows_by_node: The row of each node that has one.
         unidentified: The records that have no identity. All of them are skipped.
         unmatched: The nodes of mapped kinds that no row describes.
-        superseded: Those of them whose key a renamed row takes.
+        displaced: The ids of those unmatched nodes whose key a renamed row takes. They must be deleted first.
         referenced: The nodes that rows refer to without describing them, each with a referring ``Kind.field``.
     """
 
@@ -173,7 +190,7 @@ class Matches:
     rows_by_node: dict[str, Row] = field(default_factory=dict)
     unidentified: Sequence[SourceRecord] = ()
     unmatched: Sequence[Node] = ()
-    superseded: Set[str] = frozenset()
+    displaced: Set[str] = frozenset()
     referenced: Mapping[str, str] = field(default_factory=dict)
 
     def add(self, row: Row, node: Node) -> None:
@@ -205,6 +222,10 @@ class Matches:
         """Return the ids of several objects, in the same order."""
         return [self.get_id(ref) for ref in refs]
 
+    def get_pointer(self, ref: ObjectRef) -> PeerPointer:
+        """Return the kind and the id of the object that the plan means by a name."""
+        return PeerPointer(ref.kind, self.get_id(ref))
+
     def get_final_ref(self, node_id: str) -> ObjectRef | None:
         """Return the name that a node has after the plan, or None if it has none."""
         if row := self.get_row(node_id):
@@ -227,8 +248,7 @@ class Matches:
         is_shared = len(self.destination.find(ref)) > 1 or self.get_id(ref) != node.id
         if is_renamed or is_shared:
             return False
-        parents = [pointer.id for name in ref.identity for pointer in node.get_pointers(name)]
-        return all(parent in nodes and self._has_stable_name(nodes[parent]) for parent in parents)
+        return all(parent in nodes and self._has_stable_name(nodes[parent]) for parent in node.parent_ids)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -327,7 +347,7 @@ class ComputedPlan:
 
     Attributes:
         claims: The claims that change, or None if ownership is unknown.
-        findings: The errors of the objects that are left out.
+        findings: The errors of invalid rows and, for a document or a revert, of blocked deletes.
         needs: Which operations cannot be applied without which others.
         matches, drafts, problems: How the plan came about, for callers that add to it or explain it.
     """

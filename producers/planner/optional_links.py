@@ -14,7 +14,7 @@ from producers.planner.problems import Problems
 
 
 def is_unreachable(matches: Matches, skipped: Row) -> bool:
-    """Return whether no node has the name of a skipped row. Otherwise, others can still refer to it."""
+    """Return whether nothing can link to a skipped row, because only its create or rename would give it its name."""
     node = matches.get_node(skipped)
     return node is None or node.ref != skipped.ref
 
@@ -24,11 +24,6 @@ def explain_unreachable(matches: Matches, name: str, skipped: Row) -> str:
     is_new = matches.get_node(skipped) is None
     missing = "which is left out and not at the destination" if is_new else "whose rename is left out"
     return f"{name} refers to {skipped.label}, {missing}"
-
-
-def can_do_without(context: Context, row: Row, name: str) -> bool:
-    """Return whether a row is planned without a bad link in a field. An object of a document or a revert never is."""
-    return context.is_sync and context.mapping.kinds[row.kind].is_optional_link(name)
 
 
 def drop_unreachable_peers(context: Context, matches: Matches, problems: Problems) -> Matches | None:
@@ -41,7 +36,7 @@ def drop_unreachable_peers(context: Context, matches: Matches, problems: Problem
     changed: dict[Row, Row] = {}
     for row in matches.rows:
         if not problems.is_skipped(row.record):
-            peers = _list_reachable_peers(context, matches, row, unreachable, problems)
+            peers = _drop_links(context, matches, row, unreachable, problems)
             if peers != row.peers:
                 changed[row] = replace(row, peers=peers)
     if not changed:
@@ -50,13 +45,14 @@ def drop_unreachable_peers(context: Context, matches: Matches, problems: Problem
     return replace(matches, rows=[changed.get(row, row) for row in matches.rows], rows_by_node=rows_by_node)
 
 
-def _list_reachable_peers(
+def _drop_links(
     context: Context, matches: Matches, row: Row, unreachable: dict[ObjectRef, Row], problems: Problems
 ) -> dict[str, tuple[ObjectRef, ...]]:
+    """Return a row's peers without its optional links to ``unreachable`` rows, and record why those are left out."""
     peers = dict(row.peers)
     for name, refs in row.peers.items():
         lost = [unreachable[ref] for ref in refs if ref in unreachable]
-        if not lost or not can_do_without(context, row, name):
+        if not lost or not context.can_drop_link(row.kind, name):
             continue
         problems.skip_link(row.record, name, explain_unreachable(matches, name, lost[0]), because=lost[0].record)
         peers[name] = tuple(ref for ref in refs if ref not in unreachable)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence, Set
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from ledger.plan.model import PlannedOperation
 from producers.errors import InvalidRowError
@@ -18,14 +18,14 @@ from producers.planner.deletes import DeletePlan
 from producers.planner.dependencies import Dependencies, find_dependencies
 from producers.planner.diff import Diff, RecordedDelete
 from producers.planner.extract.records import ObjectRef
-from producers.planner.graph import order_operations
-from producers.planner.match import find_skipped_nodes
+from producers.planner.graph import Ordering, order_operations
 from producers.planner.model import Context, Draft, Matches, Need, Row
 from producers.planner.needs import list_referrer_needs
-from producers.planner.optional_links import can_do_without, explain_unreachable, is_unreachable
+from producers.planner.optional_links import explain_unreachable, is_unreachable
 from producers.planner.problems import Problems
-from producers.planner.prune import Pruner
+from producers.planner.prune import Prune, plan_prune, prepare_prune
 from producers.planner.root_causes import get_blocked_delete_cause
+from producers.planner.skipped_nodes import find_skipped_nodes
 
 _RowField = tuple[Row, str]
 """A row and the name of one of its fields."""
@@ -50,60 +50,57 @@ class OrderedChanges:
     pruned: DeletePlan
     needs: Sequence[Need]
     untouched: Set[str]
-    warnings: Sequence[str] = ()
+    warnings: Sequence[str]
 
 
 def order_changes(context: Context, diff: Diff, problems: Problems) -> OrderedChanges:
     """Return the operations in tiers, and skip the rows that no order of writes can serve."""
     context.progress("ordering operations", 0, len(diff.drafts))
-    pruner = Pruner(context, diff, problems)
+    prune = prepare_prune(context, diff, problems)
     # What the source may delete is executed or blocked. The other deletes are only recorded.
-    recorded = [delete for delete in diff.deletes if delete.node.id not in pruner.candidates]
+    recorded = [delete for delete in diff.deletes if delete.node.id not in prune.candidates]
 
-    # A write that takes the key of a superseded node is skipped if that delete is blocked. It is not an error.
-    removed = pruner.plan().removed.keys() | (diff.matches.superseded & pruner.candidates)
+    # A displaced node counts as removed even if its delete is blocked. The write that takes its key then waits for
+    # that delete and is skipped, whereas a collision would be an error that refuses the plan.
+    removed = plan_prune(context, diff, prune, problems).removed.keys() | (diff.matches.displaced & prune.candidates)
     keys = check_collisions(context, diff.matches, diff.drafts, removed, problems)
     dependencies = find_dependencies(context, diff, removed, problems)
+    ordering, pruned = _order_until_stable(context, diff, prune, dependencies, recorded, problems)
 
-    changes = _order_until_stable(context, diff, pruner, dependencies, recorded, problems)
-    changes = replace(changes, warnings=warn_about_lookalikes(keys, diff.drafts, problems))
-    return _leave_untouched(changes, find_skipped_nodes(context, diff.matches, problems))
+    # A node that a skipped row may describe is not missing from the source, so its delete is not even recorded.
+    untouched = find_skipped_nodes(context, diff.matches, problems)
+    withdrawn = {delete.operation.operation_id for delete in recorded if delete.node.id in untouched}
+    return OrderedChanges(
+        operations=[operation for operation in ordering.operations if operation.operation_id not in withdrawn],
+        drafts=diff.list_planned_drafts(problems),
+        recorded=[delete for delete in recorded if delete.node.id not in untouched],
+        pruned=pruned,
+        needs=[*ordering.needs, *list_referrer_needs(prune.graph, pruned.operations)],
+        untouched=untouched,
+        warnings=warn_about_lookalikes(keys, diff.drafts, problems),
+    )
 
 
 def _order_until_stable(
     context: Context,
     diff: Diff,
-    pruner: Pruner,
+    prune: Prune,
     dependencies: Dependencies,
     recorded: Sequence[RecordedDelete],
     problems: Problems,
-) -> OrderedChanges:
-    """Skip rows until the remaining changes have an order, and return those. The caller adds ``untouched``."""
+) -> tuple[Ordering, DeletePlan]:
+    """Skip rows until the remaining changes have an order, and return that with the executed deletes."""
     while True:
         _skip_dependants(context, diff.matches, dependencies, problems)
-        pruned = pruner.plan()  # A row that is skipped no longer moves or unlinks anything.
-        drafts = [draft for draft in diff.drafts if not problems.is_skipped(draft.record)]
+        pruned = plan_prune(context, diff, prune, problems)  # A row that is skipped no longer unlinks anything.
+        drafts = diff.list_planned_drafts(problems)
         if _skip_writes_after_blocked_deletes(drafts, dependencies, pruned, problems):
             continue
         ordering = order_operations(context, diff.matches, drafts, dependencies, recorded, pruned)
         if not ordering.cycles:
-            referrer_needs = list_referrer_needs(pruner.graph, pruned.operations) if pruner.graph else []
-            needs = [*ordering.needs, *referrer_needs]
-            return OrderedChanges(ordering.operations, drafts, recorded, pruned, needs, untouched=frozenset())
+            return ordering, pruned
         for cycle in ordering.cycles:
             _report_cycle(cycle, dependencies, problems)
-
-
-def _leave_untouched(changes: OrderedChanges, untouched: Set[str]) -> OrderedChanges:
-    """Return the changes with their untouched nodes, and without the recorded deletes of those nodes."""
-    # A node that a skipped row may describe is not missing from the source, so its delete is not even recorded.
-    withdrawn = {delete.operation.operation_id for delete in changes.recorded if delete.node.id in untouched}
-    return replace(
-        changes,
-        operations=[operation for operation in changes.operations if operation.operation_id not in withdrawn],
-        recorded=[delete for delete in changes.recorded if delete.node.id not in untouched],
-        untouched=untouched,
-    )
 
 
 def _skip_dependants(context: Context, matches: Matches, dependencies: Dependencies, problems: Problems) -> None:
@@ -118,10 +115,10 @@ def _skip_dependants(context: Context, matches: Matches, dependencies: Dependenc
             waiting[releaser.row].append((draft.row, name))
     while pending:
         skipped = pending.pop()
-        reasons = []
+        reasons: list[tuple[Row, str]] = []  # The rows that need it, and why.
         if is_unreachable(matches, skipped):
             for row, name in referrers[skipped.ref]:
-                if not can_do_without(context, row, name):
+                if not context.can_drop_link(row.kind, name):
                     reasons.append((row, explain_unreachable(matches, name, skipped)))
         reasons += [(row, _explain_missing_release(name, skipped.label)) for row, name in waiting[skipped]]
         for row, reason in reasons:
@@ -158,29 +155,30 @@ def _explain_missing_release(name: str, holder: str) -> str:
 
 
 def _report_cycle(cycle: Sequence[Draft], dependencies: Dependencies, problems: Problems) -> None:
+    """Leave out the rows of writes that wait for each other."""
     path = " -> ".join(draft.row.label for draft in [*cycle, cycle[0]])
     has_only_creates = all(draft.node is None for draft in cycle)
-    if not has_only_creates and any(hold.cause == "reassigned_ids" for hold in problems.holds.values()):
-        # An error would refuse the plan, so that nobody could reject the renames that probably cause this cycle.
-        for draft in cycle:
+    doubts_row_ids = any(hold.cause == "reassigned_ids" for hold in problems.holds.values())
+    for draft in cycle:
+        if has_only_creates:
+            error = InvalidRowError(
+                f"{draft.row.label} is part of a cycle of mandatory references: {path}.",
+                next_action="make a reference optional in the schema, or remove one of them",
+            )
+            problems.add_error(draft.record, error, "cycle of creates")
+        elif doubts_row_ids:
             error = InvalidRowError(
                 f"{draft.row.label} swaps its key with another object: {path}.",
                 next_action="if the source has reassigned its ids, sync once with track_renames: false; "
                 "otherwise give one of the objects a temporary key in Infrahub",
             )
+            # ``add_error`` would refuse the plan, so that nobody could reject the renames that probably cause this.
             problems.block(draft.record, error, "swap")
-        return
-    for draft in cycle:
-        if has_only_creates:
-            message = f"{draft.row.label} is part of a cycle of mandatory references: {path}."
-            advice = "make a reference optional in the schema, or remove one of them"
         else:
             names = sorted({name for name, other in dependencies.releases.get(draft, ()) if other in cycle})
             swapped = f"its {' and '.join(names)}" if names else "a unique value or a peer"
-            message = f"{draft.row.label} swaps {swapped} with another object, and neither can be left empty: {path}."
-            advice = "give one of the objects a temporary value in Infrahub, and plan again"
-        problems.add_error(
-            draft.record,
-            InvalidRowError(message, next_action=advice),
-            "cycle of creates" if has_only_creates else "swap",
-        )
+            error = InvalidRowError(
+                f"{draft.row.label} swaps {swapped} with another object, and neither can be left empty: {path}.",
+                next_action="give one of the objects a temporary value in Infrahub, and plan again",
+            )
+            problems.add_error(draft.record, error, "swap")

@@ -19,7 +19,7 @@ from ledger.plan.validation.keying import is_usable
 from producers.errors import InvalidRowError
 from producers.planner.conflicts import ConflictResolver, LinkKey
 from producers.planner.desired import build_desired_objects
-from producers.planner.drift import DriftReviewer, note_kept
+from producers.planner.drift import DriftJudge, note_kept
 from producers.planner.extract.records import Node, ObjectRef
 from producers.planner.model import Context, DesiredObject, End, Matches, ObjectId, Row
 from producers.planner.problems import Problems
@@ -50,6 +50,7 @@ def resolve_ownership(context: Context, matches: Matches, problems: Problems) ->
     matches = _keep_owned_keys(context, matches, problems)
     claimed = build_desired_objects(context, matches)
 
+    # Two loops, because what an object must unlink depends on the links that all the others have won.
     resolver = ConflictResolver(context, matches, problems)
     resolved = [_restore_kept_key(resolver.resolve(item)) for item in claimed.values()]
 
@@ -63,7 +64,7 @@ def resolve_ownership(context: Context, matches: Matches, problems: Problems) ->
 
 def _add_undeclared_key(item: DesiredObject) -> DesiredObject:
     """Add the key fields that a document or a revert leaves out. An operation needs them, but they are not claimed."""
-    if not item.record.origin:  # The row of a sync always has its key fields.
+    if not item.record.origin:  # Only the row of a sync has no origin, and it always has its key fields.
         return item
     for name, part in item.row.ref.identity.items():
         if name in item.kind.attributes and name not in item.values:
@@ -118,7 +119,7 @@ def _restore_kept_key(item: DesiredObject) -> DesiredObject:
 def _find_lost_key_fields(context: Context, matches: Matches, problems: Problems) -> dict[Row, list[str]]:
     """Return, for each row that would rename its node, the parts of the identity that it may not change."""
     resolver = ConflictResolver(context, matches, problems)
-    drift = DriftReviewer(context, matches, problems)
+    drift = DriftJudge(context, matches)
     lost_fields: dict[Row, list[str]] = {}
     for row in matches.rows:
         node = matches.get_node(row)
@@ -235,6 +236,7 @@ class _PeerLists:
             if self._belongs_elsewhere(node, peer, reverse, is_linked=peer_id in linked):
                 continue
             is_claimed = peer_id in listed_by_others or self._is_claimed_on_peer(peer, reverse)
+            # A bad link cannot have meant a peer whose row is in order, because it would have found that.
             if is_claimed or (is_incomplete and not self._has_planned_row(peer)):
                 kept.append(peer)
                 continue

@@ -70,14 +70,10 @@ def _add_error(
     context: Context, record: SourceRecord, error: ApplyLedgerError, problems: Problems, subject: str = ""
 ) -> None:
     """Record an error, which costs only the link if it is about an optional one."""
-    if _is_optional_link(context, record, error.field):
+    if context.can_drop_link(record.kind, error.field):
         problems.add_link_error(record, error, subject)
     else:
         problems.add_error(record, error, subject)
-
-
-def _is_optional_link(context: Context, record: SourceRecord, name: str) -> bool:
-    return context.mapping.kinds[record.kind].is_optional_link(name)
 
 
 def _fill_default_namespace(context: Context, record: SourceRecord) -> SourceRecord:
@@ -252,7 +248,7 @@ class _Resolver:
                 continue
             results = [self._try_to_resolve(record, field, reference) for reference in references]
             refs = [ref for ref in results if ref is not None]
-            if len(refs) == len(references) or (refs and _is_optional_link(self._context, record, field.name)):
+            if len(refs) == len(references) or (refs and self._context.can_drop_link(record.kind, field.name)):
                 peers[field.name] = tuple(sorted(set(refs)) if len(refs) > 1 else refs)
         return peers
 
@@ -273,7 +269,7 @@ class _Resolver:
 
     def _skip_link(self, record: SourceRecord, field: FieldMapping, reason: str, because: SourceRecord | None) -> None:
         """Leave out a link, and the row too if it cannot do without the link."""
-        if _is_optional_link(self._context, record, field.name):
+        if self._context.can_drop_link(record.kind, field.name):
             self._problems.skip_link(record, field.name, reason, because=because)
         else:
             self._problems.skip(record, reason, because=because)
@@ -357,7 +353,7 @@ class _Resolver:
             location = f"schema_mapping.{excluded.entry.index} ({excluded.entry.kind})"
             check = f"is excluded by {excluded.filter}"
             problem = f"is excluded by the filter `{excluded.filter}` of {location}"
-            is_optional = _is_optional_link(self._context, record, field.name)
+            is_optional = self._context.can_drop_link(record.kind, field.name)
             otherwise = "remove the link in the source" if is_optional else "filter this row out too"
             advice = f"change that filter so that it selects the peer, or {otherwise}"
         elif isinstance(reference, UniqueId):

@@ -1,7 +1,7 @@
 """Renames that follow a row id, and the signs that the id now means another object (ADR 0027).
 
 A source that is rebuilt, or replaced by another system, gives its ids to other rows. Each node would then take another
-object's identity. Such renames are held. If a person rejects them, the rows are matched by key instead.
+object's identity. Such renames are held. If a person rejects them, the rows are *rebound*: matched by key instead.
 """
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ class Rename:
     taker: Row | None
 
 
-def find_moved_issuers(context: Context, matches: Matches) -> dict[tuple[str, str], int]:
-    """Return the other addresses that were this same system, with the number of their ids, by kind and issuer.
+def _find_former_addresses(context: Context, matches: Matches) -> dict[tuple[str, str], int]:
+    """Return the number of ids that this same system issued at each other address, by kind and issuer.
 
     An address alone does not tell a NetBox that has moved, or the next dated folder, from another system. The rows do:
     in the same system, most ids still have their keys.
@@ -62,7 +62,7 @@ def choose_issuers(context: Context, matches: Matches) -> dict[str, str]:
     change every claim in every pass.
     """
     issuers = dict.fromkeys(context.mapping.kinds, context.issuer)
-    for (kind, issuer), count in find_moved_issuers(context, matches).items():
+    for (kind, issuer), count in _find_former_addresses(context, matches).items():
         if count > MAX_REISSUED_IDS:
             issuers[kind] = issuer
     return issuers
@@ -73,11 +73,11 @@ def hold_doubtful_renames(context: Context, matches: Matches, renames: Sequence[
     by_id = [rename for rename in renames if rename.node.id in context.get_tracked_ids(rename.row.record)]
     if not by_id:
         return
-    moved_issuers = find_moved_issuers(context, matches)
+    former_addresses = _find_former_addresses(context, matches)
     mass_rename = _explain_mass_rename(context, matches, by_id)
     for rename in by_id:
         kind, issuer = rename.node.kind, context.claims.issuers[rename.node.id]
-        if issuer != context.issuer and (kind, issuer) not in moved_issuers:
+        if issuer != context.issuer and (kind, issuer) not in former_addresses:
             sign = "the row ids were recorded at another address of the source, which may have been another system"
         elif mass_rename:
             sign = mass_rename
@@ -98,18 +98,18 @@ def _explain_mass_rename(context: Context, matches: Matches, renames: Sequence[R
     passed_on = Counter(rename.row.kind for rename in renames if rename.taker or rename.holders)
     for kind, count in sorted(renamed.items()):
         is_many = count >= MIN_MASS_RENAMES or passed_on[kind] > 1
-        if is_many and 2 * count > tracked[kind]:
+        is_majority = 2 * count > tracked[kind]
+        if is_many and is_majority:
             return f"{count:,} of {tracked[kind]:,} objects of {kind} change their key, as in a rebuilt source"
     return None
 
 
 def _is_in_chain(matches: Matches, rename: Rename) -> bool:
     """Return whether a rename is more than one handover of a key, from a deleted object or to a new one."""
-    if any(matches.get_row(holder.id) for holder in rename.holders):
-        return True
-    if rename.taker is None:
-        return False
-    return bool(rename.holders) or matches.get_node(rename.taker) is not None
+    takes_from_renamed = any(matches.get_row(holder.id) for holder in rename.holders)
+    gives_to_renamed = rename.taker is not None and matches.get_node(rename.taker) is not None
+    takes_and_gives = bool(rename.holders) and rename.taker is not None
+    return takes_from_renamed or gives_to_renamed or takes_and_gives
 
 
 def find_rebound_rows(context: Context, rows: Sequence[Row]) -> set[Row]:
@@ -126,14 +126,15 @@ def find_rebound_rows(context: Context, rows: Sequence[Row]) -> set[Row]:
         for node_id in node_ids:
             rows_by_node[node_id].append(row)
 
-    refs: set[ObjectRef] = set()
+    refs: set[ObjectRef] = set()  # The names of the rebound rows.
     pending = list(context.ledger.rebound_nodes)
     while pending:
-        for row in rows_by_node.pop(pending.pop(), ()):
+        node_id = pending.pop()
+        for row in rows_by_node.pop(node_id, ()):  # Each node is visited once.
             refs.add(row.ref)
             pending += nodes_by_row[row]
     for row in rows:
-        if any(not refs.isdisjoint(row.peers.get(name, ())) for name in row.ref.identity):
+        if not refs.isdisjoint(row.parents):
             refs.add(row.ref)
     return {row for row in rows if row.ref in refs}
 

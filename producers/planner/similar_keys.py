@@ -17,7 +17,7 @@ from producers.planner.problems import Problems
 
 
 def hold_similar_keys(context: Context, rows: Iterable[Row], problems: Problems) -> None:
-    """Hold those of some created or renamed ``rows`` whose key looks like another, and the deletes of those others."""
+    """Hold each of the created or renamed ``rows`` whose key looks like another, and the delete of that other node."""
     by_kind: dict[str, list[Row]] = defaultdict(list)
     for row in rows:
         if not context.destination.find(row.ref):  # Otherwise the key only passes to another object.
@@ -39,7 +39,8 @@ def _hold_in_kind(context: Context, kind: str, rows: Sequence[Row], problems: Pr
         others = [ref for ref in spellings[visible] if ref != row.ref]
         nodes = [node for ref in others for node in context.destination.find(ref)]
         # Of two new keys that look alike, the one without invisible characters is taken to be right.
-        if nodes or (others and visible != row.ref.text):
+        has_invisible = visible != row.ref.text
+        if nodes or (others and has_invisible):
             problems.hold(row.record, hold)
         for node in nodes:
             problems.hold_delete(node.id, hold)

@@ -131,6 +131,7 @@ async def _build_context(
     providers = Providers(source=config.source.name, destination=config.destination.name)
     return replace(
         await run.reporter.run_in_thread(run.build_context, mapping, destination, providers),
+        is_sync=True,
         flags=config.flags,
         track_renames=config.is_tracking_renames,
         ignore_unclaimed=config.ignore_unclaimed,

@@ -106,7 +106,7 @@ def _postpone_duplicate_components(creates: Sequence[Draft], drafts: Sequence[Dr
                 problems.needs_second_pass = True
 
 
-def check_complete_kinds(context: Context, drafts: Sequence[Draft], kinds: Iterable[str], problems: Problems) -> None:
+def check_unlisted_copies(context: Context, drafts: Sequence[Draft], kinds: Iterable[str], problems: Problems) -> None:
     """Ask for a second pass if a template may add to ``kinds``, of which the source accounts for every object."""
     templated_kinds = {draft.row.kind for draft in _list_templated_creates(drafts)}
     if context.schema.find_component_kinds(templated_kinds).intersection(kinds):

@@ -138,6 +138,7 @@ def _build_context(config: SyncConfiguration, mapping: CompiledMapping, destinat
         providers=Providers(source=config.source.name, destination=config.destination.name),
         progress=_ignore_progress,
         ignore_unclaimed=True,
+        is_sync=True,
     )
 
 

@@ -124,3 +124,13 @@ async def test_create_only_sets_a_first_value_that_anybody_may_change(lab: Lab) 
     await lab.sync("b", hosts(note="b"))
     run = await lab.plan("a", hosts(note="second", place="ber", tags=["blue"]), **options)
     assert (lab.find("h").values["note"], run.findings) == ("b", ())
+
+
+async def test_link_that_is_left_out_undoes_no_edit(lab: Lab) -> None:
+    await lab.sync("a", hosts(place="ams", mtu=1), **HOLD)
+    lab.edit("h", place=lab.find("ber").id)
+    inventory = hosts(place="new", mtu=2)
+    inventory["Campus"]["1"] = {"name": "new", "hosts": []}  # Two rows that disagree, so both are skipped.
+    inventory["Campus"]["2"] = {"name": "new", "hosts": None}
+    run = await lab.plan("a", inventory, continue_on_error=True, **HOLD)
+    assert (run.counts["update"], list_holds(run)) == (1, [])

@@ -145,6 +145,11 @@ class Node:
         return None if self.ref is None else self.ref.identity
 
     @property
+    def parent_ids(self) -> list[str]:
+        """The ids of the peers in the node's identity."""
+        return [pointer.id for name in self.identity or () for pointer in self.get_pointers(name)]
+
+    @property
     def label(self) -> str:
         """The node's name in messages."""
         name = self.kind if self.ref is None else format_object(self.kind, self.ref.identity)
