@@ -23,7 +23,7 @@ from producers.config.settings import find_secret_settings
 from producers.planner.extract.mapping import CompiledMapping
 from producers.scaffold.catalog import KNOWN_SOURCES, load_catalog
 from producers.scaffold.inventory import Inventory
-from producers.scaffold.pipeline import build_scaffold
+from producers.scaffold.pipeline import Scaffold, build_scaffold
 from producers.scaffold.report import Report, build_report, read_objects
 from producers.scaffold.schema import Schema
 from producers.sources import Source, close_source, get_location, open_source
@@ -55,12 +55,12 @@ class InitOptions:
 
 @dataclass(frozen=True, slots=True)
 class InitResult:
-    """The extension's file, if one is needed, whether Infrahub could check it, and what a sync would do."""
+    """The extension's file, if one is needed, whether Infrahub could check it, and what was written."""
 
     binding: DestinationBinding
     extension_file: Path | None
     is_checked: bool
-    report: Report
+    scaffold: Scaffold
 
 
 async def write_scaffold(settings: Settings, options: InitOptions) -> InitResult:
@@ -90,7 +90,8 @@ async def write_scaffold(settings: Settings, options: InitOptions) -> InitResult
             scaffold = await build_scaffold(header, inventory, schema, gateway, can_extend=options.can_extend)
             is_checked = False
             if scaffold.extension is not None:
-                _require_new(extension_file)
+                if not _has_text(extension_file, scaffold.extension):
+                    _require_new(extension_file)
                 is_checked = await check_schema_file(gateway, yaml.safe_load(scaffold.extension))
     finally:
         close_source(source)
@@ -98,9 +99,13 @@ async def write_scaffold(settings: Settings, options: InitOptions) -> InitResult
     options.config_file.parent.mkdir(parents=True, exist_ok=True)
     options.config_file.write_text(scaffold.configuration, encoding="utf-8")
     if scaffold.extension is None:
-        return InitResult(destination.binding, None, is_checked, scaffold.report)
+        return InitResult(destination.binding, None, is_checked, scaffold)
     extension_file.write_text(scaffold.extension, encoding="utf-8")
-    return InitResult(destination.binding, extension_file, is_checked, scaffold.report)
+    return InitResult(destination.binding, extension_file, is_checked, scaffold)
+
+
+def _has_text(path: Path, text: str) -> bool:
+    return path.is_file() and path.read_bytes() == text.encode()
 
 
 def _require_new(path: Path) -> None:

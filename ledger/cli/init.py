@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import shlex
+from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
@@ -59,7 +60,8 @@ def init(
     )
     with stderr.status("Reading the source and Infrahub"):
         result = asyncio.run(write_scaffold(get_settings(context), options))
-    _print_report(result.report)
+    _print_report(result.scaffold.report)
+    _print_made_up(result.scaffold.made_up)
     _print_next_steps(result, config_file)
 
 
@@ -75,6 +77,13 @@ def _print_report(report: Report) -> None:
         print_line(f"  {endpoint}: {', '.join(columns)}")
 
 
+def _print_made_up(values: Mapping[str, object]) -> None:
+    if values:
+        print_line("Mandatory fields that the source lacks. Correct these guesses before the first sync:", "bold")
+    for field, value in values.items():
+        print_line(f"  {field}: {value}")
+
+
 def _print_next_steps(result: InitResult, config_file: Path) -> None:
     branch = [] if result.binding.branch == DEFAULT_BRANCH else ["--branch", result.binding.branch]
     if result.extension_file is None:
@@ -84,5 +93,5 @@ def _print_next_steps(result: InitResult, config_file: Path) -> None:
         if not result.is_checked:
             print_warning("Infrahub did not check the extension, because it has no schema check for this account.")
         print_next(shlex.join(["infrahubctl", "schema", "load", str(result.extension_file), *branch]))
-    flags = ["--continue-on-error"] if result.report.has_invalid_rows else []
+    flags = ["--continue-on-error"] if result.scaffold.report.has_invalid_rows else []
     print_next(shlex.join(["apply-ledger", "sync", "--config-file", str(config_file), *branch, *flags]))

@@ -39,7 +39,7 @@ class AttributeMapper:
         for attribute in entry.kind.attributes.values():
             if attribute.read_only or attribute.is_secret:
                 continue
-            for column in self._find_columns(entry, attribute):
+            for column in self.find_columns(entry, attribute):
                 try:
                     entry.fields[attribute.name] = self._convert(entry, column, attribute)
                 except UnmappableError as reason:
@@ -55,7 +55,7 @@ class AttributeMapper:
         is_own = not is_built_in(entry.kind) and not definer.startswith(("Builtin", "Core"))
         return self.can_extend and attribute.kind == "Dropdown" and is_own
 
-    def _find_columns(self, entry: Entry, attribute: Attribute) -> list[Column]:
+    def find_columns(self, entry: Entry, attribute: Attribute) -> list[Column]:
         """Return the columns that have one of an attribute's names. Its very name comes first, a custom field last."""
         names = self.schema.list_field_names(entry.kind, attribute.name)
         columns = []
@@ -162,26 +162,36 @@ class AttributeMapper:
     # Units
 
     def _convert_unit(self, entry: Entry, field: Field, column: Column, value: Expression) -> Expression:
-        attribute = entry.kind.attributes[field.name]
-        unit = self.schema.find_unit(entry.kind, field.name, column.quantity)
-        if unit is None and column.unit_column and f"{column.name}_unit" in entry.kind.attributes:
+        if column.unit_column and f"{column.name}_unit" in entry.kind.attributes:  # The schema stores the unit too.
             return _convert_type(entry, field, column.model_copy(update={"fractional": True}), value)
-        if unit is None or attribute.kind not in NUMBER_KINDS:
-            source_unit = f"{self.inventory.catalog.title} uses {column.unit or 'several units'}"
-            raise UnmappableError(f"{source_unit}, and the schema does not state its own")
+        unit = self._choose_unit(entry, field, column)
+        if unit == column.unit:
+            return _convert_type(entry, field, column, value)
+        if entry.kind.attributes[field.name].kind not in NUMBER_KINDS:
+            raise UnmappableError(f"it must be converted to {unit}, but the attribute is not a number")
 
         sizes = load_vocabulary().units[column.quantity]
         if column.unit_column:
-            spellings = [name for name in sizes if len(name) <= 2]  # The source abbreviates.
-            factors = {name: _format_factor(sizes[name] / sizes[unit]) for name in spellings}
+            factors = {name: _format_factor(size / sizes[unit]) for name, size in sizes.items()}
             converted = f"{value} * {factors!r}[{column.unit_column}]"
+        elif sizes[column.unit] > sizes[unit]:
+            converted = f"{value} * {_format_factor(sizes[column.unit] / sizes[unit])}"
         else:
-            ratio = sizes[column.unit.lower()] / sizes[unit]
-            if ratio == 1:
-                return value
-            converted = f"{value} * {_format_factor(ratio)}" if ratio > 1 else f"{value} / {_format_factor(1 / ratio)}"
+            converted = f"{value} / {_format_factor(sizes[unit] / sizes[column.unit])}"
         field.comments.append(f"Converted to {unit} and rounded. What would become 0 stays empty.")
         return Expression(f"(({converted}) | round | int or none) if {value} else none")
+
+    def _choose_unit(self, entry: Entry, field: Field, column: Column) -> str:
+        """Return the unit of an attribute, or raise ``UnmappableError`` if it is in doubt."""
+        mentioned = self.schema.list_units(entry.kind, field.name)
+        fitting = mentioned.intersection(load_vocabulary().units[column.quantity])
+        if len(fitting) == 1:
+            return fitting.pop()
+        if column.is_usual_unit and not mentioned:
+            field.comments.append(f"Guess: it is the {column.quantity} in {column.unit}. The schema states no unit.")
+            return column.unit
+        source_unit = f"{self.inventory.catalog.title} uses {column.unit or 'several units'}"
+        raise UnmappableError(f"{source_unit}, and the schema does not state its own")
 
     # Validation
 
@@ -250,7 +260,7 @@ def _convert_type(entry: Entry, field: Field, column: Column, value: Expression)
     is_fractional = column.fractional or float in types
     if attribute.kind in _TEXT_KINDS and (is_fractional or int in types):
         return Expression(f"none if {value} is none else {value} | string")
-    if attribute.kind in NUMBER_KINDS and is_fractional:
+    if attribute.kind in NUMBER_KINDS and is_fractional and str not in types:  # Jinja cannot round text.
         if attribute.optional and attribute.default is None:
             field.comments.append("Infrahub's numbers are whole, so the field stays empty for a fraction.")
             return Expression(f"{value} if {value} == {value} | int else none")

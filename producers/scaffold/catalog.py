@@ -27,6 +27,7 @@ class Vocabulary(_Data):
     choices: dict[str, list[str]]
     near_choices: dict[str, list[str]]
     units: dict[str, dict[str, float]]
+    unit_spellings: dict[str, str]
 
 
 class Column(_Data):
@@ -43,7 +44,9 @@ class Column(_Data):
         required: Whether rows without this link are rather left out than given a placeholder.
         quantity: What it measures, as a key of ``Vocabulary.units``.
         unit, unit_column: Its unit, or the path of the unit in the row.
+        is_usual_unit: Whether a schema that states no unit most likely means ``unit``.
         fractional: Whether a number can have a fraction.
+        sparse: Whether some rows lack it altogether.
         guess: What the value is, if it is only a guess.
         custom_type, label: The type and label of a custom field.
     """
@@ -60,7 +63,9 @@ class Column(_Data):
     quantity: str = ""
     unit: str = ""
     unit_column: str = ""
+    is_usual_unit: bool = False
     fractional: bool = False
+    sparse: bool = False
     guess: str = ""
     custom_type: str = ""
     label: str = ""

@@ -23,10 +23,11 @@ class UnmappableError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Expression:
-    """A dotted path in a row, or a Jinja expression without its braces."""
+    """A dotted path in a row, or a Jinja expression without its braces. Some rows lack a sparse path's column."""
 
     text: str
     is_path: bool = False
+    is_sparse: bool = False
 
     @classmethod
     def parse(cls, text: str) -> Expression:
@@ -36,7 +37,9 @@ class Expression:
     @classmethod
     def from_column(cls, column: Column) -> Expression:
         """Return the value of a column."""
-        return cls.parse(column.value) if column.value else cls(column.name, is_path=True)
+        if column.value:
+            return cls.parse(column.value)
+        return cls(column.name, is_path=True, is_sparse=column.sparse)
 
     def __str__(self) -> str:
         """Return Jinja that can be a part of another expression, or raise ``UnmappableError``."""
@@ -50,7 +53,8 @@ class Expression:
         column, *keys = self.text.split(".")
         if not column.isidentifier():
             raise UnmappableError("it needs a transform, which cannot read a column of that name")
-        guard, operand = "", column
+        guard = ""
+        operand = f"({column} | default(none))" if self.is_sparse else column
         for key in keys:
             if operand != "custom_fields":
                 guard += f"{operand} and "

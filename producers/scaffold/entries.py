@@ -87,6 +87,8 @@ def _fill_mandatory(entry: Entry, attribute: Attribute, attributes: AttributeMap
 
     can_add_choice = attributes.can_add_choices(entry, attribute)
     stand_ins = [value for value in _STAND_INS if can_add_choice or not check_value(attribute, value)]
+    if not attributes.find_columns(entry, attribute):  # An arbitrary choice must not contradict the source.
+        stand_ins += attribute.choices or attribute.enum or ()
     if stand_ins and not is_key:
         _add_stand_in(entry, attribute, stand_ins[0])
     elif field is None:
@@ -104,7 +106,7 @@ def _copy_name(entry: Entry, attribute: Attribute) -> Field | None:
     column = next(filter(is_name, entry.table.columns), None)
     if column is None:
         return None
-    comment = f"Guess: the schema needs a {attribute.name}."
+    comment = f"Guess: the name, because the schema needs a value for {attribute.name}."
     field = Field(attribute.name, Expression.from_column(column), column=column, comments=[comment])
     entry.fields[attribute.name] = field
     return field

@@ -114,7 +114,7 @@ def describe_columns(inventory: Inventory, table: Table) -> Table:
     known = {column.name for column in table.columns}
     for name, sample in samples.items():
         if name not in known and name != "custom_fields" and not inventory.catalog.is_ignored(name):
-            columns += _infer_column(name, sample)
+            columns += _infer_column(name, sample, sparse=any(name not in row for row in rows))
     columns += _read_custom_fields(inventory, table.endpoint, find_samples([_get_custom(row) for row in rows]))
     return table.model_copy(update={"columns": tuple(columns)})
 
@@ -146,7 +146,7 @@ def _add_choice_path(column: Column, sample: Any) -> Column:
     return column.model_copy(update={"value": f"{column.name}.value"})
 
 
-def _infer_column(name: str, sample: Any) -> list[Column]:
+def _infer_column(name: str, sample: Any, *, sparse: bool) -> list[Column]:
     """Return the column that a sample suggests, or none if the sample tells nothing."""
     if sample is None or sample == []:
         return []
@@ -155,7 +155,7 @@ def _infer_column(name: str, sample: Any) -> list[Column]:
     is_list = isinstance(sample, list)
     item = sample[0] if is_list else sample
     endpoint = parse_url_type(item) if isinstance(item, Mapping) else None
-    return [Column(name=name, many=is_list, peers=(endpoint,) if endpoint else ())]
+    return [Column(name=name, many=is_list, sparse=sparse, peers=(endpoint,) if endpoint else ())]
 
 
 def _read_custom_fields(inventory: Inventory, endpoint: str, samples: Row) -> Iterator[Column]:

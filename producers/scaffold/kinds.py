@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from ledger.core.schema import Kind
 from producers.config.model import FilterTable
 from producers.scaffold.catalog import Column, Table, find_synonyms, list_nouns, stem
-from producers.scaffold.schema import Schema
+from producers.scaffold.schema import SYSTEM_RELATIONSHIPS, Schema, is_built_in
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,6 +19,24 @@ class Pair:
     table: Table
     kind: Kind
     guess: str = ""
+
+
+class _Rank(NamedTuple):
+    """How well a kind fits a table. The lowest rank wins, and earlier fields count more.
+
+    Attributes:
+        is_room: A NetBox location is a room. A schema's Location more likely holds sites, if nothing else does.
+        is_substitute: The kind's name is only among the table's ``guesses``.
+        is_isolated: The kind may be about something else, as an IdentityProvider is no provider of circuits.
+        name_position: The position of the kind's name among the table's synonyms.
+    """
+
+    is_room: bool
+    is_substitute: bool
+    is_isolated: bool
+    name_position: int
+    negated_shared_columns: int
+    is_other_namespace: bool
 
 
 def pair_tables(tables: Sequence[Table], schema: Schema) -> list[Pair]:
@@ -46,31 +64,53 @@ def _is_free(pair: Pair, others: Collection[Pair]) -> bool:
 
 def _list_candidates(tables: Sequence[Table], schema: Schema) -> list[Pair]:
     """Return each table with each kind that has one of its names, best first."""
-    ranked: list[tuple[tuple[int, int, int], Pair]] = []
+    matches = []
     for table in tables:
-        nouns = list_nouns(table.name)
-        names = [*nouns, *map(stem, table.guesses)]
+        names = [*list_nouns(table.name), *map(stem, table.guesses)]
         for kind in schema.kinds:
             kind_names = schema.list_kind_names(kind)
             position = next((index for index, name in enumerate(names) if name in kind_names), None)
-            if position is None:
-                continue
-            is_guess = position >= len(nouns)
-            pair = Pair(table, kind, f"the schema has no kind for a {table.name}" if is_guess else "")
-            ranked.append((_rank(pair, position, schema), pair))
+            if position is not None:
+                matches.append((table, kind, position))
+
+    isolated = _find_isolated({kind.kind for _, kind, _ in matches}, schema)
+    ranked = []
+    for table, kind, position in matches:
+        rank = _Rank(
+            is_room=stem(table.name) == stem("location"),
+            is_substitute=position >= len(list_nouns(table.name)),
+            is_isolated=kind.kind in isolated,
+            name_position=position,
+            negated_shared_columns=-_count_shared_columns(table, kind),
+            is_other_namespace=stem(schema.get_namespace(kind)) != stem(table.endpoint.partition(".")[0]),
+        )
+        ranked.append((rank, Pair(table, kind, _explain_guess(table, rank))))
     return [pair for _, pair in sorted(ranked, key=lambda item: item[0])]
 
 
-def _rank(pair: Pair, position: int, schema: Schema) -> tuple[int, int, int]:
-    """Return a sort key: the better name, then the kind with more of the table's columns, then the same namespace."""
-    table, kind = pair.table, pair.kind
-    # A NetBox location is a room. A schema's Location more likely holds sites, if nothing else does.
-    if stem(table.name) == stem("location"):
-        position = sys.maxsize
+def _find_isolated(names: set[str], schema: Schema) -> set[str]:
+    """Return the kinds that no relationship connects with another of them. Tags do not count, as any kind has some."""
+    own = {name for name in names if not is_built_in(schema.parsed.kinds[name])}
+    connected: set[str] = set()
+    for name in own:
+        for relationship in schema.parsed.kinds[name].relationships.values():
+            peers = own.intersection(schema.parsed.concrete_kinds(relationship.peer)) - {name}
+            if peers and relationship.kind not in SYSTEM_RELATIONSHIPS:
+                connected.update(peers, [name])
+    return own - connected if connected else set()
+
+
+def _count_shared_columns(table: Table, kind: Kind) -> int:
     fields = set(map(stem, [*kind.attributes, *kind.relationships]))
-    shared = sum(not fields.isdisjoint(column.list_names()) for column in table.columns)
-    is_same_namespace = stem(schema.get_namespace(kind)) == stem(table.endpoint.partition(".")[0])
-    return position, -shared, -is_same_namespace
+    return sum(not fields.isdisjoint(column.list_names()) for column in table.columns)
+
+
+def _explain_guess(table: Table, rank: _Rank) -> str:
+    if rank.is_substitute:
+        return f"the schema has no kind for a {table.name}"
+    if rank.is_isolated:
+        return "its name fits, although no relationship connects it with the other kinds"
+    return ""
 
 
 def _follow_links(pair: Pair, tables: Sequence[Table], schema: Schema) -> list[Pair]:

@@ -9,11 +9,10 @@ from dataclasses import dataclass, replace
 from ledger.core.schema import Kind, Relationship
 from ledger.plan.validation.keying import get_candidate_keys
 from producers.config.model import FilterTable
-from producers.scaffold.catalog import Column
+from producers.scaffold.catalog import Column, find_synonyms
 from producers.scaffold.draft import Entry, Expression, Field, UnmappableError, has_data
-from producers.scaffold.schema import Schema
+from producers.scaffold.schema import SYSTEM_RELATIONSHIPS, Schema
 
-_SYSTEM_RELATIONSHIPS = ("Group", "Profile", "Template")
 _MAX_PLACEHOLDER_DEPTH = 6
 
 
@@ -81,6 +80,12 @@ class LinkMapper:
     def _is_named(self, entry: Entry, field: str, column: Column) -> bool:
         return not self._schema.list_field_names(entry.kind, field).isdisjoint(column.list_names())
 
+    def _is_mapped(self, relationship: Relationship) -> bool:
+        return not self._mapped_kinds.isdisjoint(self._schema.parsed.concrete_kinds(relationship.peer))
+
+    def _find_column(self, entry: Entry, field: str) -> Column | None:
+        return next((column for column in entry.table.columns if column.list_names() & find_synonyms(field)), None)
+
     def _find_misfits(self, entry: Entry, column: Column, allowed: set[str]) -> list[str]:
         """Return the types of which a link has peers, but none of an allowed kind."""
         if not column.peer_type:
@@ -103,18 +108,38 @@ class LinkMapper:
             return []
         value = Expression.from_column(column)
         sample = next(filter(has_data, value.evaluate(entry.rows)), "")
-        is_mapped = not self._mapped_kinds.isdisjoint(self._schema.parsed.concrete_kinds(relationship.peer))
         is_name = isinstance(sample[0] if isinstance(sample, list) else sample, str)
-        if is_mapped or is_name:
-            entry.fields[relationship.name] = Field(relationship.name, value, reference=relationship.peer)
+        if not is_name and not self._is_mapped(relationship):
+            return []
+        field = Field(relationship.name, value, reference=relationship.peer)
+        entry.fields[relationship.name] = field
+
         peer = self._schema.parsed.node(relationship.peer)
-        if is_mapped or not is_name or peer is None or relationship.cardinality == "many":
+        if not is_name or peer is None or relationship.cardinality == "many":
+            return []
+        if isinstance(sample, str) and "__" not in sample:
+            field.value = self._complete_identity(entry, peer, column)
+        if self._is_mapped(relationship):
             return []
         derived = self._derive(entry, peer, Field("", value), f"One for each {column.name}.")
-        if not derived:
-            return []  # The names must exist in Infrahub.
-        derived[-1].add_filter(FilterTable(field=column.name, operation="is_not_empty"))
+        if derived:  # Otherwise the names must exist in Infrahub.
+            derived[-1].add_filter(FilterTable(field=column.name, operation="is_not_empty"))
         return derived
+
+    def _complete_identity(self, entry: Entry, peer: Kind, name: Column) -> Expression:
+        """Return the identity of a peer that a column names. A rack's, for example, also needs the row's site."""
+        value = Expression.from_column(name)
+        key = next(iter(get_candidate_keys(peer)), ())
+        parts = []
+        for field in dict.fromkeys(path.field for path in key):
+            column = self._find_column(entry, field) if field in peer.relationships else name
+            if column is None or not column.name.isidentifier():
+                return value
+            parts.append(column)
+        if len(parts) == 1 or parts.count(name) != 1:
+            return value
+        identity = " ~ '__' ~ ".join(str(Expression.from_column(part)) for part in parts)
+        return Expression(f"{identity} if {value} else none")
 
     def _fill_mandatory(self, entry: Entry, relationship: Relationship, links: Sequence[_Link]) -> list[Entry]:
         """Give the rows that have no peer a placeholder or, if that would change what they are, leave them out."""
@@ -131,10 +156,14 @@ class LinkMapper:
         if derived:
             _add_placeholder(entry, relationship, derived[-1])
         elif field is None:
-            raise UnmappableError(f"{entry.kind.kind} needs a peer for {relationship.name}, and no column fits")
+            raise UnmappableError(self._explain_missing_peer(entry, relationship))
         elif field.value is not None:
             entry.require(field.value)
         return derived
+
+    def _explain_missing_peer(self, entry: Entry, relationship: Relationship) -> str:
+        reason = "no column fits" if self._is_mapped(relationship) else f"no {relationship.peer} arrives"
+        return f"{entry.kind.kind} needs a peer for {relationship.name}, and {reason}"
 
     def _add_named_placeholders(self, entry: Entry, relationship: Relationship, links: Sequence[_Link]) -> list[Entry]:
         """Add the placeholders that the catalog names, such as a VLAN group for each site."""
@@ -153,7 +182,7 @@ class LinkMapper:
         self, entry: Entry, relationship: Relationship, links: Sequence[_Link] = (), *, depth: int = 0
     ) -> list[Entry]:
         """Return the entries of one placeholder and of those that it needs itself, or none if it cannot be made."""
-        comment = f"Guess: a placeholder, because each {entry.kind.kind} needs a {relationship.name}."
+        comment = f"Guess: a placeholder, because each {entry.kind.kind} needs a peer for {relationship.name}."
         # Of a generic's kinds, only one that the source links to will do. The last link is the widest: a site, say.
         names = links[-1].kinds if links else {relationship.peer}
         for kind in self._schema.kinds:
@@ -192,7 +221,7 @@ class LinkMapper:
 def _list_writable(kind: Kind) -> list[Relationship]:
     relationships = []
     for relationship in kind.relationships.values():
-        is_system = relationship.read_only or relationship.kind in _SYSTEM_RELATIONSHIPS
+        is_system = relationship.read_only or relationship.kind in SYSTEM_RELATIONSHIPS
         if not is_system and relationship.name not in kind.closed_ends:
             relationships.append(relationship)
     return relationships

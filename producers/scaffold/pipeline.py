@@ -36,11 +36,15 @@ from producers.scaffold.twins import qualify_twins
 
 @dataclass(frozen=True, slots=True)
 class Scaffold:
-    """The text of the two files, and what a sync with them would do. ``extension`` is None if none is needed."""
+    """The text of the two files, and what a sync with them would do.
+
+    ``extension`` is None if none is needed. ``made_up`` has the constants that mandatory fields get, by ``Kind.field``.
+    """
 
     configuration: str
     extension: str | None
     report: Report
+    made_up: Mapping[str, Any]
 
 
 async def build_scaffold(
@@ -75,7 +79,14 @@ async def build_scaffold(
     report = await asyncio.to_thread(
         build_report, config, compile_mapping(config, extended), inventory, destination, reasons | draft.reasons
     )
-    return Scaffold(text, render_extension(extension) if extension else None, report)
+    return Scaffold(text, render_extension(extension) if extension else None, report, _list_made_up(config))
+
+
+def _list_made_up(config: SyncConfiguration) -> dict[str, Any]:
+    values: dict[str, Any] = {}
+    for entry in config.schema_mapping:
+        values |= {f"{entry.name}.{field.name}": field.static for field in entry.fields if field.create_only}
+    return values
 
 
 def _draft_mapping(inventory: Inventory, schema: Schema, *, can_extend: bool) -> tuple[Draft, Extension]:

@@ -12,6 +12,7 @@ from producers.scaffold.catalog import load_vocabulary, stem
 
 Document = Mapping[str, Any]
 
+SYSTEM_RELATIONSHIPS = ("Group", "Profile", "Template")
 _SYSTEM_NAMESPACES = ("Core", "Internal", "Lineage")
 _BUILT_IN_KINDS = ("BuiltinTag", "IpamNamespace")
 
@@ -47,7 +48,7 @@ class Schema:
         label = self._get_field(kind.kind, name).get("label") or name
         names = [name, re.sub(r"\(.*\)", "", label)]
         start, _, suffix = name.rpartition("_")
-        if start and any(suffix in units for units in load_vocabulary().units.values()):
+        if start and _find_units(suffix):
             names.append(start)
         return set(map(stem, names))
 
@@ -56,13 +57,11 @@ class Schema:
         choices = self._get_field(kind.kind, name).get("choices") or ()
         return {choice["name"]: choice.get("label") or choice["name"] for choice in choices}
 
-    def find_unit(self, kind: Kind, name: str, quantity: str) -> str | None:
-        """Return the unit that an attribute's name, label or description states, if it states exactly one."""
+    def list_units(self, kind: Kind, name: str) -> set[str]:
+        """Return the units, of any quantity, that an attribute's name, label or description mentions."""
         definition = self._get_field(kind.kind, name)
-        text = f"{name} {definition.get('label') or ''} {definition.get('description') or ''}"
-        words = set(re.findall(r"[a-z]+", text.lower())) - {"in"}  # As in "Length (in cm)".
-        units = words.intersection(load_vocabulary().units[quantity])
-        return units.pop() if len(units) == 1 else None
+        texts = (name, definition.get("label") or "", definition.get("description") or "")
+        return {unit for text in texts for unit in _find_units(text)}
 
     def find_definer(self, kind: Kind, attribute: str) -> str:
         """Return the generic from which a kind inherits an attribute, or else the kind."""
@@ -75,6 +74,16 @@ class Schema:
         definition = self._definitions[kind]
         fields: list[Document] = [*definition["attributes"], *definition["relationships"]]
         return next(item for item in fields if item["name"] == name)
+
+
+def _find_units(text: str) -> set[str]:
+    words = " ".join(re.findall(r"[a-z]+", text.lower().replace("e.g", "")))
+    words = re.sub(r"\bin ", "", words)  # Only a final "in" means inches: "Width (in)", but "Length (in cm)".
+    units = set()
+    for unit, spelling in load_vocabulary().unit_spellings.items():
+        if re.search(rf"\b({unit.lower()}|{spelling})\b", words):
+            units.add(unit)
+    return units
 
 
 def is_built_in(kind: Kind) -> bool:

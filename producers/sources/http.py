@@ -38,7 +38,7 @@ _ADVICE = {
     400: "check the source's params",
     401: "check the source's credentials",
     403: "check the source's token, and that its user may view this endpoint",
-    404: "check the spelling of the endpoint in the mapping, and the source's url",
+    404: "check the source's url, and the spelling of the endpoint",
 }
 
 

@@ -35,6 +35,14 @@ def test_existing_file_is_never_overwritten(trial: Trial, name: str) -> None:
     assert [(path.name, path.read_text()) for path in trial.folder.glob("*.yml")] == [(name, "mine")]
 
 
+def test_extension_of_an_earlier_run_may_stay_if_it_is_the_same(trial: Trial) -> None:
+    trial.serve_source({"tenancy.tenants": [row("tenancy.tenants", 1, "Retail")]})
+    trial.serve_kinds(kind("Site"))
+    trial.run("init")
+    trial.run("init", "--config-file", "second.yml")
+    assert trial.read("second.yml") == trial.read()
+
+
 def test_credential_is_not_written_to_the_file(trial: Trial) -> None:
     trial.serve_kinds(kind("Site"))
     output = trial.run("init", "--source-setting", "token=hunter2", code=64)
@@ -109,6 +117,28 @@ def test_json_lines_refer_to_each_other_by_id(trial: Trial) -> None:
 
     trial.run("init", "--source", "jsonl", "--source-setting", "directory=.")
     assert trial.list_creates("AcmeDevice") == {"sw1": {"serial": "5", "site": "AMS"}}
+
+
+def test_column_that_some_json_lines_lack_is_converted(trial: Trial) -> None:
+    (trial.folder / "devices.jsonl").write_text('{"name": "sw1", "serial": 5, "status": "Up"}\n{"name": "sw2"}\n')
+    trial.serve_kinds(kind("Device", attribute("serial", optional=True), dropdown("status", "up")))
+    trial.run("init", "--source", "jsonl", "--source-setting", "directory=.")
+
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"serial": "5", "status": "up"}, "sw2": {}}
+
+
+def test_name_of_a_rack_is_completed_by_the_site_of_the_row(trial: Trial) -> None:
+    (trial.folder / "racks.csv").write_text("site,name\nAMS,R1\nFRA,R1\n")
+    (trial.folder / "devices.csv").write_text("name,site,rack\nsw1,FRA,R1\nsw2,AMS,\n")
+    site = relationship("site", "AcmeSite", optional=False)
+    rack = kind("Rack", site, key=("site__name__value", "name__value"))
+    trial.serve_kinds(kind("Site"), rack, kind("Device", relationship("rack", "AcmeRack")))
+    trial.run("init", "--source", "csv", "--source-setting", "directory=.")
+
+    [link] = [
+        link for operation in trial.plan() if operation.kind == "AcmeDevice" for link in operation.relationships or ()
+    ]
+    assert "FRA" in str(link.peers)
 
 
 async def check(status: int, body: Mapping[str, Any]) -> bool:

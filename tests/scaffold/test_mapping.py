@@ -82,6 +82,63 @@ def test_units_are_converted_only_if_the_schema_states_them(trial: Trial) -> Non
     assert "disk is not mapped to disk: NetBox uses MB" in trial.read()
 
 
+@pytest.mark.parametrize(
+    ("name", "description", "value"),
+    [
+        ("height", "", 42),
+        ("height", "In rack units", 42),
+        ("height", "Outer height in millimetres", 1867),
+        ("height", "In miles", None),
+        ("width", "Width (mm)", 483),
+        ("width", "Width (in)", 19),
+        ("max_weight", "Load in pounds", 220),
+        ("max_weight", "The load, e.g. 500", None),
+    ],
+)
+def test_rack_dimensions_follow_the_stated_unit(trial: Trial, name: str, description: str, value: int | None) -> None:
+    width = {"value": 19, "label": "19 inches"}
+    rack = row("dcim.racks", 1, "R1", u_height=42, width=width, max_weight=100, weight_unit=choice("kg"))
+    trial.serve_source({"dcim.racks": [rack]})
+    trial.serve_kinds(kind("Rack", attribute(name, "Number", optional=True, description=description)))
+    trial.run("init")
+
+    assert trial.list_creates("AcmeRack")["R1"].get(name) == value
+
+
+def test_connected_kind_beats_one_that_only_has_the_name(trial: Trial) -> None:
+    colt = row("circuits.providers", 1, "Colt")
+    circuit = row("circuits.circuits", 1, None, cid="C1", provider=colt)
+    platform = row("dcim.platforms", 1, "EOS")
+    trial.serve_source({"circuits.providers": [colt], "circuits.circuits": [circuit], "dcim.platforms": [platform]})
+    carried = kind("Circuit", relationship("carrier", "AcmeCarrier"))
+    trial.serve_kinds(kind("Provider"), kind("Carrier"), carried, kind("Platform"))
+    trial.run("init")
+
+    assert trial.list_creates("AcmeCircuit") == {"C1": {"carrier": "Colt"}}
+    assert "AcmeProvider" not in trial.read()
+    assert "no relationship connects it with the other kinds.\n  - name: AcmePlatform" in trial.read()
+
+
+def test_choice_is_not_added_if_the_schema_has_another_name_for_it(trial: Trial) -> None:
+    trial.serve_source({"dcim.devices": [device(1, "sw1", status=choice("active"))]})
+    trial.serve_kinds(kind("Device", dropdown("status", "production")))
+    trial.run("init")
+    trial.load_extension()
+
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"status": "production"}}
+
+
+def test_mandatory_choice_is_guessed_and_reported_unless_the_source_contradicts_it(trial: Trial) -> None:
+    trial.serve_source({"dcim.sites": [AMS], "dcim.devices": [device(1, "sw1", status=choice("failed"))]})
+    tier, status = dropdown("tier", "gold", "silver", optional=False), dropdown("status", "good", optional=False)
+    trial.serve_kinds(kind("Site", tier), kind("Device", status))
+    output = trial.run("init", "--no-extension")
+
+    assert trial.list_creates("AcmeSite") == {"AMS": {"tier": "gold"}}
+    assert "AcmeSite.tier: gold" in output
+    assert "AcmeDevice needs a value for status" in output
+
+
 @pytest.mark.parametrize(("options", "status"), [((), "planned"), (("--no-extension",), "provisioning")])
 def test_missing_choice_is_added_or_else_approximated(trial: Trial, options: tuple[str, ...], status: str) -> None:
     rows = [device(1, "sw1", status=choice("active")), device(2, "sw2", status=choice("planned"))]

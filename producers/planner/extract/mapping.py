@@ -480,7 +480,7 @@ class _Compiler:
                 checked=checked,
                 expected=expected,
                 found=found,
-                next_action="correct this key of the configuration",
+                next_action="correct this key of the configuration, or load the schema that it was written for",
             )
         )
 

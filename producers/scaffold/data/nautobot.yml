@@ -11,6 +11,9 @@ ignored_columns: [id, url, display, object_type, natural_slug, notes_url, create
 
 # The definition of a column that a table lists without one.
 columns:
+  u_height: {quantity: height, unit: U, is_usual_unit: true}
+  outer_width: &outer {quantity: length, unit_column: outer_unit.value}
+  outer_depth: *outer
   tags: {peers: [extras.tags], many: true}
   status: {peers: [extras.statuses], choices: []}
   role: {peers: [extras.roles], choices: []}
@@ -53,7 +56,9 @@ tables:
     endpoint: dcim.racks
     qualifies_all: true
     qualified: ["location.name ~ '/' ~ $name"]
-    columns: {name, facility_id, serial, asset_tag, u_height, status, role, location, tenant, tags}
+    columns:
+      {name, facility_id, serial, asset_tag, u_height, outer_width, outer_depth, status, role, location, tenant, tags,
+       width: {choices: [], quantity: length, unit: in, is_usual_unit: true}}
 
   - {name: platform, endpoint: dcim.platforms, columns: {name, description, manufacturer}}
   - name: device type
@@ -73,8 +78,8 @@ tables:
       {name, serial, asset_tag, status, platform, rack: {peers: [dcim.racks], fields: [location]}, location,
        primary_ip, tenant, tags, device_type: {peers: [dcim.device-types], fields: [model, type]},
        role: {peers: [extras.roles], choices: [], fields: [device_role, function]},
-       position: {fields: [rack_position, rack_unit]}, face: {choices: [front, rear]},
-       virtual_chassis: {peers: [dcim.virtual-chassis]}}
+       position: {quantity: rack position, unit: U, is_usual_unit: true, fields: [rack_position, rack_unit]},
+       face: {choices: [front, rear]}, virtual_chassis: {peers: [dcim.virtual-chassis]}}
 
   - {name: vlan group, endpoint: ipam.vlan-groups, columns: {name, description, location}}
   - name: vlan
@@ -174,6 +179,7 @@ tables:
     endpoint: circuits.circuit-terminations
     columns:
       {description, xconnect_id, tags, circuit: {peers: [circuits.circuits]}, port_speed: {quantity: speed, unit: kbps},
+       upstream_speed: {quantity: speed, unit: kbps},
        term_side: {value: term_side, choices: [A, Z], fields: [side, name]},
        location: {peers: [dcim.locations], fields: [site], required: true}}
   - name: cable

@@ -32,8 +32,12 @@ columns:
   tagged_vlans: {peers: [ipam.vlans], many: true}
   mode: {choices: [access, tagged, tagged-all, q-in-q], fields: [l2_mode, switchport_mode]}
   type: {choices: [], fields: [port_type, interface_type]}
-  u_height: {fractional: true}
-  weight: {quantity: weight, unit_column: weight_unit.value}
+  u_height: {quantity: height, unit: U, is_usual_unit: true, fractional: true}
+  weight: &weight {quantity: weight, unit_column: weight_unit.value}
+  max_weight: *weight
+  outer_width: &outer {quantity: length, unit_column: outer_unit.value}
+  outer_height: *outer
+  outer_depth: *outer
 
 tables:
   - {name: tag, endpoint: extras.tags, columns: {name, description}}
@@ -72,7 +76,10 @@ tables:
     qualifies_all: true
     qualified: ["site.slug ~ '/' ~ $name", "site.slug ~ '/' ~ (location.slug ~ '/' if location else '') ~ $name"]
     columns:
-      {name, description, facility_id, serial, asset_tag, u_height: {}, weight, location, site, tenant, tags,
+      {name, description, facility_id, serial, asset_tag, weight, max_weight, location, site, tenant, tags,
+       u_height: {quantity: height, unit: U, is_usual_unit: true}, outer_width, outer_height, outer_depth,
+       width: {choices: [], quantity: length, unit: in, is_usual_unit: true},
+       mounting_depth: {quantity: length, unit: mm},
        status: {choices: [reserved, available, planned, active, deprecated]},
        role: {peers: [dcim.rack-roles], choices: [], fields: [rack_role]}}
 
@@ -95,7 +102,9 @@ tables:
     columns:
       {name, description, serial, asset_tag, device_type, platform, rack, location, site, primary_ip, tenant, tags,
        manufacturer: {value: device_type.manufacturer, peers: [dcim.manufacturers]},
-       position: {fractional: true, fields: [rack_position, rack_unit]}, face: {choices: [front, rear]},
+       position: {quantity: rack position, unit: U, is_usual_unit: true, fractional: true,
+                  fields: [rack_position, rack_unit]},
+       face: {choices: [front, rear]},
        status: {choices: [offline, active, planned, staged, failed, inventory, decommissioning]},
        role: {peers: [dcim.device-roles], choices: [], fields: [device_role, function]},
        virtual_chassis: {peers: [dcim.virtual-chassis]}, parent_device: {peers: [dcim.devices]}}
@@ -219,6 +228,7 @@ tables:
     qualified: ["provider.slug ~ '/' ~ $name"]
     columns:
       {cid: {fields: [name]}, description, provider, tenant, tags, commit_rate: {quantity: speed, unit: kbps},
+       distance: {quantity: length, unit_column: distance_unit.value},
        status: {choices: [planned, provisioning, active, offline, deprovisioning, decommissioned]},
        type: {peers: [circuits.circuit-types], choices: [], fields: [circuit_type]}}
   - name: circuit termination
@@ -226,7 +236,7 @@ tables:
     columns:
       {description, xconnect_id, tags, circuit: {peers: [circuits.circuits]},
        term_side: {value: term_side, choices: [A, Z], fields: [side, name]},
-       port_speed: {quantity: speed, unit: kbps},
+       port_speed: {quantity: speed, unit: kbps}, upstream_speed: {quantity: speed, unit: kbps},
        termination: {peers: [dcim.sites, dcim.locations, circuits.provider-networks], peer_type: termination_type,
                      fields: [location, site]}}
   - name: cable

@@ -73,8 +73,10 @@ fields:
   - [vcpus, cpus, cores]
   - [memory, ram]
 
-# Other spellings of a choice.
+# Other names for a choice.
 choices:
+  active: [live, production, in_service, in_use, operational, running]
+  decommissioned: [ceased]
   tagged: [trunk]
   tagged-all: [trunk_all]
   aa1409: [dark_red]
@@ -107,7 +109,7 @@ choices:
 
 # The nearest choices, for a list that lacks a value and cannot be extended.
 near_choices:
-  active: [enabled, up, in_service, production, connected]
+  active: [enabled, up, connected]
   connected: [active]
   container: [active]
   dhcp: [active]
@@ -128,9 +130,33 @@ near_choices:
 
 # The size of each unit, by quantity. Memory is counted in powers of two, and disks in powers of ten.
 units:
-  length: {mm: 1, cm: 10, m: 1000, meters: 1000, metres: 1000, km: 1000000, inches: 25.4, in: 25.4, ft: 304.8,
-           feet: 304.8, mi: 1609344}
-  weight: {g: 1, grams: 1, kg: 1000, lb: 453.59237, lbs: 453.59237, oz: 28.349523125}
-  memory: {mb: 1, mib: 1, gb: 1024, gib: 1024}
-  storage: {mb: 1, gb: 1000, tb: 1000000}
-  speed: {bps: 1, kbps: 1000, mbps: 1000000, gbps: 1000000000}
+  length: {mm: 1, cm: 10, m: 1000, km: 1000000, in: 25.4, ft: 304.8, mi: 1609344}
+  height: {U: 44.45, mm: 1, cm: 10, m: 1000, in: 25.4, ft: 304.8}
+  rack position: {U: 1}
+  weight: {g: 1, kg: 1000, lb: 453.59237, oz: 28.349523125}
+  memory: {KB: 0.0009765625, MB: 1, GB: 1024, TB: 1048576}
+  storage: {MB: 1, GB: 1000, TB: 1000000}
+  speed: {bps: 1, kbps: 1000, Mbps: 1000000, Gbps: 1000000000}
+
+# How else a schema may spell a unit, as a regular expression for lower-case words.
+unit_spellings:
+  mm: millimet(er|re)s?
+  cm: centimet(er|re)s?
+  m: met(er|re)s?
+  km: kilomet(er|re)s?
+  in: inch(es)?
+  ft: feet|foot
+  mi: miles?
+  U: ru|rack units?
+  g: grams?
+  kg: kgs|kilos?|kilograms?
+  lb: lbs|pounds?
+  oz: ounces?
+  KB: kib|kilobytes?
+  MB: mib|megabytes?
+  GB: gib|gigabytes?
+  TB: tib|terabytes?
+  bps: bits?( per | )s(ec|econd)?
+  kbps: kb s|kbits?|kilobits?
+  Mbps: mb s|mbits?|megabits?
+  Gbps: gb s|gbits?|gigabits?
