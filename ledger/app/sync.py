@@ -189,9 +189,12 @@ class Pass:
         is_rejected = run.state in ("failed", "interrupted") and run.failure is not None and run.failure.is_about_write
         return is_rejected and self.options.continue_on_error
 
-    async def _is_confirmed(self, review: Review) -> bool:
+    def _preview(self, review: Review) -> None:
         if self.prompts.preview is not None:
             self.prompts.preview(review)
+
+    async def _is_confirmed(self, review: Review) -> bool:
+        self._preview(review)
         is_interrupted = any(event is not None and event.is_set() for event in (self.wait.stop, self.wait.detach))
         if is_interrupted or (self.prompts.confirm is not None and not self.prompts.confirm(review)):
             return False
@@ -262,10 +265,8 @@ class Pass:
     async def _request_decision(self, held: Plan) -> Run:
         """Commit a held plan unless its changes already wait, and return the run that has them."""
         review = await review_plan(self.context, held.run)
-        # A request that has waited for days is shown again only to somebody who can answer.
-        if self.prompts.preview is not None and (held.duplicate_of is None or self.prompts.release is not None):
-            self.prompts.preview(review)
         if held.duplicate_of is None:
+            self._preview(review)
             run = await self._commit(held)
         else:
             mark_disposable(held)
@@ -273,7 +274,11 @@ class Pass:
             if run.is_pending:  # It has been approved, and may need this process as its writer.
                 run = await wait_for_run(self.context, run.run_id, self.wait)
 
-        if self.prompts.release is None or not await _can_release(run, held) or not self.prompts.release(review):
+        if self.prompts.release is None or not await _can_release(run, held):
+            return run
+        if held.duplicate_of is not None:  # A request that has waited for days is shown again only with a question.
+            self._preview(review)
+        if not self.prompts.release(review):
             return run
         reason = self.reason or "Confirmed during sync"
         await approve_plan(self.committer, run.run_id, reason=reason, expected_checksum=run.plan_checksum)

@@ -334,7 +334,11 @@ def _print_rejection(approval: Approval) -> None:
     targets = approval.decision.targets if approval.decision else []
     changes = format_count(len(targets), "change") if targets else "all changes"
     stderr.print(f"Rejected {changes} of run {approval.run_id}.")
-    stderr.print(f"Later passes of {approval.request.source} skip what is rejected, until `approve` lifts that.")
+    causes = {hold.cause for hold in approval.request.holds}
+    if "reassigned_ids" in causes:
+        stderr.print(f"The next pass of {approval.request.source} matches the rows of rejected renames by key.")
+    if causes != {"reassigned_ids"}:
+        stderr.print(f"Later passes of {approval.request.source} skip what is rejected, until `approve` lifts that.")
     if approval.remainder:
         stderr.print(f"The changes that do not depend on it are waiting as run {approval.remainder}.")
         print_next(f"apply-ledger show {approval.remainder}")

@@ -70,7 +70,7 @@ def _print_report(report: Report) -> None:
     for sentence in report.list_omissions():
         print_line(f"  {sentence}")
     for problem in report.problems:
-        print_problem(problem, label="problem", console=get_stdout_console())
+        print_problem(problem, console=get_stdout_console())
     if report.unmapped:
         print_line("Columns with data that are not mapped:", "bold")
     for endpoint, columns in report.unmapped.items():

@@ -205,7 +205,9 @@ def print_findings(findings: Iterable[Finding], *, console: Console = stderr) ->
     groups: dict[tuple[str, ...], list[Finding]] = {}
     for finding in findings:
         if isinstance(finding, Problem):
-            print_problem(finding, console=console)
+            print_problem(finding, label="error", console=console)
+            if finding.checked:
+                _print_checks([finding], console)
             continue
         cause = (finding.code, finding.expected, finding.found, finding.next_action)
         groups.setdefault(cause, []).append(finding)
@@ -218,14 +220,12 @@ def print_findings(findings: Iterable[Finding], *, console: Console = stderr) ->
         console.print(Text(f"  {format_sentence(group[0].next_action)}"))
 
 
-def print_problem(problem: Problem, *, label: str = "error", console: Console = stderr) -> None:
-    """Print a problem with its examples and advice, and with what was expected and found if it says so (G11)."""
+def print_problem(problem: Problem, *, label: str = "problem", console: Console = stderr) -> None:
+    """Print a problem with its examples and advice."""
     message, *details = format_problem(problem)
     console.print(Text.assemble((f"{label}: ", "bold red"), message))
     for line in details:
         console.print(Text.assemble("  ", line))
-    if problem.checked:
-        _print_checks([problem], console)
 
 
 def _print_refusal(group: Sequence[Finding], console: Console) -> None:

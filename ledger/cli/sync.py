@@ -135,7 +135,7 @@ class _Dialogue:
                 _print_unchanged(plan)
         if plan.run not in self._previewed:  # The summary of a plan includes them.
             for problem in plan.findings:
-                print_problem(problem, label="problem")
+                print_problem(problem)
 
         last_run = result.held_run or result.run
         if result.outcome == "declined":
@@ -146,7 +146,7 @@ class _Dialogue:
 
     def _suggest_next_step(self, result: SyncResult, run: Run) -> None:
         plan = result.plan
-        if run.run_id not in [part.run_id for part in plan.parts]:
+        if run.state == "waiting" and run.run_id not in [part.run_id for part in plan.parts]:
             stderr.print(f"Run {run.run_id} already has the held changes, so they were not committed again.")
         name = plan.run.removesuffix(plan.run_id) + run.run_id
         show_result(run, name, table=False, plan_command=get_replan_command(self._settings.cache_dir, plan.run))
@@ -161,5 +161,5 @@ def _print_unchanged(plan: Plan) -> None:
     if count := plan.conflicts.get("overruled"):
         subject = "value is" if count == 1 else "values are"
         print_line(f"{count:,} {subject} overruled by a source with precedence.")
-    if plan.conflicts:
+    if plan.conflicts or plan.counts.get("skip"):
         print_next(f"apply-ledger show {plan.run}")

@@ -26,7 +26,7 @@ class Hold(StrictModel):
 
     Attributes:
         cause: The rule or guard. Behaviour depends only on this.
-        reason: A clause that completes "These changes are held, because ...".
+        reason: A clause that completes "The plan is held, because ...".
     """
 
     cause: HoldCause

@@ -80,7 +80,7 @@ def _group_changes(holds: Sequence[Hold], resources: Sequence[Resource]) -> Iter
     for cause in dict.fromkeys(hold.cause for hold in holds):
         reasons = " and ".join(hold.reason for hold in holds if hold.cause == cause)
         held = [change for change in changes if change.hold == cause]
-        yield f"Held because {reasons} ({cause.replace('_', ' ')}){':' if held else '.'}", held
+        yield f"Held ({cause.replace('_', ' ')}), because {reasons}{':' if held else '.'}", held
     dependants = [change for change in changes if change.hold is None]
     if 0 < len(dependants) < len(changes):  # If no change names a cause, the plan waits as a whole.
         yield "Held only because they need one of these changes:", dependants

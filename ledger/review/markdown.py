@@ -79,9 +79,7 @@ def render_markdown(
         print_shared(printer, resources)
         print_notes(printer, saved, resources, kind)
     with _capture(sections, "Deletes") as printer:
-        print_executed_deletes(
-            printer, resources, detail=detail, needs_option=not (ledger.committed or saved.manifest.holds)
-        )
+        print_executed_deletes(printer, resources, detail=detail)
         print_blocked_deletes(printer, resources, detail=True)
         print_recorded_deletes(printer, saved, resources, detail=detail)
         print_released(printer, saved, kind)

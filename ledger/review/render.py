@@ -77,9 +77,7 @@ def render_review(
         print_changes(printer, [item for item in resources if not (is_summarised and item.has_problem)], detail=detail)
     print_recorded_deletes(printer, saved, resources, detail=detail)
     print_blocked_deletes(printer, resources, detail=detail)
-    print_executed_deletes(
-        printer, resources, detail=detail, needs_option=not (ledger.committed or saved.manifest.holds)
-    )
+    print_executed_deletes(printer, resources, detail=detail)
     print_released(printer, saved, kind)
     print_problems(printer, problems)
     print_notes(printer, saved, resources, kind)

@@ -226,16 +226,14 @@ def print_blocked_deletes(printer: Printer, resources: Sequence[Resource], *, de
     printer.add_blank()
 
 
-def print_executed_deletes(
-    printer: Printer, resources: Sequence[Resource], *, detail: bool, needs_option: bool
-) -> None:
+def print_executed_deletes(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
     """Print every object that disappears, in plan order. Unlike other lists, this one is never shortened."""
     deletes = [resource for resource in resources if resource.cascade]
     if not deletes:
         return
     counts = Counter(item.kind for resource in deletes for item in resource.cascade)
     title = f"Objects to delete ({counts.total():,}): removed from the destination."
-    printer.add_line(Text(f"{title} Applying needs --allow-deletes." if needs_option else title, style="bold red"))
+    printer.add_line(Text(title, style="bold red"))
     by_kind = ", ".join(f"{count:,} {escape_name(kind)}" for kind, count in sorted(counts.items()))
     printer.add_line(Text(by_kind, style="bold"), 2)
     for resource in deletes:
@@ -305,7 +303,7 @@ def print_undone_edits(printer: Printer, resources: Sequence[Resource]) -> None:
             lines.append(f"{format_object(resource.kind, resource.identity)}: {edits}")
     if lines:
         printer.add_line(Text(f"Manual edits that this plan undoes ({len(lines):,})", style="bold yellow"))
-        _print_bullets(printer, lines, limit=SUMMARY_LIMIT, hint="--detail marks all")
+        _print_bullets(printer, sorted(lines), limit=SUMMARY_LIMIT, hint="--detail marks all")
         printer.add_blank()
 
 

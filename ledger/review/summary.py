@@ -212,7 +212,7 @@ def print_notes(printer: Printer, saved: SavedPlan, resources: Sequence[Resource
             "so objects that exist only at the destination are not listed."
         )
     elif not (summary.counts["remove"] or saved.manifest.reverts or any(item.blocker for item in resources)):
-        found = "there are none" if saved.manifest.claims else "no object exists only at the destination"
+        found = "this plan has none" if saved.manifest.claims else "no object exists only at the destination"
         notes.append(f"Deletes were computed: {found}.")
     if not summary.coverage_recorded:
         notes.append("Coverage not recorded: the numbers of unchanged and skipped resources are unknown.")

@@ -27,7 +27,7 @@ from producers.planner.extract.records import Node, ObjectRef
 from producers.planner.model import Context, DesiredObject, Draft, End, Matches, Need, ObjectId, Row
 from producers.planner.problems import Problems
 
-_HOLD = Hold(cause="manual_edit", reason="they undo manual edits, and on_drift asks for a decision")
+_HOLD = Hold(cause="manual_edit", reason="it undoes manual edits that on_drift protects")
 
 
 class _Edit(Enum):

@@ -37,7 +37,7 @@ def find_holds(context: Context, content: PlanContent) -> list[tuple[str, Hold]]
 
 def _doubt_all_deletes(context: Context) -> Iterator[Hold]:
     if not context.options.prune_mode:
-        yield Hold(cause="unconfirmed_delete", reason="they delete objects, and --prune was not given")
+        yield Hold(cause="unconfirmed_delete", reason="it deletes without --prune")
     if context.incomplete_read:
         yield Hold(cause="incomplete_source", reason=f"{context.incomplete_read}, so missing rows may still exist")
     if change := _describe_changed_settings(context):

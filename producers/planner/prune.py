@@ -19,7 +19,7 @@ from producers.planner.model import Context, ReadCascades
 from producers.planner.problems import Problems
 from producers.planner.skipped_nodes import find_skipped_nodes
 
-_ADOPTED = Hold(cause="unconfirmed_delete", reason="they replace objects that this ledger did not create")
+_ADOPTED = Hold(cause="unconfirmed_delete", reason="it replaces objects that this ledger did not create")
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.support.harness.cli import (
+    SYNC,
     CommandLine,
     make_tags,
     reviewed,
@@ -36,6 +37,7 @@ def waiting(cli: CommandLine) -> str:
 def test_waiting_plan_is_applied_by_its_approval(cli: CommandLine, waiting: str, approver: dict[str, str]) -> None:
     again = cli.sync(*PRUNE, code=7)
     assert (again["outcome"], again["run"]["run_id"]) == ("duplicate", waiting)
+    assert f"apply-ledger show {waiting}" in cli.expect(0, "syncs")
     assert f"apply-ledger approve tags/{waiting}" in cli.expect(0, "show", waiting)
 
     approve = ("approve", waiting, "--reason", "CHG-1")
@@ -44,7 +46,7 @@ def test_waiting_plan_is_applied_by_its_approval(cli: CommandLine, waiting: str,
 
     # On a host without the plan's files, the run is only queued.
     elsewhere = {"INFRAHUB_SYNC_CACHE_DIR": str(cli.folder / "empty")}
-    assert "Held because it deletes 1 object" in cli.expect(0, "show", waiting, **elsewhere)
+    assert "Held (approval rule), because it deletes 1 object" in cli.expect(0, "show", waiting, **elsewhere)
     assert (cli.read(0, *approve, **approver, **elsewhere)["state"], cli.mutations()) == ("approved", 3)
     assert (cli.read(0, *approve, **approver)["state"], cli.mutations()) == ("applied", 4)
 
@@ -53,7 +55,9 @@ def test_rejected_change_is_skipped_until_the_rejection_is_lifted(
     cli: CommandLine, waiting: str, approver: dict[str, str]
 ) -> None:
     assert cli.read(0, "reject", waiting, "--reason", "in use", **approver)["state"] == "rejected"
-    assert cli.sync(*PRUNE)["outcome"] == "unchanged"
+    idle = cli.expect(0, *SYNC, *PRUNE)
+    assert "Nothing to apply" in idle
+    assert "delete rejected by" in cli.expect(0, *idle.partition("next: apply-ledger ")[2].split())
     assert cli.read(0, "approve", waiting, "--reason", "retired", **approver)["state"] == "lifted"
     run = cli.sync(*PRUNE, code=7)["run"]["run_id"]
     cli.expect(0, "approve", run, "--reason", "CHG-1", "--no-wait", **approver)

@@ -72,6 +72,8 @@ def test_second_question_is_not_asked_for_what_a_rule_holds(cli: CommandLine) ->
     cli.source(*make_tags("ab", "new"))
     result = answer(cli, "yy", *SYNC[:-1], "--prune")
     assert (result.returncode, result.stderr.count("[y/N]"), cli.mutations()) == (7, 1, 5)
+    assert "Deletes were computed: this plan has none" in result.stdout
+    assert "Once committed" not in answer(cli, "y", *SYNC[:-1], "--prune").stdout  # It already waits.
 
 
 def test_second_question_does_not_release_other_changes_than_it_shows(cli: CommandLine) -> None:

@@ -28,7 +28,7 @@ def test_review_tells_held_changes_from_their_dependants(tmp_path: Path) -> None
 
     assert (
         "waits for a decision by anyone who may commit. "
-        "Held because it looks like another (similar key): + LabHost 'sw9' + LabHost 'sw10' "
+        "Held (similar key), because it looks like another: + LabHost 'sw9' + LabHost 'sw10' "
         "Held only because they need one of these changes: + LabHost 'needy'"
     ) in " ".join(render_markdown(saved).split())
     listing = ChangeList(operations, coverage)
