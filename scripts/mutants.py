@@ -148,7 +148,7 @@ MUTANTS = (
     Mutant(
         "a key is handed over only if its holder's row is gone",
         "producers/planner/match.py",
-        "if all(map(is_gone, holders)):",
+        "if survivor is None:",
         "if True:",
         "tests/ownership/test_renames.py::test_row_that_fits_two_nodes_is_skipped_with_its_dependants",
     ),

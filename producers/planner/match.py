@@ -20,7 +20,7 @@ from dataclasses import replace
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.validation.keying import get_candidate_keys
 from producers.errors import PlanningError
-from producers.planner.extract.records import Node
+from producers.planner.extract.records import Node, SourceRecord
 from producers.planner.model import Context, Matches, Row, encode_node_field, encode_peer_ids
 from producers.planner.problems import Problems
 from producers.planner.references import SourceRows
@@ -127,8 +127,7 @@ class _Matcher:
             _block_ambiguous_row(row, candidates, self._problems)
         for node in self._index.find_by_identifiers(row):
             if owner := self._reserved.get(node.id):
-                reason = f"its key still belongs to {owner.label}, which is left out"
-                self._problems.skip(row.record, reason, because=owner)
+                _skip_row_behind(row, owner, self._problems)
 
     def _match_by_identifiers(self) -> None:
         """Match each row to the only node that has its identifiers. A match counts at once for the following rows."""
@@ -251,11 +250,30 @@ def _hand_over_keys(context: Context, matches: Matches, renames: Sequence[Rename
     for rename in renames:
         # A holder that has a row is renamed too, and so gives up the key by itself.
         holders = [node for node in rename.holders if matches.get_row(node.id) is None]
-        if all(map(is_gone, holders)):
+        survivor = next((node for node in holders if not is_gone(node)), None)
+        if survivor is None:
             displaced.update(node.id for node in holders)
+        elif owner := reserved.get(survivor.id):
+            _skip_row_behind(rename.row, owner, problems)
+        elif sources := context.claims.list_other_users(survivor.id):
+            _block_rename(rename, survivor, sources, problems)
         else:
             _block_ambiguous_row(rename.row, [rename.node, *holders], problems)
     return displaced
+
+
+def _skip_row_behind(row: Row, owner: SourceRecord, problems: Problems) -> None:
+    problems.skip(row.record, f"its key still belongs to {owner.label}, which is left out", because=owner)
+
+
+def _block_rename(rename: Rename, holder: Node, sources: Sequence[str], problems: Problems) -> None:
+    # Deleting the holder in Infrahub is no remedy, because those sources would create it again.
+    names = " and ".join(sources)
+    error = PlanningError(
+        f"{rename.node.label} cannot take the key of {holder.label}, which is used by {names}.",
+        next_action=f"rename or remove that object in {names}, and sync that first",
+    )
+    problems.block(rename.row.record, error, f"key used by {names}")
 
 
 def _list_unmatched_nodes(context: Context, matches: Matches, displaced: Set[str]) -> list[Node]:

@@ -72,6 +72,8 @@ async def test_row_describes_the_node_of_its_strongest_evidence(
     assert described == [expected]
     deleted = {labels[node_id] for node_id in collect_removed(operations)}
     assert deleted == ({"b"} if fate == "row is gone" and not has_rival else set())
+    if fate == "shared":
+        assert any("which is used by rival" in problem.message for problem in run.findings)
 
 
 def build_claim(name: str, row_id: str | None = None) -> Claim:

@@ -138,10 +138,13 @@ async def test_new_object_takes_the_name_of_a_renamed_one(lab: Lab) -> None:
     assert (lab.find("x").values["note"], lab.find("x-old").values["note"]) == ("new", "old")
 
 
-async def test_name_of_a_bad_row_is_not_taken_over(lab: Lab) -> None:
-    await lab.sync("a", {"Host": {"x": {"id": 1, "note": "old"}}}, config=TRACKED)
+@pytest.mark.parametrize("known", [{}, {"y": {"id": 2}}], ids=["by a new row", "by a rename"])
+async def test_name_of_a_bad_row_is_not_taken_over(lab: Lab, known: dict[str, Any]) -> None:
+    await lab.sync("a", {"Host": {"x": {"id": 1, "note": "old"}, **known}}, config=TRACKED)
     inventory: Inventory = {"Host": {"": {"id": 1}, "x": {"id": 2, "note": "new"}}}
-    assert count_changes(await lab.plan("a", inventory, config=TRACKED, continue_on_error=True)) == {"skip": 2}
+    run = await lab.plan("a", inventory, config=TRACKED, continue_on_error=True)
+    assert count_changes(run) == {"skip": 2}
+    assert [problem.held_back for problem in run.findings] == [1]
 
 
 @pytest.mark.parametrize(("is_adopted", "prune"), [(False, False), (False, True), (True, True)])
