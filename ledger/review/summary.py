@@ -203,7 +203,7 @@ def print_released(printer: Printer, saved: SavedPlan, kind: str | None) -> None
 
 
 def print_notes(printer: Printer, saved: SavedPlan, resources: Sequence[Resource], kind: str | None) -> None:
-    """Print notes about deletes, missing coverage, an empty plan and the kind filter."""
+    """Print notes about deletes, missing coverage, an empty plan, withdrawals and the kind filter."""
     summary = saved.summary
     notes = []
     if not summary.delete_operations_computed and not summary.deletes:
@@ -224,6 +224,9 @@ def print_notes(printer: Printer, saved: SavedPlan, resources: Sequence[Resource
         notes.append("Nothing to write: this plan has no creates or updates.")
         if saved.claims:
             notes.append("Applying it records the changed claims of this source.")
+    for run_id, targets in (saved.manifest.withdraws or {}).items():
+        changes = format_count(len(targets), "waiting or rejected change")
+        notes.append(f"This plan withdraws or replaces {changes} of run {escape_name(run_id)}.")
     if kind is not None:
         notes.append(_describe_filter(saved, resources, kind))
     for note in notes:
