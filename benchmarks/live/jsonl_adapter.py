@@ -12,8 +12,8 @@ from typing import Any
 from diffsync import Adapter, DiffSyncModel
 
 # infrahub-sync is not installed in the development environment.
-from infrahub_sync import DiffSyncMixin, DiffSyncModelMixin  # type: ignore[import-not-found]
-from infrahub_sync.adapters.utils import get_value  # type: ignore[import-not-found]
+from infrahub_sync import DiffSyncMixin, DiffSyncModelMixin
+from infrahub_sync.adapters.utils import get_value
 
 
 class JsonlAdapter(DiffSyncMixin, Adapter):  # type: ignore[misc]
