@@ -19,7 +19,7 @@ from examples.demo.environment import (
     require,
     start_installation,
 )
-from ledger.app import Application, ApplyLedgerError, Policy
+from ledger.app import Application, ApplyLedgerError
 from ledger.app.inputs import ConfigSource
 from ledger.app.plans import Plan
 from ledger.app.tokens import Role, create_token
@@ -73,24 +73,26 @@ async def sync_netbox(app: Application, sandbox: Sandbox) -> None:
     require(sandbox.count_writes() == plan.counts["create"], "Infrahub did not receive one write per object.")
 
     print_step("3. NetBox has changed: plan its next export, and prune what it dropped")
-    # Nine of the fourteen AS numbers are gone. A prune of more than half of a kind needs confirmation.
+    # Nine of the fourteen AS numbers are gone. A guard would hold a prune of more than half of a kind.
     plan = await app.plan(NETBOX, PlanOptions(prune=True, allow_rowcount_drop=True, full_extract=True))
     print_plan(plan)
     await print_changes(app, plan, "update", "DcimDeviceType")
 
-    print_step("4. Deletes wait for a second person")
+    print_step("4. Safe changes are applied, and deletes wait for a second person")
     print_line(f"apply-ledger.toml: {APPROVAL}")
-    await apply_with_approval(app, plan, sandbox)
+    await apply(app, plan, "ada", "CHG-1002 Sync NetBox")
+    require(len(plan.parts) == 2, "the deletes were not held in a second plan.")
+    await apply_with_approval(app, plan.parts[1], sandbox)
 
 
 async def apply_with_approval(app: Application, plan: Plan, sandbox: Sandbox) -> None:
     writes_before, asns_before = sandbox.count_writes(), sandbox.count_objects("IpamASN")
     run = await app.acting_as("ada").apply(
-        plan.run, expected_checksum=plan.plan_checksum, reason="CHG-1002 Sync NetBox", policy=Policy(allow_deletes=True)
+        plan.run, expected_checksum=plan.plan_checksum, reason="CHG-1002 Sync NetBox"
     )
     require(run.state == "waiting", f"run {run.run_id} is {run.state} instead of waiting for approval.")
     require(sandbox.count_writes() == writes_before, "the waiting plan wrote to Infrahub.")
-    print_line("Committed by ada: waiting for approval, nothing written", "yellow")
+    print_line(f"Held for approval, because {plan.holds[0].reason}", "yellow")
 
     token = await create_token(app, "grace", Role.APPROVER)
     await app.approve(plan.run, reason="These AS numbers are retired", token=SecretStr(token.text))
@@ -98,7 +100,7 @@ async def apply_with_approval(app: Application, plan: Plan, sandbox: Sandbox) ->
     require(run.state == "applied", f"run {run.run_id} is {run.state}: {run.failure or run.findings}")
     deleted = asns_before - sandbox.count_objects("IpamASN")
     require(deleted == plan.counts["remove"], f"the deletes of run {run.run_id} differ from its plan.")
-    print_line(f"Approved by grace: {run.applied:,} writes, including {deleted} deletes", "green")
+    print_line(f"Approved by grace: {deleted} deletes", "green")
 
     [history] = await app.history("IpamASN", "65013")
     last = history.entries[0]
