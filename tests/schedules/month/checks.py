@@ -72,6 +72,7 @@ class Checks:
         self._model = model
         self.edits: list[Edit] = []
         self._sources_by_node: dict[str, set[str]] = defaultdict(set)  # Those that have had a row for it.
+        self._known_nodes: dict[Item, set[tuple[str, str]]] = defaultdict(set)  # Which source saw it in which node.
 
     def check_writes(self, writes: Writes) -> None:
         """Check that writes have harmed no object, and that none of them lacked a decision."""
@@ -82,6 +83,7 @@ class Checks:
                 self._check_identity(writes, node, writes.after[node.id])
             else:
                 self._check_delete(writes, node)
+        self._note_known_nodes(writes.source, writes.after)
         self._check_edits(writes)
         for change in writes.held:
             # A change without a hold waits only for another one, and is free once that is withdrawn.
@@ -114,8 +116,10 @@ class Checks:
         if old.identity == new.identity:
             return
         takeover = f"{old} became {new}"
-        rows = self._model.export(writes.source)
-        assert all(item.identity != old.identity for item in rows), f"{takeover}, although its own row is there."
+        # Row ids mean nothing to another source. Until that has seen an object in its node, it has only the key.
+        owners = [item for item in self._model.export(writes.source) if item.identity == old.identity]
+        is_known = any((writes.source, old.id) in self._known_nodes[item] for item in owners)
+        assert not is_known, f"{takeover}, although its own row is there."
         names = {old.name, *(edit.previous for edit in self.edits if (edit.node_id, edit.field) == (old.id, "name"))}
         assert new.name in names, f"{takeover}, although it had another name."
         assert new.parent_id == old.parent_id, f"{takeover}, although it had another parent."
@@ -143,6 +147,12 @@ class Checks:
             for node in nodes.values():
                 if node.identity == item.identity or _has_key(node, item, nodes):
                     self._sources_by_node[node.id].add(source)
+
+    def _note_known_nodes(self, source: str, nodes: Nodes) -> None:
+        for item in self._model.export(source):
+            for node in nodes.values():
+                if node.identity == item.identity and _has_key(node, item, nodes) and not item.typos:
+                    self._known_nodes[item].add((source, node.id))
 
     # Differences
 
