@@ -151,7 +151,8 @@ class Checks:
     def _note_known_nodes(self, source: str, nodes: Nodes) -> None:
         for item in self._model.export(source):
             for node in nodes.values():
-                if node.identity == item.identity and _has_key(node, item, nodes) and not item.typos:
+                has_known_parent = item.parent is None or (source, node.parent_id) in self._known_nodes[item.parent]
+                if (node.identity, node.name) == (item.identity, item.name) and has_known_parent and not item.typos:
                     self._known_nodes[item].add((source, node.id))
 
     # Differences
