@@ -19,6 +19,10 @@ from producers.planner.model import ComputedPlan
 from producers.planner.problems import Cause
 
 _CONFLICT_ADVICE = "make the sources agree, give one precedence in the settings, or plan with --force-conflicts"
+_KEY_CONFLICT_ADVICE = (
+    f"if both mean the same object, {_CONFLICT_ADVICE}. If they mean two objects that once had the same key, "
+    "delete this one in Infrahub, and each source creates its own"
+)
 _BLOCKED_DELETE_ADVICE = "remove what blocks the delete in Infrahub, or put the row back into the source"
 
 
@@ -100,7 +104,9 @@ def _describe_conflict(source: str, line: CoverageLine, conflict: FieldConflict)
     label = format_object(kind, identity)
     value, owner_value = conflict.format_values(kind)
     message = f"{conflict.owner} owns {conflict.field} of {label} with {owner_value}, but {source} has {value}."
-    finding = Finding(code=OwnershipConflictError.code, message=message, next_action=_CONFLICT_ADVICE)
+    # Both rows follow their ids to this node for as long as it exists, even if a reused name has brought them together.
+    advice = _KEY_CONFLICT_ADVICE if conflict.field in identity else _CONFLICT_ADVICE
+    finding = Finding(code=OwnershipConflictError.code, message=message, next_action=advice)
     cause = Cause(PlanningError.code, kind, f"{conflict.field} owned by {conflict.owner}")
     return Occurrence(cause.key, label, finding)
 

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from ledger.approvals import HeldChange
 from ledger.plan.coverage import CoverageLine
@@ -161,12 +160,10 @@ class Checks:
         """Compare Infrahub with what a source serves, be that right or wrong."""
         items = self._model.export(source)
         for item in items:
-            own_nodes = [node for node in nodes.values() if node.identity == item.identity]
-            if not own_nodes:
+            node = self._find_node(item, nodes)
+            if node is None:
                 yield Difference(item, None)
                 continue
-            # An object that has moved between sources can have a second node for a while.
-            node = next((node for node in own_nodes if _has_key(node, item, nodes)), own_nodes[-1])
             for field, value in item.exported_values.items():
                 if node.values.get(field) != value:
                     yield Difference(item, node, field)
@@ -178,6 +175,18 @@ class Checks:
         for node in nodes.values():
             if node.identity not in identities and self._sources_by_node[node.id] == {source}:
                 yield Difference(None, node)
+
+    def _find_node(self, item: Item, nodes: Nodes) -> Node | None:
+        """Return the node of an object. One that its previous source has left under an old key does not count."""
+        candidates = [node for node in nodes.values() if node.identity == item.identity]
+        for node in candidates:
+            if _has_key(node, item, nodes):
+                return node
+        for node in reversed(candidates):
+            sources = {source for source, node_id in self._known_nodes[item] if node_id == node.id}
+            if not sources or item.source in sources:
+                return node
+        return None
 
     def _is_kept_edit(self, source: str, difference: Difference) -> bool:
         node, field = difference.node, difference.field
@@ -213,7 +222,7 @@ class _Explanations:
         for line in self._coverage:
             is_about_node = difference.node is not None and line.destination_id == difference.node.id
             if is_about_node or (
-                difference.item is not None and _names_item(line.kind, line.identity, difference.item)
+                difference.item is not None and _is_line_of(line, difference.item)
             ):
                 lines.append(line)
         return lines
@@ -278,11 +287,13 @@ def _has_parent(node: Node, item: Item, nodes: Nodes) -> bool:
     return parent.identity == item.parent.identity or parent.name == item.parent.name
 
 
-def _names_item(kind: str, identity: Mapping[str, Any], item: Item) -> bool:
-    """Return whether an identity in a plan is that of a row. A row without a valid key is named by its id."""
-    if kind != item.kind:
+def _is_line_of(line: CoverageLine, item: Item) -> bool:
+    """Return whether a line of a plan is about the row of an object."""
+    if line.kind != item.kind:
         return False
-    if "_source_id" in identity:
-        return bool(identity["_source_id"] == str(item.row_id))
-    has_parent = item.parent is None or repr(item.parent.name) in repr(identity)
-    return identity.get("name") == item.name and has_parent
+    if "_source_id" in line.identity:  # The row has no valid key.
+        return bool(line.identity["_source_id"] == str(item.row_id))
+    if any(conflict.value == item.serial for conflict in line.conflicts):  # Another source may own its name.
+        return True
+    has_parent = item.parent is None or repr(item.parent.name) in repr(line.identity)
+    return line.identity.get("name") == item.name and has_parent

@@ -96,7 +96,18 @@ class Month:
         await self.person.trigger(source)
         report = await self._run_pass(source)
         await self._review(source)
+        self._separate_objects(report)
         return report.status.state
+
+    def _separate_objects(self, report: PassReport) -> None:
+        """Follow the advice for two real objects that share a node, because their sources reused a name."""
+        serials = {item.serial for item in self.model.items}
+        for line in report.coverage:
+            owners = {conflict.field: conflict.owner_value for conflict in line.conflicts if conflict.status == "open"}
+            node = self.servers.read_nodes().get(line.destination_id or "")
+            if node is not None and "name" in owners and owners.get("serial") in serials:
+                self.servers.infrahub.store.delete(node.id)
+                self.log.append(f"  somebody deletes {node}, which stands for two objects")
 
     def _take_back_edits(self) -> None:
         """Undo the manual edits that no sync may undo."""
