@@ -122,6 +122,19 @@ async def test_row_that_was_away_is_renamed_when_it_returns(lab: Lab) -> None:
 # Keys that pass to another object
 
 
+async def test_objects_that_met_under_one_name_can_be_separated_as_advised(lab: Lab) -> None:
+    await lab.sync("a", {"Host": {"x": {"id": 1}}}, config=TRACKED)
+    await lab.sync("b", {"Host": {"x": {"id": 7}}}, config=TRACKED)  # Source a has not yet reported the rename.
+    await lab.sync("a", {"Host": {"x-old": {"id": 1}}}, config=TRACKED)
+    [problem] = (await lab.plan("b", {"Host": {"x": {"id": 7}}}, config=TRACKED)).findings
+    assert "delete this one in Infrahub" in problem.next_action
+
+    lab.pipeline.sandbox.store.delete(lab.find("x-old").id, branch=lab.pipeline.branch)
+    await lab.sync("a", {"Host": {"x-old": {"id": 1}}}, config=TRACKED)
+    await lab.sync("b", {"Host": {"x": {"id": 7}}}, config=TRACKED)
+    assert lab.find("x").id != lab.find("x-old").id
+
+
 async def test_new_object_takes_the_name_of_a_renamed_one(lab: Lab) -> None:
     await lab.sync("a", numbered("x"), config=TRACKED)
     await lab.sync("b", {"Host": {"x": {"note": "old"}}, "Port": {"mgmt": {"host": "x"}}})

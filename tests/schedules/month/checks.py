@@ -165,7 +165,7 @@ class Checks:
                 yield Difference(item, None)
                 continue
             for field, value in item.exported_values.items():
-                if node.values.get(field) != value:
+                if node.values.get(field) != value and not _has_renamed_peer(node, item, field, nodes):
                     yield Difference(item, node, field)
             if not _has_parent(node, item, nodes):
                 yield Difference(item, node, PARENT_FIELDS[item.kind])
@@ -221,9 +221,7 @@ class _Explanations:
         lines = []
         for line in self._coverage:
             is_about_node = difference.node is not None and line.destination_id == difference.node.id
-            if is_about_node or (
-                difference.item is not None and _is_line_of(line, difference.item)
-            ):
+            if is_about_node or (difference.item is not None and _is_line_of(line, difference.item)):
                 lines.append(line)
         return lines
 
@@ -285,6 +283,14 @@ def _has_parent(node: Node, item: Item, nodes: Nodes) -> bool:
         return True
     parent = nodes[node.parent_id]
     return parent.identity == item.parent.identity or parent.name == item.parent.name
+
+
+def _has_renamed_peer(node: Node, item: Item, field: str, nodes: Nodes) -> bool:
+    """Return whether a node has the right peer under another name, which is up to the source of that peer."""
+    if field not in node.peer_ids or field in item.typos:
+        return False
+    peer: Item = getattr(item, field)
+    return nodes[node.peer_ids[field]].identity == peer.identity
 
 
 def _is_line_of(line: CoverageLine, item: Item) -> bool:

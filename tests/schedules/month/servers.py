@@ -34,12 +34,13 @@ PARENT_FIELDS = {RACK: "site", CABINET: "site", PORT: "device"}
 
 @dataclass(frozen=True)
 class Node:
-    """An object in Infrahub. ``values`` has the same form as those of the model."""
+    """An object in Infrahub. ``values`` has the same form as those of the model, with peers by name."""
 
     id: str
     kind: str
     values: Mapping[str, Any]
     parent_id: str | None
+    peer_ids: Mapping[str, str]
 
     def __str__(self) -> str:
         return f"{self.kind} {self.name} ({self.values['serial']}, node {self.id[4:8]})"
@@ -97,12 +98,14 @@ def _read_node(node: StoredNode, stored: Mapping[str, StoredNode]) -> Node:
         return next(iter(node.peer_ids(node.kind.ends[name].slot)), None)
 
     values = {name: node.read(name) for name in ATTRIBUTES}
+    peer_ids = {}
     if node.kind.name == DEVICE:
         for name in ("site", "backup_site"):
             if peer_id := find_peer(name):
                 values[name] = stored[peer_id].read("name")
+                peer_ids[name] = peer_id
     parent_field = PARENT_FIELDS.get(node.kind.name)
-    return Node(node.id, node.kind.name, values, find_peer(parent_field) if parent_field else None)
+    return Node(node.id, node.kind.name, values, find_peer(parent_field) if parent_field else None, peer_ids)
 
 
 def _build_configuration(source: Source, url: str) -> dict[str, Any]:
