@@ -75,6 +75,12 @@ def _print_report(report: Report) -> None:
         print_line("Columns with data that are not mapped:", "bold")
     for endpoint, columns in report.unmapped.items():
         print_line(f"  {endpoint}: {', '.join(columns)}")
+    if report.unmatched:
+        kinds = ", ".join(f"{kind} ({count:,})" for kind, count in report.unmatched.items())
+        print_warning(
+            f"Infrahub has objects that match no row: {kinds}. If the source has them under another name, "
+            "rename them on one side first. Otherwise the sync creates them again."
+        )
 
 
 def _print_made_up(values: Mapping[str, object]) -> None:

@@ -45,7 +45,9 @@ class AttributeMapper:
                 except UnmappableError as reason:
                     entry.comments.append(f"{column.name} is not mapped to {attribute.name}: {reason}.")
                 except ApplyLedgerError:
-                    entry.comments.append(f"{column.name} is not mapped to {attribute.name}: it has another form.")
+                    entry.comments.append(
+                        f"{column.name} is not mapped to {attribute.name}: its values cannot be converted."
+                    )
                 else:
                     break
 

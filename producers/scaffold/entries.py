@@ -19,7 +19,10 @@ from producers.scaffold.links import LinkMapper
 from producers.scaffold.schema import Schema
 
 _STAND_INS = ("unknown", "other", 0, False)
-"""What a mandatory attribute gets if the source has no value: the first of these that the schema accepts."""
+"""What a mandatory attribute gets if the source has no value: the first of these that the schema accepts.
+
+If it accepts none, and no column has the attribute's name, its first choice serves.
+"""
 
 
 @dataclass(frozen=True, slots=True)

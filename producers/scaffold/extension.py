@@ -111,19 +111,21 @@ def propose_fields(inventory: Inventory, pairs: Sequence[Pair], schema: Schema) 
 
 
 def _list_homeless_columns(inventory: Inventory, pair: Pair, schema: Schema) -> Iterator[Column]:
+    """Yield the custom fields, and the links to tenants that are in use, for which the kind has no field."""
     if is_built_in(pair.kind):
         return
-    free: set[str] = set()
+    free_names: set[str] = set()
     for name in (*pair.kind.attributes, *pair.kind.relationships):
-        free |= schema.list_field_names(pair.kind, name)
+        free_names |= schema.list_field_names(pair.kind, name)
+    rows = inventory.read(pair.table.endpoint)
     for column in pair.table.columns:
-        has_home = not free.isdisjoint(column.list_names())
-        free -= column.list_names()
+        has_home = not free_names.isdisjoint(column.list_names())
+        free_names -= column.list_names()  # A custom field named "status" cannot share the real status's field.
         if has_home:
             continue
-        is_tenant = column.peers == (TENANTS,) and not column.custom_type
-        rows = inventory.read(pair.table.endpoint) if is_tenant else ()
-        if column.custom_type or any(map(has_data, Expression.from_column(column).evaluate(rows))):
+        is_tenant = column.peers == (TENANTS,)
+        is_used_tenant = is_tenant and any(map(has_data, Expression.from_column(column).evaluate(rows)))
+        if column.custom_type or is_used_tenant:
             yield column
 
 

@@ -46,6 +46,7 @@ class Report:
         has_invalid_rows: Whether the plan would be refused without ``--continue-on-error``.
         unmapped: The columns that hold data and are not mapped, by endpoint.
         unreadable: The error for each endpoint that could not be read. Their objects are not counted.
+        unmatched: The number of objects in Infrahub that no row describes, for each kind that gets new objects.
     """
 
     total: int
@@ -55,6 +56,7 @@ class Report:
     has_invalid_rows: bool
     unmapped: Mapping[str, Sequence[str]]
     unreadable: Mapping[str, str]
+    unmatched: Mapping[str, int]
 
     @property
     def summary(self) -> str:
@@ -125,6 +127,7 @@ def build_report(
         has_invalid_rows=bool(computed.findings),
         unmapped={endpoint: columns for endpoint, columns in unmapped.items() if columns},
         unreadable=inventory.unreadable,
+        unmatched=_count_unmatched(computed),
     )
 
 
@@ -150,6 +153,14 @@ def _count_rows(
     failed = filter(computed.problems.is_skipped, records)
     skipped = {(names[record.entry.endpoint], record.row_number) for record in failed}
     return Counter(endpoint for endpoint, _ in selected), Counter(endpoint for endpoint, _ in skipped)
+
+
+def _count_unmatched(computed: ComputedPlan) -> dict[str, int]:
+    """Count the objects that the plan may be about to create again under another name."""
+    matches = computed.matches
+    growing = {operation.kind for operation in computed.operations if operation.action == "create"}
+    nodes = [node for node in matches.unmatched if node is not matches.destination.default_namespace]
+    return Counter(sorted(node.kind for node in nodes if node.kind in growing))
 
 
 def _list_unmapped(config: SyncConfiguration, inventory: Inventory, endpoint: str) -> list[str]:

@@ -89,21 +89,24 @@ def _list_foreign_names(entry: Entry, key: _Key, schema: DestinationSchema, side
 def _qualify(entry: Entry, key: _Key, taken: set[Hashable], destination: DestinationSide) -> None:
     """Qualify the twins that a key has within an entry, and the names that are ``taken`` by other objects."""
     values = _evaluate_key(entry, key)
-    names = [value[0] for value in values]
+    names = [name for name, *_ in values]
     uses = Counter(values)
     twins = {value[0] for value in values if uses[value] > 1 or value in taken}
     existing = {node.values.get(key.name): node for node in destination.get_nodes(entry.kind.kind)}
     if not twins and not existing:
         return
+    # If Infrahub has some of the plain names, qualifying all rows would create those objects again.
     qualifies_all = entry.table.qualifies_all and existing.keys().isdisjoint(names)
     qualifier = _choose_qualifier(entry, key, set(names) if qualifies_all else twins)
     if qualifier is None:
         return
 
-    unsynced: dict[Any, list[Row]] = defaultdict(list)  # By name: the rows whose qualified name Infrahub lacks.
+    # A row whose qualified name Infrahub already has stays qualified, even if its twin is gone.
+    # Any other row is a candidate for being the object that has its plain name.
+    candidates: dict[Any, list[Row]] = defaultdict(list)
     for row, name, qualified in zip(entry.rows, names, qualifier.evaluate(entry.rows), strict=True):
         if qualified not in existing:
-            unsynced[name].append(row)
+            candidates[name].append(row)
         elif qualified != name:
             twins.add(name)
     if not twins:
@@ -116,9 +119,9 @@ def _qualify(entry: Entry, key: _Key, taken: set[Hashable], destination: Destina
         return
     field.comments.append("Add a name to the list when it gets a twin.")
     condition = f"{_find_name_column(entry, key.name)} in {sorted(twins)!r}"
-    kept = sorted(twins & existing.keys() & unsynced.keys())
-    if kept:
-        ids = [_find_most_similar(unsynced[name], existing[name], destination)["id"] for name in kept]
+    plain_names = sorted(twins & existing.keys() & candidates.keys())  # One twin of each keeps the plain name.
+    if plain_names:
+        ids = [_find_most_similar(candidates[name], existing[name], destination)["id"] for name in plain_names]
         field.comments.append("Guess: the rows with the listed ids are the objects that Infrahub already has.")
         condition += f" and id not in {ids!r}"
     field.value = Expression(f"{qualifier.text} if {condition} else {field.value}")

@@ -75,6 +75,15 @@ def test_invalid_rows_are_reported_and_the_next_command_skips_them(trial: Trial)
     assert "apply-ledger sync --config-file config.yml --branch day-one --continue-on-error" in output
 
 
+def test_objects_that_may_be_created_again_under_another_name_are_reported(trial: Trial) -> None:
+    trial.serve_source({"dcim.sites": [AMS, row("dcim.sites", 2, "FRA")], "dcim.racks": []})
+    store = trial.serve_kinds(kind("Site"), kind("Rack")).store
+    for kind_name, name in (("AcmeSite", "AMS"), ("AcmeSite", "Frankfurt"), ("AcmeRack", "R1")):
+        store.create(kind_name, {"name": name})
+
+    assert "objects that match no row: AcmeSite (1)." in trial.run("init")
+
+
 def test_doctor_notices_a_new_custom_field_and_a_new_endpoint(trial: Trial) -> None:
     server = trial.serve_source({"dcim.sites": [AMS], "dcim.racks": []})
     trial.serve_kinds(kind("Site"))
