@@ -23,8 +23,9 @@ class FieldHistory:
     def __init__(self, records: Iterable[SchemaRecorded] = ()) -> None:
         self.count = 0
         self._kind_ids: dict[str, str] = {}  # By name.
-        # Both are by the id of a kind.
-        self._fields: dict[str, dict[str, str]] = {}
+        # The others are by the id of a kind.
+        self._fields: dict[str, dict[str, str]] = {}  # The present name of each field, by field id.
+        self._field_ids: dict[str, dict[str, str]] = {}  # The field that had each name last, by name.
         self._former_names: dict[str, dict[str, str | None]] = {}
         for record in records:
             self._add(record)
@@ -56,14 +57,10 @@ class FieldHistory:
         return changes
 
     def _add(self, record: SchemaRecorded) -> None:
-        previous = self._fields.get(record.kind_id, {})
-        new_names = {name: record.fields.get(field_id) for field_id, name in previous.items()}
-        former = dict(new_names)
-        for name, last_name in self._former_names.get(record.kind_id, {}).items():
-            former[name] = new_names.get(last_name or "")
-        for name in record.fields.values():
-            former.pop(name, None)
         self.count += 1
         self._kind_ids[record.kind] = record.kind_id
         self._fields[record.kind_id] = record.fields
-        self._former_names[record.kind_id] = former
+        field_ids = self._field_ids.setdefault(record.kind_id, {})
+        field_ids.update({name: field_id for field_id, name in record.fields.items()})
+        former_names = sorted(field_ids.keys() - record.fields.values())
+        self._former_names[record.kind_id] = {name: record.fields.get(field_ids[name]) for name in former_names}

@@ -265,10 +265,11 @@ class Admission:
 def _find_rejected_changes(
     artifact: PlanArtifact, schema: DestinationSchema, rejected: Sequence[HeldChange]
 ) -> list[Finding]:
-    # An exact repeat is always refused. A row that is matched by key after its rename was rejected makes none.
-    by_fingerprint = {change.fingerprint: change for change in rejected}
+    # A rejected rename binds nothing else, but is itself never repeated. A row that is matched by key makes none.
+    by_fingerprint = {change.fingerprint: change for change in rejected if change.is_doubted_rename}
     by_target: dict[str, list[HeldChange]] = defaultdict(list)
     for change in list_binding_rejections(rejected):
+        by_fingerprint[change.fingerprint] = change
         by_target[change.target].append(change)
 
     findings: list[Finding] = []

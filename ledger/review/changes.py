@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ledger.core.text import format_count, shorten_text
-from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.canonical import canonical_json_bytes, same_bytes
 from ledger.plan.coverage import FieldConflict
 from ledger.plan.describe import (
     SENSITIVE,
@@ -26,6 +26,8 @@ from ledger.plan.describe import (
 )
 from ledger.plan.model import NODE_ID, PlannedOperation, get_step_values
 from ledger.plan.saved import Resource
+
+SAME_NAME_NOTE = "another object with the same name"
 
 MAX_INLINE_LENGTH = 160
 """Longer text, and any multi-line text, is displayed as a diff."""
@@ -57,6 +59,14 @@ class FieldChange:
     field: str
     observed: Any
     desired: Any
+
+    @property
+    def is_to_namesake(self) -> bool:
+        """Whether a link moves to the object that takes over the name of its peer, so that both values look alike."""
+        if self.observed is NOT_RECORDED or not self.desired:
+            return False
+        is_link = is_reference(self.desired) or _is_peer_list(self.desired)
+        return is_link and same_bytes(self.observed, self.desired)
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,6 +138,8 @@ def format_change(resource: Resource, change: FieldChange) -> ChangeText:
         return _format_new_value(resource.kind, name, desired)
     if resource.action == "remove":
         return ChangeText(f"was {format_field(resource.kind, name, observed)}")
+    if change.is_to_namesake:
+        return ChangeText(f"{format_field(resource.kind, name, observed)} → {SAME_NAME_NOTE}")
     if isinstance(observed, list) and _is_peer_list(desired):
         observed = [_convert_keyless_peer(item) for item in observed]
     if _is_peer_list(observed) and _is_peer_list(desired) and (observed or desired):

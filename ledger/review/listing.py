@@ -18,6 +18,7 @@ from ledger.plan.records import get_removed_fields
 from ledger.plan.saved import Resource, list_resources
 from ledger.review.changes import (
     NOT_RECORDED,
+    SAME_NAME_NOTE,
     describe_conflict,
     describe_protection,
     format_change,
@@ -161,6 +162,8 @@ def _list_changed_fields(resource: Resource) -> list[FieldDiff]:
         diff = FieldDiff(field=name, old=_format(name, change.observed), new=_format(name, change.desired))
         if resource.action == "update":
             diff.diff = format_change(resource, change).excerpt
+        if change.is_to_namesake:
+            diff.new = SAME_NAME_NOTE
         if name in resource.protected:
             diff.warning = describe_protection(resource.protected[name])
         fields.append(diff)

@@ -39,13 +39,13 @@ INTERPRETER_SETTING = "python"
 """The source setting that names the interpreter of an infrahub-sync adapter."""
 
 
-class Table(BaseModel):
+class ConfigTable(BaseModel):
     """Base class of the tables in a configuration file. Values are never coerced."""
 
     model_config = ConfigDict(extra="ignore", frozen=True, strict=True)
 
 
-class FilterTable(Table):
+class FilterTable(ConfigTable):
     """One condition on a raw source record."""
 
     field: FieldName
@@ -56,14 +56,14 @@ class FilterTable(Table):
         return f"{self.field} {self.operation}" + ("" if self.value is None else f" {self.value!r}")
 
 
-class TransformTable(Table):
+class TransformTable(ConfigTable):
     """One Jinja expression whose result becomes a field of the record."""
 
     field: FieldName
     expression: str
 
 
-class FieldTable(Table):
+class FieldTable(ConfigTable):
     """One field of the destination and where its value comes from."""
 
     name: FieldName
@@ -79,7 +79,7 @@ class FieldTable(Table):
         return "static" in self.model_fields_set
 
 
-class EntryTable(Table):
+class EntryTable(ConfigTable):
     """A mapping entry, which maps a source endpoint to a destination kind."""
 
     name: FieldName
@@ -95,7 +95,7 @@ class EntryTable(Table):
         return [] if value is None else value
 
 
-class AdapterTable(Table):
+class AdapterTable(ConfigTable):
     """The source or the destination: a plug-in's name and its settings."""
 
     name: FieldName
@@ -108,20 +108,20 @@ class AdapterTable(Table):
         return {} if value is None else value
 
 
-class StoreTable(Table):
+class StoreTable(ConfigTable):
     """The store for objects during comparison. Only ``local`` (memory) is supported."""
 
     type: str
     settings: dict[str, Any] | None = None
 
 
-class IncrementalTable(Table):
+class IncrementalTable(ConfigTable):
     """The number of incremental reads of the destination between two full ones. Zero means no limit."""
 
     full_resync_every: int = Field(default=FULL_RESYNC_EVERY, ge=0)
 
 
-class SyncConfiguration(Table):
+class SyncConfiguration(ConfigTable):
     """A whole configuration file."""
 
     name: SourceName

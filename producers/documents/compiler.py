@@ -73,7 +73,7 @@ class Compiler:
         self._findings = findings
         self._object_ids: dict[str, str] = {}  # By client id.
         self._creators: dict[str, tuple[Operation, Entry]] = {}  # By the id of each new object.
-        self._matched_by_value: set[str | None] = set()  # Client ids.
+        self._matched_by_value: set[str | None] = set()  # The client ids of the entries that have no key.
         # By object id and relationship: the references that may point to a later entry.
         self._deferred: dict[tuple[str, str], tuple[Operation, Entry]] = {}
 
@@ -246,6 +246,7 @@ class Compiler:
         return [object_id for object_id in with_more_values if object_id not in self.graph.declared]
 
     def _require_same_peers(self, object_id: str, name: str, peers: Collection[str]) -> None:
+        """Refuse a match by value that a reference to a later entry would move to another peer."""
         if set(peers) != set(self.graph.get(object_id, name)):
             problem = f"it has the values of {self.graph.describe(object_id)}, and its {name} is needed for matching"
             raise _CompileError(problem, "move the peer to an earlier operation")
@@ -271,7 +272,7 @@ class Compiler:
             declared.client_id = declared.client_id or entry.client_id
         if entry.client_id is not None:
             self._object_ids[entry.client_id] = object_id
-        self.copies.implicit.pop(object_id, None)
+        self.copies.mark_declared(object_id)
         self.graph.update(object_id, values | self._resolve_links(operation, entry, object_id))
         if TEMPLATE_FIELD in entry.peers:
             self.copies.watch(object_id)

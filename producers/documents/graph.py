@@ -14,6 +14,7 @@ from ledger.plan.validation.normal_form import normalise_text
 from producers.planner.declared import DeclaredObject, list_friendly_ids
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import NAMESPACE_FIELD, CompiledMapping
+from producers.planner.unique_values import list_constraints
 
 Fields = Mapping[str, Any]
 """Attribute values and, for relationships, tuples of ids."""
@@ -98,20 +99,15 @@ class Graph:
                 for values in product(*candidates.values()):
                     yield from self.find([name], dict(zip(candidates, values, strict=True)))
 
-    def iter_key_holders(self, object_id: str) -> Iterator[tuple[list[str], str]]:
+    def iter_key_holders(self, object_id: str) -> Iterator[tuple[Sequence[str], str]]:
         """Yield the fields of each complete key of an object, with each other object that has the same values."""
-        kind = self.get_kind(object_id)
-        keys = [(kind, kind.human_friendly_id)]
-        for name in (kind.kind, *kind.inherit_from):
-            if scope := self.schema.kinds.get(name):
-                keys += [(scope, paths) for paths in scope.uniqueness_constraints]
-        for scope, paths in keys:
-            fields = {path.field: self.get(object_id, path.field) for path in paths}
-            if not fields or None in fields.values():
+        for constraint in list_constraints(self.schema, self.get_kind(object_id).kind):
+            values = {name: self.get(object_id, name) for name in constraint.fields}
+            if None in values.values():
                 continue
-            for holder in self.find(self.list_kinds(scope.kind), fields):
+            for holder in self.find(self.list_kinds(constraint.scope), values):
                 if holder != object_id:
-                    yield list(fields), holder
+                    yield constraint.fields, holder
 
     def add(self, item: DeclaredObject, fields: Fields) -> None:
         """Add a declared object. A new one starts with ``fields``, so that even its read-only ones can be matched."""

@@ -17,7 +17,7 @@ from pydantic import ValidationError
 from ledger.core.schema import Attribute, DestinationSchema, Relationship
 from producers.documents.fields import TYPED_KINDS, require_name, resolve_scalars
 from producers.documents.model import ParseError, Report
-from producers.documents.reader import Table
+from producers.documents.reader import LocatedTable
 
 MAX_RANGE = 100_000
 _BLOCK_KEYS = ("kind", "data", "parameters")
@@ -27,7 +27,7 @@ class _Children(NamedTuple):
     """A block of nested objects that refer to their parent, so that they must be written after it."""
 
     kind: str
-    block: Table
+    block: LocatedTable
     parent_link: Relationship
 
 
@@ -37,11 +37,11 @@ class ObjectFileConverter:
     def __init__(self, schema: DestinationSchema, report: Report) -> None:
         self._schema = schema
         self._report = report
-        self._operations: list[Table] = []
+        self._operations: list[LocatedTable] = []
         self._default_kind = ""  # The kind at the top of the current YAML document.
         self._count = 0
 
-    def convert(self, table: Table) -> list[Table]:
+    def convert(self, table: LocatedTable) -> list[LocatedTable]:
         """Return the operations for one YAML document, and report its errors."""
         from infrahub_sdk.yaml import InfrahubFileData
 
@@ -54,7 +54,7 @@ class ObjectFileConverter:
                 self._add_object(self._default_kind, body)
         return self._operations
 
-    def _read_block(self, block: Table, kind: str) -> Iterator[Table]:
+    def _read_block(self, block: LocatedTable, kind: str) -> Iterator[LocatedTable]:
         """Yield the objects under ``data``, with their ranges expanded."""
         from infrahub_sdk.spec.object import InfrahubObjectFileData
 
@@ -64,7 +64,7 @@ class ObjectFileConverter:
                 if "data" not in block:  # infrahubctl would silently load nothing.
                     require_name(key, _BLOCK_KEYS, "key")
                 self._report.warn(block.locate(key), f"The key {key!r} is ignored, because it is outside data.")
-            bodies: Any = [block["data"]] if isinstance(block.get("data"), Table) else block.get("data")
+            bodies: Any = [block["data"]] if isinstance(block.get("data"), LocatedTable) else block.get("data")
             spec = _validate(InfrahubObjectFileData, {**block, "kind": kind, "data": bodies})
             for key in block.get("parameters", ()):
                 require_name(key, type(spec.parameters).model_fields, "parameter")
@@ -72,12 +72,12 @@ class ObjectFileConverter:
                 with self._report.catch(body.location):
                     yield from _expand(body) if spec.parameters.expand_range else [body]
 
-    def _add_object(self, name: str, body: Table, /, **links: Any) -> str:
+    def _add_object(self, name: str, body: LocatedTable, /, **links: Any) -> str:
         """Add the upserts of an object and the objects nested in it, and return its reference."""
         self._count += 1
         client_id = f"object/{self._count}"
         kind = self._schema.kinds[name]
-        fields = Table(body.location, body, body.lines)
+        fields = LocatedTable(body.location, body, body.lines)
         children: list[_Children] = []
         for key, value in body.items():
             if key in kind.relationships:
@@ -87,8 +87,8 @@ class ObjectFileConverter:
             elif key in kind.attributes:
                 fields[key] = self._convert_value(name, kind.attributes[key], value)
         fields.update(links)
-        entries = Table(body.location, {client_id: fields})
-        self._operations.append(Table(body.location, {"@type": "upsert", "object": name, "value": entries}))
+        entries = LocatedTable(body.location, {client_id: fields})
+        self._operations.append(LocatedTable(body.location, {"@type": "upsert", "object": name, "value": entries}))
 
         reference = f"#{client_id}"
         for child_kind, block, parent_link in children:
@@ -99,7 +99,7 @@ class ObjectFileConverter:
 
     def _convert_value(self, kind: str, attribute: Attribute, value: Any) -> Any:
         """Return an attribute's value without its wrapper ``{value: ...}``, and typed as infrahubctl would."""
-        if isinstance(value, Table) and "value" in value and "from_pool" not in value:
+        if isinstance(value, LocatedTable) and "value" in value and "from_pool" not in value:
             if len(value) > 1:
                 self._report.warn(
                     value.location, f"Only the value of {kind}.{attribute.name} is written, not metadata."
@@ -116,7 +116,7 @@ class ObjectFileConverter:
         parent_link = self._find_parent_link(relationship, relationship.peer)
         peers: list[Any] = []
         for item in items:
-            if not isinstance(item, Table):
+            if not isinstance(item, LocatedTable):
                 # Here "#a" is a name. As a list, the parser does not take it for a client id.
                 peers.append([item] if isinstance(item, str) and item.startswith("#") else item)
                 continue
@@ -135,7 +135,7 @@ class ObjectFileConverter:
             raise ParseError(f"Field {relationship.name!r} takes one object", "remove the others")
         return {relationship.name: peers[0] if peers else None}
 
-    def _choose_peer_kind(self, relationship: Relationship, block: Table) -> str:
+    def _choose_peer_kind(self, relationship: Relationship, block: LocatedTable) -> str:
         """Return the kind of a nested block. For a generic, it is the kind of the file, if that fits."""
         kind = require_name(block.get("kind", relationship.peer), self._schema.kinds, "kind")
         if self._schema.node(kind):
@@ -161,7 +161,7 @@ def _validate(model: Any, content: dict[str, Any]) -> Any:
         raise ParseError(f"Invalid object file: {problems}", "correct these keys") from None
 
 
-def _expand(body: Table) -> list[Table]:
+def _expand(body: LocatedTable) -> list[LocatedTable]:
     """Return an object for each value of a range. Ranges in several fields advance together."""
     from infrahub_sdk.spec.range_expansion import MATCH_PATTERN, range_expansion
 
@@ -182,7 +182,7 @@ def _expand(body: Table) -> list[Table]:
     objects = []
     for values in zip(*columns.values(), strict=True):
         expanded = dict(zip(columns, values, strict=True))
-        objects.append(Table(body.location, body | expanded, body.lines))
+        objects.append(LocatedTable(body.location, body | expanded, body.lines))
     return objects or [body]
 
 

@@ -25,7 +25,7 @@ from producers.documents.model import (
     find_default_key,
 )
 from producers.documents.object_files import ObjectFileConverter
-from producers.documents.reader import DocumentFile, Table, compute_digest, read_tables
+from producers.documents.reader import DocumentFile, LocatedTable, compute_digest, read_tables
 from producers.planner.extract.mapping import NAMESPACE_FIELD
 
 OPERATION_KEYS = {
@@ -87,7 +87,7 @@ class _ClientIds:
         self._operation_numbers: dict[str, int] = {}  # The operation that defines each client id.
         self._uses: list[_Use] = []
 
-    def define(self, entries: Table, operation_number: int) -> None:
+    def define(self, entries: LocatedTable, operation_number: int) -> None:
         """Record the client ids of an operation. Those of invalid entries count, to avoid follow-up errors."""
         for name in entries:
             first = self._operation_numbers.setdefault(name, operation_number)
@@ -148,11 +148,11 @@ class _Parser:
         self._get_default_key = cache(lambda kind: find_default_key(schema.kinds[kind]))
         self._get_fields = cache(self._list_fields)
 
-    def add_operation(self, table: Table) -> None:
+    def add_operation(self, table: LocatedTable) -> None:
         """Parse the next operation of the document."""
         self._number += 1
         value = table.get("value")
-        if isinstance(value, Table) and table.get("@type") not in ("update", "destroy"):
+        if isinstance(value, LocatedTable) and table.get("@type") not in ("update", "destroy"):
             self.client_ids.define(value, self._number)
         operation = self._parse_header(table)
         if operation is None:
@@ -166,7 +166,7 @@ class _Parser:
         if operation.action != "destroy":
             self._parse_entries(operation, table)
 
-    def _parse_header(self, table: Table) -> Operation | None:
+    def _parse_header(self, table: LocatedTable) -> Operation | None:
         """Return an operation without selector and entries, or None if its type or its kind is invalid."""
         action = kind = ""
         with self.report.catch(table.locate("@type")):
@@ -198,7 +198,7 @@ class _Parser:
         known = self._get_fields(kinds)
         return tuple(dict.fromkeys(require_name(name, known, "field in matchOn") for name in names))
 
-    def _parse_target(self, operation: Operation, table: Table) -> None:
+    def _parse_target(self, operation: Operation, table: LocatedTable) -> None:
         location = table.locate("id")
         with self.report.catch(location):
             operation.target = parse_reference(self.schema, operation.kind, "id", table.get("id"))
@@ -208,7 +208,7 @@ class _Parser:
         """Parse the scope of an upsert or a reconcile, or the filter of a destroy."""
         noun = _name_selector(operation)
         is_scope = operation.action != "destroy"
-        if not isinstance(table, Table) or (is_scope and not table):
+        if not isinstance(table, LocatedTable) or (is_scope and not table):
             raise ParseError(f"The {noun} must map fields to values", "add a field, or omit it to select every object")
         if "@type" in table:  # It comes first, because it decides which fields exist.
             with self.report.catch(table.locate("@type")):
@@ -222,7 +222,7 @@ class _Parser:
                 with self.report.catch(table.locate(name)):
                     operation.selector = self._narrow_selector(operation, table, name)
 
-    def _narrow_selector(self, operation: Operation, table: Table, name: str) -> Selector:
+    def _narrow_selector(self, operation: Operation, table: LocatedTable, name: str) -> Selector:
         """Return the operation's selector with one more field, and only the kinds in which its value is valid."""
         selector = operation.selector
         require_name(name, self._get_fields(selector.kinds), f"field in the {_name_selector(operation)}")
@@ -250,9 +250,9 @@ class _Parser:
         self.client_ids.use(operation, table.locate(name), value, kind=peer_kind)
         return Selector(kinds, selector.values, {**selector.peers, name: value})
 
-    def _parse_entries(self, operation: Operation, table: Table) -> None:
+    def _parse_entries(self, operation: Operation, table: LocatedTable) -> None:
         value = table.get("value")
-        if not isinstance(value, Table) or (not value and operation.action != "reconcile"):
+        if not isinstance(value, LocatedTable) or (not value and operation.action != "reconcile"):
             raise ParseError("The value is missing, empty or not a mapping", "add a mapping; only reconcile accepts {}")
         if operation.action == "update":
             self._parse_target(operation, table)
@@ -267,7 +267,7 @@ class _Parser:
 
     def _add_entry(self, operation: Operation, location: Location, client_id: str | None, body: Any) -> None:
         has_invalid_id = client_id is not None and (client_id == "" or client_id.startswith("#"))
-        if has_invalid_id or not isinstance(body, Table):
+        if has_invalid_id or not isinstance(body, LocatedTable):
             raise ParseError("An entry must map a client id, without #, to fields", 'write "sw1": {"name": "sw1"}')
         kind = self._choose_kind(operation, body)
         entry = Entry(location, client_id, kind, dict(operation.selector.values), dict(operation.selector.peers))
@@ -282,7 +282,7 @@ class _Parser:
             except ParseError as exc:
                 self.report.add(body.locate(name), exc.problem, exc.advice, client_id)
 
-    def _choose_kind(self, operation: Operation, body: Table) -> str:
+    def _choose_kind(self, operation: Operation, body: LocatedTable) -> str:
         """Return the kind of an entry, which needs ``@type`` if the operation allows several."""
         allowed = operation.selector.kinds
         if isinstance(operation.target, ClientId):
@@ -297,7 +297,7 @@ class _Parser:
             raise ParseError(f"A {kind} is outside the scope", "move the entry to an operation of its own")
         return kind
 
-    def _add_field(self, operation: Operation, entry: Entry, body: Table, name: str) -> None:
+    def _add_field(self, operation: Operation, entry: Entry, body: LocatedTable, name: str) -> None:
         kind = self.schema.kinds[entry.kind]
         value = parse_field(self.schema, kind, name, body[name])
         if _contradicts(operation.selector, name, value):
@@ -328,9 +328,9 @@ class _Parser:
             elif has_entries or len(keyless) == len(kinds):
                 self.report.add(operation.location, f"{kind} has no key to reconcile on", 'set matchOn, or use "*"')
 
-    def _check_entry_keys(self, operation: Operation, bodies: Table, scope: Any) -> None:
+    def _check_entry_keys(self, operation: Operation, bodies: LocatedTable, scope: Any) -> None:
         """Report each entry that lacks a field of its match key, or has the same key as another."""
-        scope_fields = set(scope) if isinstance(scope, Table) else set()
+        scope_fields = set(scope) if isinstance(scope, LocatedTable) else set()
         first_by_key: dict[str, Entry] = {}
         for entry in operation.entries:
             # Use the fields as written, so that an invalid one is not also reported as missing.

@@ -37,7 +37,7 @@ class Unquoted(str):
     __slots__ = ()
 
 
-class Table(dict[str, Any]):
+class LocatedTable(dict[str, Any]):
     """A mapping with its location, and the lines of its keys if they differ."""
 
     __slots__ = ("lines", "location")
@@ -82,7 +82,7 @@ def _list_files(path: Path) -> list[Path]:
     return files
 
 
-def read_tables(file: DocumentFile, report: Report) -> Iterator[Table]:
+def read_tables(file: DocumentFile, report: Report) -> Iterator[LocatedTable]:
     """Yield the top-level mappings of a file, also from lists, and report everything else."""
     try:
         text = file.content.decode().removeprefix("\ufeff")
@@ -94,7 +94,7 @@ def read_tables(file: DocumentFile, report: Report) -> Iterator[Table]:
     for location, value in reader_class(file.name, text, report).read():
         items = value if isinstance(value, list) else [value]
         for item in items:
-            if isinstance(item, Table):
+            if isinstance(item, LocatedTable):
                 yield item
             else:
                 report.add(location, "An operation must be a mapping", "give it the keys @type, object and value")
@@ -118,8 +118,8 @@ class _Reader:
         self.report = report
         self.location = Location(name, 1)
 
-    def build_table(self, pairs: list[tuple[str, Any]], lines: dict[str, int] | None = None) -> Table:
-        table = Table(self.location, lines=lines)
+    def build_table(self, pairs: list[tuple[str, Any]], lines: dict[str, int] | None = None) -> LocatedTable:
+        table = LocatedTable(self.location, lines=lines)
         for key, value in pairs:
             if key in table:
                 self.report.add(table.locate(key), f"The key {key!r} is written twice", "remove or rename one")
@@ -197,7 +197,7 @@ class _YamlReader(_Reader):
             self.report.add(self._locate(event.end_mark), "YAML reads this #id as a comment", 'quote it: "#id"')
         return None
 
-    def _build_mapping(self, loader: Any, start: Any) -> Table:
+    def _build_mapping(self, loader: Any, start: Any) -> LocatedTable:
         pairs = []
         lines = {}
         merged: dict[str, Any] = {}
@@ -207,7 +207,7 @@ class _YamlReader(_Reader):
             value = self._build(loader, loader.get_event())
             parents = value if isinstance(value, list) else [value]
             is_merge_key = event.value == "<<" and not event.style
-            if is_merge_key and all(isinstance(parent, Table) for parent in parents):
+            if is_merge_key and all(isinstance(parent, LocatedTable) for parent in parents):
                 for parent in reversed(parents):  # The first parent wins.
                     merged.update(parent)
             else:

@@ -15,7 +15,10 @@ from producers.planner.declared import DeclaredObject, build_mapping
 
 
 def add_template_fields(schema: DestinationSchema, fields: dict[str, set[str]]) -> None:
-    """Add what tells the copies to the fields to read, by kind, if the document can refer to any."""
+    """Add the fields from which the copies are known to ``fields``, which has the fields to read by kind.
+
+    They are added only for the kinds of components that the document has, or that it can refer to.
+    """
     component_kinds = schema.find_component_kinds(kind for kind, names in fields.items() if TEMPLATE_FIELD in names)
     if not component_kinds:
         return
@@ -36,6 +39,9 @@ def _list_copied_fields(schema: DestinationSchema, kind: Kind) -> set[str]:
 class TemplateCopies:
     """Adds copies to a graph, once a reference needs them.
 
+    The compiler calls :meth:`watch` for each object with a template, and :meth:`add_copies` if a reference finds
+    nothing. Copying every template at once would be slow, and most documents refer to no copy.
+
     Attributes:
         implicit: The copies that no entry describes, by id.
     """
@@ -50,6 +56,10 @@ class TemplateCopies:
         if object_id not in self._graph.nodes:
             self._pending.setdefault(self._graph.get_kind(object_id).kind, set()).add(object_id)
 
+    def mark_declared(self, object_id: str) -> None:
+        """Note that an entry describes an object. If it is a copy, it is then planned and claimed like any other."""
+        self.implicit.pop(object_id, None)
+
     def add_copies(self, kinds: Collection[str]) -> bool:
         """Add the copies of the objects that can have components of some kinds, and return whether any can."""
         graph = self._graph
@@ -63,10 +73,11 @@ class TemplateCopies:
     def list_needed(self) -> list[DeclaredObject]:
         """Return the graph's declared objects, without the implicit copies that nothing refers to."""
         declared = self._graph.declared
-        unused = set(self.implicit)
+        unused = set(self.implicit)  # A copy is used if an entry, or another used copy, has it as a peer.
         pending = [item for item in declared.values() if item.id not in unused]
         while pending and unused:
-            for peer_ids in pending.pop().peers.values():
+            referrer = pending.pop()
+            for peer_ids in referrer.peers.values():
                 used = unused.intersection(peer_ids)
                 unused -= used
                 pending += [declared[peer_id] for peer_id in used]
@@ -82,11 +93,12 @@ class TemplateCopies:
                 if parent_link is None or not graph.is_observed(TEMPLATE_PREFIX + kind, parent_link.name):
                     continue
                 for original in graph.find([TEMPLATE_PREFIX + kind], {parent_link.name: (template_id,)}):
-                    for copy_id in self._copy(graph.schema.kinds[kind], original, parent_link.name, parent_id):
+                    copy_ids = self._copy(graph.schema.kinds[kind], original, parent_link.name, parent_id)
+                    for copy_id in copy_ids:  # A component can have components of its own.
                         self._copy_components(copy_id, original)
 
     def _copy(self, kind: Kind, original: str, parent_field: str, parent_id: str) -> Iterable[str]:
-        """Add the copy of a component template unless an entry has its key, and return the ids that have the key."""
+        """Add the copy of a component template unless an entry has its key, and return the new objects that have it."""
         graph = self._graph
         fields = {name: graph.get(original, name) for name in sorted(_list_copied_fields(graph.schema, kind))}
         fields[parent_field] = (parent_id,)

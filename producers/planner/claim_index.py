@@ -31,15 +31,17 @@ class ClaimIndex:
         is_known: False if the ledger could not be read. The index is then empty.
         own: The nodes on which this source has a claim.
         shared: The nodes on which another source has a claim.
-        issuers: The existing nodes for which this source has a row id, each with the system that issued it.
-        dropped: The nodes that it no longer maps, but whose row ids are remembered.
+        dropped: The nodes that this source no longer maps, but whose row ids are remembered.
+        issuers: The issuer of the row id, for each existing node that has one from this source, even if dropped.
     """
 
     def __init__(
         self, source: str, ownership: Ownership | None, mapping: CompiledMapping, destination: DestinationSide
     ) -> None:
         self.is_known = ownership is not None
-        ownership = (ownership or Ownership({}, Precedence(), position=0)).follow_renames(mapping.schema)
+        if ownership is None:
+            ownership = Ownership({}, Precedence(), position=0)
+        ownership = ownership.follow_renames(mapping.schema)  # Claims may name fields that the schema has renamed.
         self.source = source
         self.precedence = resolve_precedence(ownership.precedence, mapping.schema)
         self.own: set[str] = set()
@@ -80,9 +82,9 @@ class ClaimIndex:
         return None if state is None else state.claims[self.source]
 
     def find_by_row_id(self, record: SourceRecord) -> Sequence[str]:
-        """Return the existing nodes that are claimed with the id of a record, or else those that were."""
+        """Return the existing nodes that are claimed with the id of a record, or else the dropped ones that were."""
         node_ids = self._by_row_id.get((record.kind, record.entry.endpoint, record.row_id or ""), ())
-        if len(node_ids) < 2:
+        if len(node_ids) < 2:  # As for nearly every row.
             return node_ids
         return [node_id for node_id in node_ids if node_id not in self.dropped] or node_ids
 

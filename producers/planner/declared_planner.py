@@ -24,7 +24,7 @@ from producers.planner.deletes import DeletePlan, plan_deletes
 from producers.planner.extract.loading import observe
 from producers.planner.extract.records import Node
 from producers.planner.extract.snapshots import SnapshotSet
-from producers.planner.model import ComputedPlan, Context, End
+from producers.planner.model import ComputedPlan, Context, End, shift_tiers
 from producers.planner.needs import list_referrer_needs
 from producers.planner.pipeline import compute_plan
 from producers.planner.run import PlannedRun, Run
@@ -144,7 +144,7 @@ class DeclaredPlanner:
         first_plan = self._plan_first(replaced, last_plan.removed)
 
         # In the plan, the three parts follow each other in separate tiers.
-        computed = _shift_tiers(writes, _count_tiers(first_plan.operations))
+        computed = shift_tiers(writes, _count_tiers(first_plan.operations))
         computed = self._add_deletes(computed, self._first, first_plan, first_tier=0)
         computed = self._add_deletes(computed, last, last_plan, first_tier=_count_tiers(computed.operations))
         blocked = [*_report_blocked(self._first, first_plan), *_report_blocked(last, last_plan)]
@@ -190,16 +190,6 @@ class DeclaredPlanner:
 
 def _count_tiers(operations: Sequence[PlannedOperation]) -> int:
     return max((operation.tier + 1 for operation in operations), default=0)
-
-
-def _shift_tiers(computed: ComputedPlan, offset: int) -> ComputedPlan:
-    if not offset:
-        return computed
-    return replace(
-        computed,
-        operations=[item.model_copy(update={"tier": item.tier + offset}) for item in computed.operations],
-        coverage=[line.model_copy(update={"tier": line.tier + offset}) for line in computed.coverage],
-    )
 
 
 def _report_blocked(deletion: _Deletion, plan: DeletePlan) -> list[Finding]:

@@ -110,7 +110,7 @@ class _Recorder:
         self.dependencies.awaited_deletes.setdefault(draft, {})[self._nodes[node_id]] = name
 
     def add_error(self, draft: Draft, name: str, subject: str, problem: str, advice: str) -> None:
-        """Report that a field cannot be written, unless its row is already skipped. See ``Cause`` for ``subject``."""
+        """Report that a field cannot be written, unless its row is skipped. See ``RootCause`` for ``subject``."""
         if not self._problems.is_skipped(draft.record):  # The first problem of a row often causes the others.
             message = f"Field {name!r} of {draft.row.label} cannot be written: {problem}."
             self._problems.add_error(draft.record, InvalidRowError(message, next_action=advice), f"{name} {subject}")

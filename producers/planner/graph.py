@@ -191,8 +191,11 @@ class _WriteGraphBuilder:
 
 
 def _add_temporary_keys(context: Context, dependencies: Dependencies, graph: _OperationGraph) -> _OperationGraph:
-    """Break each cycle of renames with a step that moves one of its objects out of the way."""
-    renames: Graph = {}
+    """Break each cycle of renames with a step that moves one of its objects out of the way.
+
+    If a and b swap their names, the order becomes: a to a temporary name, b to a, and then a's main operation to b.
+    """
+    renames: Graph = {}  # The edges by which a write waits for another to release a key.
     for vertex, draft in graph.drafts.items():
         if draft in dependencies.releases:
             identifiers = context.mapping.kinds[draft.row.kind].identifiers
@@ -200,7 +203,7 @@ def _add_temporary_keys(context: Context, dependencies: Dependencies, graph: _Op
             renames[vertex] = [Edge(releaser.operation_id, name) for name, releaser in key_releases]
     edges, operations, drafts = dict(graph.edges), dict(graph.operations), dict(graph.drafts)
     for cycle in assign_tiers(renames).cycles:
-        main, waiting = cycle[0], cycle[-1]
+        main, waiting = cycle[0], cycle[-1]  # The last one of a cycle waits for the key of the first.
         step = _build_temporary_rename(context, graph.drafts[main])
         if step is None:
             continue
@@ -208,7 +211,7 @@ def _add_temporary_keys(context: Context, dependencies: Dependencies, graph: _Op
         parent_edges = [edge for edge in graph.edges[main] if edge.field in step.identity and edge not in renames[main]]
         edges[step.operation_id] = parent_edges
         edges[main] = [*edges[main], Edge(step.operation_id)]
-        edges[waiting] = [
+        edges[waiting] = [  # The key is now released by the step.
             replace(edge, target=step.operation_id) if edge.target == main and edge in renames[waiting] else edge
             for edge in edges[waiting]
         ]
@@ -221,10 +224,12 @@ def _build_temporary_rename(context: Context, draft: Draft) -> PlannedOperation 
     """Return a step that adds the end of the node's id to a text in its new key, or None if the schema allows none."""
     item, ref = draft.desired, draft.row.ref
     for name in sorted(ref.identity.keys() & item.values.keys() & set(draft.changed)):
-        attribute, temporary = item.kind.attributes[name], f"{item.values[name]}-{item.id[-8:]}"
+        attribute = item.kind.attributes[name]
+        temporary = f"{item.values[name]}-{item.id[-8:]}"
         if attribute.kind == "Text" and not list(check_value(attribute, temporary)):
             row = replace(draft.row, ref=ObjectRef.build(ref.kind, {**ref.identity, name: temporary}))
-            return build_operation(replace(item.with_field(name, temporary), row=row), (), context.schema, step=1)
+            renamed = replace(item.with_field(name, temporary), row=row)
+            return build_operation(renamed, (), context.schema, step=1)
     return None
 
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from diffsync.enum import DiffSyncFlags
 
@@ -35,6 +35,8 @@ from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.records import ExcludedRows, Node, ObjectRef, SourceRecord
 from producers.planner.problems import Problems
 from producers.planner.request import LedgerState, PlanOptions
+
+_Tiered = TypeVar("_Tiered", PlannedOperation, CoverageLine)
 
 ObjectId = str
 """A node id or, for an object that the plan creates, its kind and identity. Unlike a ref, it survives a rename."""
@@ -361,6 +363,19 @@ class ComputedPlan:
     matches: Matches
     drafts: Sequence[Draft]
     problems: Problems
+
+
+def shift_tiers(computed: ComputedPlan, offset: int, targets: Set[str] | None = None) -> ComputedPlan:
+    """Return a plan with the changes of some ``targets`` in later tiers. None moves all operations and lines."""
+    if not offset:
+        return computed
+
+    def shift(item: _Tiered) -> _Tiered:
+        is_moved = targets is None or item.target in targets
+        return item.model_copy(update={"tier": item.tier + offset}) if is_moved else item
+
+    operations = [shift(operation) for operation in computed.operations]
+    return replace(computed, operations=operations, coverage=[shift(line) for line in computed.coverage])
 
 
 def encode_peer_ids(ids: Iterable[ObjectId]) -> str:

@@ -152,5 +152,6 @@ class CopyIndex:
     def is_expected(self, kinds: Iterable[str], text: str) -> bool:
         """Return whether a unique id contains that of such a new object. A wrong guess fails in the next pass."""
         parts = text.split("__")
+        # The parent can be anywhere in it, so try every run of parts: "sw1__eth0" gives sw1, eth0 and sw1__eth0.
         names = {"__".join(parts[start:stop]) for start, stop in combinations(range(len(parts) + 1), 2)}
         return any(not names.isdisjoint(self._parents.get(kind, ())) for kind in kinds)

@@ -16,7 +16,7 @@ from ledger.plan.holds import Hold
 from producers.planner.extract.records import SourceRecord
 
 
-class Cause(NamedTuple):
+class RootCause(NamedTuple):
     """A root cause. All objects that have it are reported as one problem, so they must need the same correction.
 
     Attributes:
@@ -38,13 +38,15 @@ class Cause(NamedTuple):
 class Fault(NamedTuple):
     """One occurrence of a cause."""
 
-    cause: Cause
+    cause: RootCause
     finding: Finding
 
 
 class _Skip(NamedTuple):
+    """Why a row or a link is left out. ``because`` leads to the root cause, and is None for a setting."""
+
     reason: str
-    because: SourceRecord | Cause | None
+    because: SourceRecord | RootCause | None
 
 
 class Problems:
@@ -58,10 +60,13 @@ class Problems:
 
     A bad link that a row can do without costs only that link: see :meth:`add_link_error` and :meth:`skip_link`.
 
+    Nothing is ever taken back, so a later stage may find more rows skipped than an earlier one, but never fewer.
+
     Attributes:
         holds: Why the write of a row must wait for a person. The row is planned as usual, and set aside at the end.
         delete_holds: Why the delete of a node must wait, if the plan has one, by node id.
         needs_second_pass: Whether some of the source can be planned only after Infrahub has copied a template.
+        warnings: What the user should know, although nothing is left out because of it.
         undone_edits: What the write of a row undoes that a person has done: fields, or the deletion.
     """
 
@@ -71,24 +76,28 @@ class Problems:
         self.holds: dict[SourceRecord, Hold] = {}
         self.delete_holds: dict[str, Hold] = {}
         self.undone_edits: dict[SourceRecord, set[str]] = {}
+        # The rows that are left out. A row can be in several of these, and then the first one explains it.
         self._errors: dict[SourceRecord, list[Fault]] = {}
-        self._link_errors: dict[SourceRecord, list[Fault]] = {}
-        self._incomplete_fields: dict[SourceRecord, dict[str, _Skip]] = {}
         self._blocked: dict[SourceRecord, Fault] = {}
         self._skips: dict[SourceRecord, _Skip] = {}
+        # The links that are left out: the invalid ones, and the first reason for each field, invalid or not.
+        self._link_errors: dict[SourceRecord, list[Fault]] = {}
+        self._incomplete_fields: dict[SourceRecord, dict[str, _Skip]] = {}
+
+    # Recording
 
     def add_error(self, record: SourceRecord, error: ApplyLedgerError, subject: str = "") -> None:
-        """Leave out an invalid row. ``subject`` is that of the ``Cause``, and defaults to the field of the error."""
+        """Leave out an invalid row. ``subject`` is that of the ``RootCause``, and defaults to the error's field."""
         fault = _build_fault(record, error, subject)
         faults = self._errors.setdefault(record, [])
-        if fault not in faults:
+        if fault not in faults:  # Stages run again if links are left out.
             faults.append(fault)
 
     def block(self, record: SourceRecord, error: ApplyLedgerError, subject: str) -> None:
         """Leave out a valid row that cannot be applied until the destination changes. The first error is kept."""
         self._blocked.setdefault(record, _build_fault(record, error, subject))
 
-    def skip(self, record: SourceRecord, reason: str, *, because: SourceRecord | Cause | None = None) -> None:
+    def skip(self, record: SourceRecord, reason: str, *, because: SourceRecord | RootCause | None = None) -> None:
         """Leave out a row that need not be corrected itself. The first reason is kept, as it often causes the others.
 
         ``because`` is the skipped row or the cause that holds this row back. It is None if a setting excludes the row.
@@ -98,7 +107,7 @@ class Problems:
     def add_link_error(self, record: SourceRecord, error: ApplyLedgerError, subject: str = "") -> None:
         """Plan a row without an invalid link in the field of the error. Like any error, this can refuse the plan."""
         self._link_errors.setdefault(record, []).append(_build_fault(record, error, subject))
-        self._incomplete_fields.setdefault(record, {}).setdefault(error.field, _Skip(error.message.rstrip("."), None))
+        self.skip_link(record, error.field, error.message.rstrip("."), because=None)
 
     def skip_link(self, record: SourceRecord, name: str, reason: str, *, because: SourceRecord | None) -> None:
         """Plan a row without a link in the field ``name``. ``because`` is the peer's row, if that is skipped."""
@@ -115,6 +124,8 @@ class Problems:
     def undo_edit(self, record: SourceRecord, edit: str) -> None:
         """Tell the reviewer that the write of a row undoes a manual edit."""
         self.undone_edits.setdefault(record, set()).add(edit)
+
+    # Questions about one row
 
     def is_skipped(self, record: SourceRecord) -> bool:
         """Return whether a row is left out of the plan."""
@@ -138,18 +149,20 @@ class Problems:
             return "; ".join(str(fault.finding) for fault in faults)
         return self._skips[record].reason
 
-    def find_root_cause(self, record: SourceRecord) -> Cause | None:
+    def find_root_cause(self, record: SourceRecord) -> RootCause | None:
         """Return the cause for which a row is left out, directly or through other rows. A setting is not a cause."""
-        visited = set()
-        while not self._get_own_faults(record):
-            visited.add(record)
-            because = self._skips[record].because if record in self._skips else None
-            if not isinstance(because, SourceRecord):
-                return because
-            if because in visited:
+        because: SourceRecord | RootCause | None = record
+        visited = set()  # Rows can be skipped because of each other.
+        while isinstance(because, SourceRecord):
+            if faults := self._get_own_faults(because):
+                return faults[0].cause
+            if because in visited or because not in self._skips:
                 return None
-            record = because
-        return self._get_own_faults(record)[0].cause
+            visited.add(because)
+            because = self._skips[because].because
+        return because
+
+    # Questions about the plan
 
     def list_errors(self) -> list[Finding]:
         """Return the errors that refuse a plan, in the order of the rows. An error of several rows is listed once."""
@@ -178,8 +191,8 @@ class Problems:
                 counts.update(cause.key for cause in self._find_link_causes(record, skips.values()) if cause)
         return counts
 
-    def _find_link_causes(self, record: SourceRecord, skips: Iterable[_Skip]) -> set[Cause | None]:
-        causes: set[Cause | None] = {fault.cause for fault in self._link_errors.get(record, ())}
+    def _find_link_causes(self, record: SourceRecord, skips: Iterable[_Skip]) -> set[RootCause | None]:
+        causes: set[RootCause | None] = {fault.cause for fault in self._link_errors.get(record, ())}
         causes.update(self.find_root_cause(skip.because) for skip in skips if isinstance(skip.because, SourceRecord))
         return causes
 
@@ -190,7 +203,7 @@ class Problems:
 
 
 def _build_fault(record: SourceRecord, error: ApplyLedgerError, subject: str) -> Fault:
-    return Fault(Cause(error.code, record.kind, subject or error.field), error.findings[0])
+    return Fault(RootCause(error.code, record.kind, subject or error.field), error.findings[0])
 
 
 def _get_position(record: SourceRecord) -> tuple[int, int]:

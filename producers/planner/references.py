@@ -46,7 +46,7 @@ def resolve_references(context: Context, records: Sequence[SourceRecord], proble
             _add_error(context, record, error, problems)
 
     resolver = _Resolver(context, records, problems)
-    resolver.identify(records)
+    resolver.identify()
     rows, unidentified = [], []
     for record in records:
         peers = resolver.resolve_peers(record)  # Also without an identity, to report all errors at once (G11).
@@ -55,8 +55,9 @@ def resolve_references(context: Context, records: Sequence[SourceRecord], proble
             check_unidentified_values(context, record, problems)
             unidentified.append(record)
         else:
-            unresolved = record.references.keys() - peers.keys()
-            invalid_fields = record.invalid_fields | unresolved if unresolved else record.invalid_fields
+            invalid_fields = record.invalid_fields
+            if unresolved := record.references.keys() - peers.keys():
+                invalid_fields = invalid_fields.union(unresolved)
             rows.append(Row(record, ref=ref, source_ref=ref, peers=peers, invalid_fields=invalid_fields))
 
     for (_, name), node in sorted(resolver.renamed_peers.items()):
@@ -96,7 +97,7 @@ class _PeerPendingError(Exception):
 
 
 class _PeerUnresolvedError(Exception):
-    """A reference fits no object, or several. ``check`` tells the root causes of that apart."""
+    """A reference fits no object, or several. ``check`` names the case in the subject of its ``RootCause``."""
 
     def __init__(self, error: UnresolvedReferenceError, check: str) -> None:
         self.error = error
@@ -115,7 +116,9 @@ class _PeerNotCopiedError(Exception):
 
 
 class _Resolver:
-    """Finds the object that each reference means.
+    """Finds the object that each reference means. Call :meth:`identify` once, and then :meth:`resolve_peers`.
+
+    A look-up that finds no peer raises one of the four errors above. They never leave this class.
 
     Attributes:
         rows: The source's records, with the identities that are known so far.
@@ -136,9 +139,9 @@ class _Resolver:
 
     # Identities
 
-    def identify(self, records: Sequence[SourceRecord]) -> None:
+    def identify(self) -> None:
         """Add every record whose identity is complete to ``rows``."""
-        pending = records
+        pending = self._records
         while pending:
             # The source comes first: a name is not looked up at the destination while a row may still get it.
             waiting = self._run_round(pending, pending_kinds={record.kind for record in pending})
@@ -176,7 +179,8 @@ class _Resolver:
             self.rows.add(record, ObjectRef.build(record.kind, identity))
             return
         self._unidentifiable.add(record)
-        if unreported := [name for name in missing if name not in record.invalid_fields]:
+        unreported = [name for name in missing if name not in record.invalid_fields]
+        if unreported:
             self._problems.add_error(record, build_identifier_error(mapped, record, unreported), ", ".join(unreported))
 
     def _build_identity_part(self, record: SourceRecord, name: str, pending_kinds: set[str]) -> Any:
@@ -248,7 +252,9 @@ class _Resolver:
                 continue
             results = [self._try_to_resolve(record, field, reference) for reference in references]
             refs = [ref for ref in results if ref is not None]
-            if len(refs) == len(references) or (refs and self._context.can_drop_link(record.kind, field.name)):
+            is_complete = len(refs) == len(references)
+            # With no peer left, the field must be left out: an empty tuple would remove the existing links.
+            if is_complete or (refs and self._context.can_drop_link(record.kind, field.name)):
                 peers[field.name] = tuple(sorted(set(refs)) if len(refs) > 1 else refs)
         return peers
 
@@ -276,6 +282,7 @@ class _Resolver:
 
     @cached_property
     def _copies(self) -> CopyIndex:
+        """Built on first use, which is after :meth:`identify`, because it needs the identities."""
         return CopyIndex(self._context, self.rows, self._records)
 
     def _resolve(self, record: SourceRecord, field: FieldMapping, reference: Reference) -> ObjectRef:
@@ -311,7 +318,8 @@ class _Resolver:
     def _find_row(self, record: SourceRecord, field: FieldMapping, reference: RowId) -> SourceRecord:
         declared = field.reference or ""
         records = self.rows.find_by_row_id(self._list_concrete_kinds(declared) or (declared,), reference)
-        if len(records) > 1:  # A row that also gives a placeholder means its own object.
+        # An entry with only static fields makes one object from many rows. Another entry's object for the row wins.
+        if len(records) > 1:
             records = [found for found in records if not found.entry.is_constant] or records
         if len(records) != 1:
             raise self._build_error(record, field, reference, [self.rows.describe(found) for found in records])
@@ -338,6 +346,8 @@ class _Resolver:
     def _get_peer_kinds(self, record: SourceRecord, field: FieldMapping) -> tuple[str, ...]:
         return self._context.mapping.kinds[record.kind].peer_kinds[field.name]
 
+    # Errors
+
     def _build_error(
         self, record: SourceRecord, field: FieldMapping, reference: Reference, found: Sequence[str]
     ) -> _PeerUnresolvedError:
@@ -345,11 +355,12 @@ class _Resolver:
         peer_kinds = self._get_peer_kinds(record, field)
         kinds = " or ".join(peer_kinds) if len(peer_kinds) <= _MAX_LISTED_KINDS else field.reference
         target = repr(reference.text)
+        excluded = self._find_excluded_row(peer_kinds, reference)
         if found:
             check = "is ambiguous"
             problem = f"is ambiguous among {kinds}: it could be {' or '.join(found)}"
             advice = "choose identifiers that are unique among the peers"
-        elif excluded := self._find_excluded_row(peer_kinds, reference):
+        elif excluded is not None:
             location = f"schema_mapping.{excluded.entry.index} ({excluded.entry.kind})"
             check = f"is excluded by {excluded.filter}"
             problem = f"is excluded by the filter `{excluded.filter}` of {location}"
@@ -380,6 +391,8 @@ class _Resolver:
         untyped = RowId(reference.text) if isinstance(reference, RowId) else reference
         for kind in kinds:
             row = self._context.excluded_rows.get((kind, untyped))
-            if row and (isinstance(reference, UniqueId) or reference.accepts(row.url_type, row.entry.endpoint)):
+            if row is None:
+                continue
+            if isinstance(reference, UniqueId) or reference.accepts(row.url_type, row.entry.endpoint):
                 return row
         return None

@@ -16,7 +16,7 @@ from ledger.plan.describe import format_object
 from ledger.plan.problems import MAX_EXAMPLES, Problem
 from producers.errors import PlanningError, PlanRefusedError
 from producers.planner.model import ComputedPlan
-from producers.planner.problems import Cause
+from producers.planner.problems import RootCause
 
 _CONFLICT_ADVICE = "make the sources agree, give one precedence in the settings, or plan with --force-conflicts"
 _KEY_CONFLICT_ADVICE = (
@@ -51,15 +51,14 @@ def list_problems(source: str, computed: ComputedPlan) -> list[Problem]:
 
 def require_valid_rows(source: str, computed: ComputedPlan) -> None:
     """Raise ``PlanRefusedError`` with the problems of all rows, if any row is invalid."""
-    problems = computed.problems
-    if problems.list_errors():
-        raise PlanRefusedError(
-            f"Some rows of {source} cannot be planned.",
-            findings=group_occurrences(
-                _iter_row_faults(computed), problems.count_held_back(), problems.count_unlinked()
-            ),
-            next_action="correct the source or the mapping, or plan the rest with --continue-on-error",
-        )
+    if not computed.findings:
+        return
+    held_back, unlinked = computed.problems.count_held_back(), computed.problems.count_unlinked()
+    raise PlanRefusedError(
+        f"Some rows of {source} cannot be planned.",
+        findings=group_occurrences(_iter_row_faults(computed), held_back, unlinked),
+        next_action="correct the source or the mapping, or plan the rest with --continue-on-error",
+    )
 
 
 def require_no_conflicts(source: str, coverage: Iterable[CoverageLine]) -> None:
@@ -69,14 +68,14 @@ def require_no_conflicts(source: str, coverage: Iterable[CoverageLine]) -> None:
         raise PlanRefusedError(message, findings=problems, next_action=_CONFLICT_ADVICE)
 
 
-def get_blocked_delete_cause(kind: str) -> Cause:
+def get_blocked_delete_cause(kind: str) -> RootCause:
     """Return the cause that the blocked deletes of a kind share."""
-    return Cause(PlanningError.code, kind, "blocked delete")
+    return RootCause(PlanningError.code, kind, "blocked delete")
 
 
 def _iter_row_faults(computed: ComputedPlan) -> Iterator[Occurrence]:
     faults = list(computed.problems.iter_faults())
-    if not faults:
+    if not faults:  # As in most plans, so save indexing the rows.
         return
     refs = {row.record: row.ref for row in computed.matches.rows}
     for record, fault in faults:
@@ -107,7 +106,7 @@ def _describe_conflict(source: str, line: CoverageLine, conflict: FieldConflict)
     # Both rows follow their ids to this node for as long as it exists, even if a reused name has brought them together.
     advice = _KEY_CONFLICT_ADVICE if conflict.field in identity else _CONFLICT_ADVICE
     finding = Finding(code=OwnershipConflictError.code, message=message, next_action=advice)
-    cause = Cause(PlanningError.code, kind, f"{conflict.field} owned by {conflict.owner}")
+    cause = RootCause(PlanningError.code, kind, f"{conflict.field} owned by {conflict.owner}")
     return Occurrence(cause.key, label, finding)
 
 
@@ -122,7 +121,7 @@ def group_occurrences(
     for key, group in groups.items():
         labels = list(dict.fromkeys(occurrence.label for occurrence in group))
         problem = Problem(
-            **dict(group[0].finding),
+            **dict(group[0].finding),  # The first object's message and advice stand for all.
             key=key,
             count=len(labels),
             examples=labels[:MAX_EXAMPLES],

@@ -14,10 +14,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from ledger.core.schema import TEMPLATE_FIELD, Kind
+from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
 from ledger.plan.model import PlannedOperation
 from ledger.plan.split import find_dependants
-from producers.planner.model import ComputedPlan, Context, Draft, Matches, Need, ObjectId
+from producers.planner.model import ComputedPlan, Context, Draft, Matches, Need, ObjectId, shift_tiers
 from producers.planner.needs import record_needs
 from producers.planner.problems import Problems
 
@@ -31,11 +32,16 @@ def _get_template_id(create: Draft) -> ObjectId:
 
 
 def _list_parent_fields(kind: Kind) -> list[str]:
+    """Return the relationships that lead from a component to the object that it is part of."""
     return [name for name, relationship in kind.relationships.items() if relationship.kind == "Parent"]
 
 
 class _TemplateTree:
-    """Tells which templates a component template belongs to, before or after the plan."""
+    """Tells which templates a component template belongs to, before or after the plan.
+
+    Attributes:
+        rows: The rows of all templates and component templates.
+    """
 
     def __init__(self, context: Context, matches: Matches) -> None:
         schema = context.schema
@@ -50,7 +56,7 @@ class _TemplateTree:
                     self._parents[node.id] += [pointer.id for pointer in node.get_pointers(name)]
 
     def find_templates(self, object_ids: Iterable[ObjectId]) -> set[ObjectId]:
-        """Return some templates with their parents at any depth."""
+        """Return the given templates, and all templates that they are part of at any depth."""
         found: set[ObjectId] = set()
         pending = list(object_ids)
         while pending:
@@ -72,11 +78,14 @@ def check_templated_creates(context: Context, matches: Matches, drafts: Sequence
     _skip_creates_from_incomplete_templates(_TemplateTree(context, matches), creates, problems)
     creates = [draft for draft in creates if not problems.is_skipped(draft.record)]
     _postpone_duplicate_components(creates, drafts, problems)
-    for draft in creates:
-        # A create cannot send an empty single peer, so it gets that of the template.
-        relationships = draft.desired.kind.relationships
-        if any(not peers and relationships[name].cardinality == "one" for name, peers in draft.desired.peers.items()):
-            problems.needs_second_pass = True
+    if any(map(_has_null_peer, creates)):
+        # A create cannot send that null, so the object gets the template's peer, which the next pass removes.
+        problems.needs_second_pass = True
+
+
+def _has_null_peer(draft: Draft) -> bool:
+    relationships = draft.desired.kind.relationships
+    return any(not peers and relationships[name].cardinality == "one" for name, peers in draft.desired.peers.items())
 
 
 def _skip_creates_from_incomplete_templates(tree: _TemplateTree, creates: Sequence[Draft], problems: Problems) -> None:
@@ -86,9 +95,8 @@ def _skip_creates_from_incomplete_templates(tree: _TemplateTree, creates: Sequen
             skipped_rows.update(dict.fromkeys(tree.find_templates([object_id]), row))
     for draft in creates:
         if skipped := skipped_rows.get(_get_template_id(draft)):
-            problems.skip(
-                draft.record, f"its template needs {skipped.label}, which is left out", because=skipped.record
-            )
+            reason = f"its template needs {skipped.label}, which is left out"
+            problems.skip(draft.record, reason, because=skipped.record)
 
 
 def _postpone_duplicate_components(creates: Sequence[Draft], drafts: Sequence[Draft], problems: Problems) -> None:
@@ -107,7 +115,10 @@ def _postpone_duplicate_components(creates: Sequence[Draft], drafts: Sequence[Dr
 
 
 def check_unlisted_copies(context: Context, drafts: Sequence[Draft], kinds: Iterable[str], problems: Problems) -> None:
-    """Ask for a second pass if a template may add to ``kinds``, of which the source accounts for every object."""
+    """Ask for a second pass if Infrahub may copy components that the source does not list.
+
+    ``kinds`` are those whose objects the source lists completely, so that the next pass finds such a copy unwanted.
+    """
     templated_kinds = {draft.row.kind for draft in _list_templated_creates(drafts)}
     if context.schema.find_component_kinds(templated_kinds).intersection(kinds):
         problems.needs_second_pass = True
@@ -128,7 +139,8 @@ def order_after_templates(context: Context, computed: ComputedPlan) -> ComputedP
     needs = []
     for draft in creates:
         needs += [Need(draft.operation_id, target) for target in changes.get(_get_template_id(draft), ())]
-    computed = _note_components(context, replace(computed, needs=[*computed.needs, *needs]), creates)
+    coverage = _note_components(context, computed.coverage, creates)
+    computed = replace(computed, needs=[*computed.needs, *needs], coverage=coverage)
 
     # A change to a template can itself need one of these creates, and then moves with it. Another round puts the
     # creates from that template right. If a round helps none, a template needs its own object, and no order works.
@@ -150,8 +162,8 @@ def _group_changes_by_template(context: Context, computed: ComputedPlan) -> dict
         if schema.is_template(draft.row.kind):
             changed[draft.operation.target] = [draft.desired.id]
     for operation in computed.operations:
-        if operation.cascade and schema.is_template(operation.kind):
-            links = operation.cascade[0].links
+        if operation.cascade and schema.is_template(operation.kind):  # An executed delete.
+            links = operation.cascade[0].links  # The first member of a cascade is the deleted object itself.
             changed[operation.target] = []
             for name in _list_parent_fields(schema.kinds[operation.kind]):
                 changed[operation.target] += links.get(name, ())
@@ -188,17 +200,10 @@ def _delay(context: Context, computed: ComputedPlan, delays: Mapping[str, int]) 
             moved.add(operation.target)
     moved.update(find_dependants(record_needs(context, computed), moved))
 
-    offset = max(delays.values())
-    operations, coverage = [], []
-    for item in computed.operations:
-        operations.append(item.model_copy(update={"tier": item.tier + offset}) if item.target in moved else item)
-    tiers = {operation.operation_id: operation.tier for operation in operations}
-    for line in computed.coverage:
-        coverage.append(line.model_copy(update={"tier": tiers[line.operation_id]}) if line.operation_id else line)
-    return replace(computed, operations=operations, coverage=coverage)
+    return shift_tiers(computed, max(delays.values()), moved)
 
 
-def _note_components(context: Context, computed: ComputedPlan, creates: Sequence[Draft]) -> ComputedPlan:
+def _note_components(context: Context, lines: Sequence[CoverageLine], creates: Sequence[Draft]) -> list[CoverageLine]:
     """Tell the reviewer about the objects that Infrahub creates although the plan has no operation for them."""
     notes = {}
     for draft in creates:
@@ -209,7 +214,10 @@ def _note_components(context: Context, computed: ComputedPlan, creates: Sequence
             name = format_object(template.kind, template.identity)
             notes[draft.operation_id] = f"Infrahub also creates a copy of the {' and '.join(copied)} of {name}"
     coverage = []
-    for line in computed.coverage:
+    for line in lines:
         note = notes.get(line.operation_id or "")
-        coverage.append(line.model_copy(update={"reason": line.reason or note}) if note else line)
-    return replace(computed, coverage=coverage)
+        if note is None:
+            coverage.append(line)
+        else:
+            coverage.append(line.model_copy(update={"reason": f"{line.reason}; {note}" if line.reason else note}))
+    return coverage

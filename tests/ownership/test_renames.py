@@ -10,7 +10,9 @@ from ledger.approvals import HeldChange
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import OwnershipTransferred, new_event
 from ledger.events.commit import Policy
+from ledger.plan import read_saved_plan
 from ledger.plan.describe import format_name
+from ledger.review.markdown import render_markdown
 from producers.errors import PlanRefusedError
 from producers.planner import renames
 from producers.planner.run import PlannedRun
@@ -173,6 +175,8 @@ async def test_replacement_takes_the_name_of_a_deleted_object(lab: Lab, is_adopt
     inventory["Host"]["edge"]["twin"] = {"id": 2}
     run = await lab.plan("a", inventory, config=TRACKED, prune=prune, allow_rowcount_drop=True)
     assert set(list_causes(run)) == (set() if prune and not is_adopted else {"unconfirmed_delete"})
+    held = read_saved_plan((run.held or run).run_dir)
+    assert "'core' → another object with the same name" in render_markdown(held)
     await approve(lab, run)
     assert (lab.find("core").id, lab.get_peers("edge", "twin")) == (replacement, {"core"})
     assert (lab.pipeline.count("LabHost"), lab.pipeline.count("LabPort")) == (2, 2)

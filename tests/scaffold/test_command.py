@@ -84,6 +84,18 @@ def test_objects_that_may_be_created_again_under_another_name_are_reported(trial
     assert "objects that match no row: AcmeSite (1)." in trial.run("init")
 
 
+def test_object_arrives_without_its_optional_link_to_an_invalid_row(trial: Trial) -> None:
+    invalid = row("dcim.sites", 2, "FRA", status=choice("retired"))
+    sites = [AMS | {"status": choice("active")}, invalid]
+    trial.serve_source({"dcim.sites": sites, "dcim.racks": [row("dcim.racks", 1, "R1", site=invalid)]})
+    site = kind("Site", dropdown("status", "active", default_value="active"))
+    trial.serve_kinds(site, kind("Rack", relationship("site", "AcmeSite")))
+    output = " ".join(trial.run("init", "--no-extension").split())
+
+    assert "2 of 3 objects will arrive" in output
+    assert "An optional link is left out of 1 object." in output
+
+
 def test_doctor_notices_a_new_custom_field_and_a_new_endpoint(trial: Trial) -> None:
     server = trial.serve_source({"dcim.sites": [AMS], "dcim.racks": []})
     trial.serve_kinds(kind("Site"))

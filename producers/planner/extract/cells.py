@@ -24,7 +24,7 @@ def convert_value(value: Any, field: FieldMapping, *, is_cell: bool) -> Any:
     """Return a row's value as a value of the field. ``is_cell`` says that the source has no other type than text."""
     if not isinstance(value, str):
         is_json = field.attribute is not None and field.attribute.kind == "JSON"
-        return value if is_json or not isinstance(value, dict | list) else _unwrap_choices(value)
+        return value if is_json else _unwrap_choices(value)
     if field.is_transformed:
         value = _parse_rendered_text(value, field)
         if not isinstance(value, str):
@@ -45,12 +45,13 @@ def _unwrap_choices(value: Any) -> Any:
 
 
 def _parse_rendered_text(text: str, field: FieldMapping) -> Any:
-    """Return the value that a template spells out, such as ``True`` or ``['a', 'b']``, if the field is not for text."""
+    """Return the value that a transform spells out, such as ``True`` or ``['a', 'b']``, unless the field is text."""
     kind = None if field.attribute is None else field.attribute.kind
     stripped = text.strip()
     if kind in BOOLEAN_KINDS and stripped.lower() in _BOOLEANS:
         return _BOOLEANS[stripped.lower()]
-    is_collection = kind in ("List", "JSON", None) and stripped.startswith(("[", "{"))
+    takes_collection = kind in ("List", "JSON") or field.relationship is not None
+    is_collection = takes_collection and stripped.startswith(("[", "{"))
     is_null = stripped == "None" and (kind in NUMBER_KINDS or kind in BOOLEAN_KINDS)
     if not is_collection and not is_null:
         return text
