@@ -64,6 +64,8 @@ request, withdraw
     A committed held plan. A pass withdraws a change of a request or a rejection that the source no longer asks for.
 hold, guard
     The reason why a change waits for a person, and a check that doubts changes which are valid but look accidental.
+template, component
+    An object whose values Infrahub copies to a new one, and a part that it copies along, such as an interface.
 cascade
     A node with everything that Infrahub deletes along with it, such as a device with its interfaces.
 """

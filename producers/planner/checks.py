@@ -40,7 +40,8 @@ def list_missing_identifiers(mapped: KindMapping, record: SourceRecord) -> list[
 def build_identifier_error(mapped: KindMapping, record: SourceRecord, missing: Sequence[str]) -> ApplyLedgerError:
     """Return the error for a record that lacks some identifiers. The advice depends on whether Infrahub needs them."""
     parts = ", ".join(f"{name} is {_describe_missing(record, name)}" for name in missing)
-    keys = " or ".join(f"({', '.join(path.raw for path in key)})" for key in get_candidate_keys(mapped.kind))
+    key_texts = [", ".join(path.raw for path in key) for key in get_candidate_keys(mapped.kind)]
+    keys = " or ".join(f"({text})" for text in key_texts)
     if not _covers_key(mapped, set(mapped.identifiers)):
         # The create would fail even with all values present, so report the choice of identifiers.
         return UnkeyedCreateRefusedError(
@@ -126,6 +127,7 @@ def _report_duplicate(row: Row, duplicates: Mapping[ObjectRef, Sequence[Row]], p
                 problems.skip(row.record, reason, because=parent.record)
                 return
     group = duplicates[row.ref]
+    # The identifiers that normalisation has changed in any of the rows, so that the source shows different values.
     respelled = [name for name in row.ref.identity if any(name in other.record.original_values for other in group)]
     others = [other for other in group if other is not row]
     found = " and ".join(_describe_spelling(other, respelled) for other in others[:MAX_LISTED_ROWS])
@@ -184,14 +186,20 @@ def check_collisions(
         for node in context.destination.get_nodes(kind):
             if node.id not in removed:
                 _add_final_state(index, matches, node, updates.get(node.id))
+    _report_collisions(index, creates, problems)
+    return index
 
+
+def _report_collisions(index: CollisionIndex, creates: Mapping[bytes, SourceRecord], problems: Problems) -> None:
     for collision in index.find_collisions():
         for kind, identity in collision.objects:
             record = creates.get(identity_bytes(kind, identity))
+            if record is None:  # An existing object. Only the create is at fault.
+                continue
             # One collision is enough for a row, and ``check_rows`` may have reported it.
-            if record and all(error.code != collision.code for error in problems.get_errors(record)):
+            is_reported = any(error.code == collision.code for error in problems.get_errors(record))
+            if not is_reported:
                 problems.add_error(record, collision, "same key")
-    return index
 
 
 def _add_final_state(index: CollisionIndex, matches: Matches, node: Node, update: Draft | None) -> None:

@@ -54,6 +54,7 @@ class ConflictResolver:
         """Return an object with its conflicts, and without the values that yield to other sources."""
         if not self._claims.shared:
             return item
+        # A ``create_only`` field of an existing object is neither written nor claimed, so it cannot conflict.
         never_written = item.record.entry.create_only_fields if item.node else ()
         if item.id in self._claims.shared:
             for name in item.values:

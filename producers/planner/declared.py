@@ -119,7 +119,8 @@ def match_declared_objects(context: Context, declaration: Declaration) -> Matche
     """Return one row for each declared object, in the same order, matched with the node that has its id."""
     namer = _Namer(context, declaration.objects)
     rows = {item.id: _build_row(context, item, number, namer) for number, item in enumerate(declaration.objects, 1)}
-    # A peer that is named by its id gets a row too, so that all stages know it by that name. The row is not planned.
+    # Building those rows has named their peers. One that is named by its id gets a row too, so that all stages know
+    # it by that name. The row is not planned.
     nodes = context.destination.nodes
     peer_rows = {
         node_id: _build_row(context, DeclaredObject(nodes[node_id].kind, node_id, origin=""), 0, namer)

@@ -58,7 +58,7 @@ def find_dependencies(context: Context, diff: Diff, removed: Set[str], problems:
     _add_link_dependencies(context, diff, removed, recorder)
     for draft in diff.drafts:
         _add_value_dependencies(draft, removed, recorder)
-    if recorder.dependencies.awaited_deletes:
+    if recorder.dependencies.awaited_deletes:  # Otherwise all deletes come last, and no link has to give way.
         recorder.dependencies.awaited_ends.update(_list_ends_leaving(diff.drafts, removed))
     return recorder.dependencies
 

@@ -93,7 +93,7 @@ def _drop_claims_on_copies(
     computed: ComputedPlan, objects: Sequence[DeclaredObject], compiler: Compiler
 ) -> list[ClaimChange]:
     """Return the claims without what was copied from templates. The document asserts only its links to the copies."""
-    copies = {}  # By the id of the create.
+    copies: dict[str, DeclaredObject] = {}  # By the id of the create.
     for item, row in zip(objects, computed.matches.rows, strict=True):
         if item.id in compiler.copies.implicit:
             copies[canonical_operation_id("create", row.kind, row.ref.identity)] = item
@@ -102,7 +102,8 @@ def _drop_claims_on_copies(
         if change.node not in copies or change.claim is None:
             claims.append(change)
             continue
-        links = {name: peer for name, peer in change.claim.links.items() if name not in copies[change.node].peers}
+        copied_links = copies[change.node].peers
+        links = {name: peer for name, peer in change.claim.links.items() if name not in copied_links}
         if links:
             claims.append(change.model_copy(update={"claim": Claim(links=links)}))
     return claims

@@ -100,7 +100,7 @@ class _Matcher:
         self._matches = matches
         self._index = index
         self._problems = problems
-        # The rows without a node. An identity contains those of its parents, so the shorter ones must come first.
+        # The rows without a node. An identity contains those of its parents, so this puts parents first.
         valid_rows = [row for row in matches.rows if row.has_valid_identity]
         self._pending = sorted(valid_rows, key=lambda row: len(row.ref.text))
         self._rebound = find_rebound_rows(context, self._pending)  # These are matched as if they had no ids.
@@ -112,7 +112,7 @@ class _Matcher:
         self._match_by_identifiers()
         # Each match can complete the identifiers of its children, or leave another row only one candidate.
         # ``any`` stops at the first finder that makes a match, so that stronger evidence is always tried again first.
-        finders = (self._find_by_row_id, self._find_by_claimed_identity, self._find_by_schema_key)
+        finders = (self._find_by_row_id, self._find_by_remembered_key, self._find_by_schema_key)
         while any(self._match_one_to_one(find) for find in finders):
             self._match_by_identifiers()
         for row in self._pending:
@@ -122,7 +122,7 @@ class _Matcher:
 
     def _check_new_row(self, row: Row) -> None:
         """Skip a row without a node if its create would duplicate an object, or overwrite one."""
-        candidates = self._find_by_row_id(row) or self._find_by_claimed_identity(row)
+        candidates = self._find_by_row_id(row) or self._find_by_remembered_key(row)
         if candidates:
             _block_ambiguous_row(row, candidates, self._problems)
         for node in self._index.find_by_identifiers(row):
@@ -165,7 +165,7 @@ class _Matcher:
             return []
         return self._get_available(row, self._context.get_tracked_ids(row.record))
 
-    def _find_by_claimed_identity(self, row: Row) -> list[Node]:
+    def _find_by_remembered_key(self, row: Row) -> list[Node]:
         """Find a node that was renamed by hand or by another source, and that must not be created again."""
         nodes = self._get_available(row, self._context.claims.find_renamed(row.ref))
         return [node for node in nodes if self._has_claimed_parents(row, node)]
@@ -187,8 +187,10 @@ class _Matcher:
                 nodes.update(self._index.find(row, fields))
         if len(nodes) != 1:
             return []
-        # A node that the source still refers to by its old identity is another object.
-        return self._get_available(row, (node.id for node in nodes if node.id not in self._matches.referenced))
+        (node,) = nodes
+        if node.id in self._matches.referenced:  # The source still uses its old identity, so it is another object.
+            return []
+        return self._get_available(row, [node.id])
 
     def _get_available(self, row: Row, node_ids: Iterable[str]) -> list[Node]:
         return [self._context.destination.nodes[node_id] for node_id in node_ids if self._is_available(row, node_id)]

@@ -146,7 +146,7 @@ def order_after_templates(context: Context, computed: ComputedPlan) -> ComputedP
     # creates from that template right. If a round helps none, a template needs its own object, and no order works.
     delays = _find_delays(computed.operations, needs)
     while delays:
-        computed = _delay(context, computed, delays)
+        computed = _delay_creates(context, computed, delays)
         remaining = _find_delays(computed.operations, needs)
         if len(remaining) == len(delays):
             break
@@ -191,15 +191,15 @@ def _find_delays(operations: Sequence[PlannedOperation], needs: Sequence[Need]) 
     return delays
 
 
-def _delay(context: Context, computed: ComputedPlan, delays: Mapping[str, int]) -> ComputedPlan:
+def _delay_creates(context: Context, computed: ComputedPlan, delays: Mapping[str, int]) -> ComputedPlan:
     """Move some creates to later tiers. All that needs them moves by as much, and so keeps its order."""
     moved = set(delays)
     last_write = max(operation.tier for operation in computed.operations if operation.action != "delete")
-    for operation in computed.operations:  # The deletes at the end of the plan stay there, except those of templates.
+    # The deletes at the end of the plan move too, so that they stay last. Those of templates must precede the creates.
+    for operation in computed.operations:
         if operation.tier > last_write and not context.schema.is_template(operation.kind):
             moved.add(operation.target)
     moved.update(find_dependants(record_needs(context, computed), moved))
-
     return shift_tiers(computed, max(delays.values()), moved)
 
 

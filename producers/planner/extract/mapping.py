@@ -264,8 +264,10 @@ def _build_adapter_entry(kind: Kind, tables: Sequence[EntryTable]) -> EntryTable
         for field in table.fields:
             relationship = kind.relationships.get(field.name)
             reference = None if relationship is None else field.reference or relationship.peer
-            if relationship is not None and field.name in fields and fields[field.name].reference != reference:
+            earlier = fields.get(field.name)
+            if relationship is not None and earlier is not None and earlier.reference != reference:
                 reference = relationship.peer  # The entries refer to different kinds.
+            # The field keeps its options, such as ``on_drift``, but takes its value from the column of its own name.
             options = field.model_dump(exclude={"static"}, exclude_unset=True)
             fields[field.name] = FieldTable.model_validate(options | {"mapping": field.name, "reference": reference})
     identifiers = next((table.identifiers for table in tables if table.identifiers), None)

@@ -1,6 +1,6 @@
 """What extraction gives to the planner: a record for each source row, and a node for each destination object.
 
-Extraction fills them in. The planner only reads them, except that ``merge`` takes the row id from a derived object.
+Extraction fills them in. The planner only reads them, except that ``merge`` clears the row ids of merged rows.
 """
 
 from __future__ import annotations

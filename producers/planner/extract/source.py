@@ -159,7 +159,7 @@ def load_source(
             done += 1
             progress(done, max(total, done) if total else total)  # The source may have grown since it was counted.
         side.rows[endpoint] = EndpointRows(read=read, left_out=left_out)
-    side.incomplete_read = getattr(source, "incomplete_read", None)
+    side.incomplete_read = getattr(source, "incomplete_read", None)  # A source knows this only after the read.
     return side
 
 
@@ -203,11 +203,12 @@ def _build_record(
     *,
     is_text: bool,
 ) -> SourceRecord | None:
-    """Return the record of a row, or None if a filter excludes it. Note in ``side`` which columns the row has."""
+    """Return the record of a row, or None if a filter excludes it. Note in ``side`` what the warnings need."""
     record = SourceRecord(entry=entry, row_number=number, url_type=parse_url_type(row))
     _set_row_id(row.get("id"), record)
     try:
-        if condition := _find_excluding_filter(entry, row, side, is_text=is_text):
+        condition = _find_excluding_filter(entry, row, side, is_text=is_text)
+        if condition is not None:
             side.filtered[entry.index] += 1
             for reference in _list_references_to(record, row, mapping.kinds[entry.kind].declared_identifiers):
                 side.excluded[entry.kind, reference] = ExcludedRow(entry, condition.text, record.url_type)
@@ -244,7 +245,7 @@ def _find_excluding_filter(
 
 
 def _list_references_to(record: SourceRecord, row: Mapping[str, Any], identifiers: Sequence[str]) -> list[Reference]:
-    """Return the id of an excluded row, and its name if that consists of plain columns. It is never transformed."""
+    """Return the references that could mean an excluded row: its id, and its name if that needs no transform."""
     references: list[Reference] = [] if record.row_id is None else [RowId(record.row_id)]
     paths = {field.name: field.path for field in record.entry.fields if field.path and not field.is_transformed}
     with suppress(InvalidRowError):
