@@ -13,10 +13,14 @@ from ledger.store.ledger import Ledger
 
 
 async def list_run_commands(ledger: Ledger, keeper: LeaseKeeper) -> list[RunCommand]:
-    """Return the open commands in the order in which they should be executed.
+    """Return the open commands in the order of execution, and close the stop commands of runs that have ended.
 
-    A stop command is left to its run, or closed if the run has ended. An approved run waits for the queued commits of
-    its source, because they may withdraw its changes. Narrowing comes first, so that commits find the remainder.
+    1. ``narrow`` commands. Each replaces a waiting plan by a smaller one, its remainder (see ``narrowing``). A commit
+       that withdraws changes of that plan must find them in the remainder.
+    2. ``commit`` and ``resume`` commands, oldest first.
+    3. The commands of approved runs whose source has a queued commit, because that may withdraw their changes.
+
+    A ``stop`` command is never returned. The run that it names looks for it.
     """
     binding_id = keeper.lease.binding_id
     commands = await ledger.list_open_commands(binding_id)

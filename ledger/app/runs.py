@@ -92,8 +92,11 @@ async def wait_for_run(
             f"Run {run_id} did not end within {wait.timeout:g} s.",
             next_action=f"continue it with `apply-ledger apply {run_id}`, or leave it to `apply-ledger work`",
         )
-    is_new = isinstance(run, Receipt) and run.first is not False
-    return result.model_copy(update={"already_finished": not (is_new or was_pending)})
+    # A worker may finish a new command before the wait begins, so ``was_pending`` alone does not tell. ``first`` is
+    # None if it is unknown whether the command is a duplicate, as with Kafka, and such a command counts as new.
+    is_new_command = isinstance(run, Receipt) and run.first is not False
+    already_finished = not is_new_command and not was_pending
+    return result.model_copy(update={"already_finished": already_finished})
 
 
 async def find_waitable_run(context: Context, run: str, target: Target) -> Receipt | None:
@@ -102,15 +105,24 @@ async def find_waitable_run(context: Context, run: str, target: Target) -> Recei
     run_id = parse_run_id(run)
     row = await select_run_binding(context, run_id, target)
     receipt = await build_receipt(ledger, row, run_id, None)
-    if ledger.is_committer:
+    if ledger.is_committer:  # This login cannot be a writer, so it can only follow a worker.
         return receipt if receipt.served else None
+    return receipt if await _has_token_and_plan(context, row, run, target) else None
+
+
+async def _has_token_and_plan(context: Context, row: BindingRow, run: str, target: Target) -> bool:
+    """Return whether this process has what it needs to write a run: the destination's token and the plan's files."""
+    ledger = await context.get_ledger()
     try:
-        resolve_run_destination(context, row.binding, run, target).read_token(context.environ)
-        if isinstance(context.settings.artifact_root, Path) and not await ledger.is_remainder(row.id, run_id):
-            find_run_directory(context.settings.cache_dir, run)
+        destination = resolve_run_destination(context, row.binding, run, target)
+        destination.read_token(context.environ)  # Raises if there is none.
+        are_plans_local = isinstance(context.settings.artifact_root, Path)
+        # The remainder of a partly rejected or withdrawn plan has no files. The writer reads it from the ledger.
+        if are_plans_local and not await ledger.is_remainder(row.id, parse_run_id(run)):
+            find_run_directory(context.settings.cache_dir, run)  # Raises if the plan is on another host.
     except (ConfigurationError, NotFoundError):
-        return None
-    return receipt
+        return False
+    return True
 
 
 async def get_run(context: Context, run: str) -> Run:

@@ -138,18 +138,23 @@ class _Dialogue:
                 print_problem(problem)
 
         last_run = result.held_run or result.run
+        # If the pass planned again and found nothing to do, its last run is an earlier one, which needs no next step.
+        is_of_last_plan = last_run not in result.earlier_runs
         if result.outcome == "declined":
             stderr.print("This plan was not applied. It is saved.")
             print_next(f"apply-ledger show {plan.run} --detail")
-        elif last_run is not None and last_run not in result.earlier_runs:
+        elif last_run is not None and is_of_last_plan:
             self._suggest_next_step(result, last_run)
 
     def _suggest_next_step(self, result: SyncResult, run: Run) -> None:
         plan = result.plan
         if run.state == "waiting" and run.run_id not in [part.run_id for part in plan.parts]:
             stderr.print(f"Run {run.run_id} already has the held changes, so they were not committed again.")
-        name = plan.run.removesuffix(plan.run_id) + run.run_id
-        show_result(run, name, table=False, plan_command=get_replan_command(self._settings.cache_dir, plan.run))
+        # A run is named ``<sync-name>/<run-id>``. That of the held changes has the plan's sync, but another id.
+        sync_prefix = plan.run.removesuffix(plan.run_id)
+        name = sync_prefix + run.run_id
+        plan_command = get_replan_command(self._settings.cache_dir, plan.run)
+        show_result(run, name, table=False, plan_command=plan_command)  # ``print_result`` has printed the run itself.
         if run.failure is not None and run.failure.is_about_write and plan.is_repeatable:
             stderr.print("With --continue-on-error, `sync` leaves out such a write and applies the rest.")
 

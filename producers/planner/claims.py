@@ -127,7 +127,11 @@ class _ClaimBuilder:
                     self._add_link(item, name, self._resolution.matches.get_pointer(peer))
 
     def _add_link(self, item: DesiredObject, name: str, peer: PeerPointer) -> None:
-        """Claim a link on its single ends or, if it has none, in the list of the row that has it."""
+        """Claim a link on its single ends or, if it has none, in the list of the row that has it.
+
+        The link between a site and a device is claimed as the device's ``site``, whichever row sets it. That between a
+        device and a tag has no single end, so it is claimed in the device's ``tags``.
+        """
         ends = self._context.find_single_ends(item.row.kind, (item.id, name), peer)
         if not ends:
             self._peer_lists[item.id].setdefault(name, []).append(self._get_claim_id(peer.id))
@@ -137,7 +141,8 @@ class _ClaimBuilder:
         lost_ends = self._resolution.lost_links.get((item.id, name, peer.id))
         claimed_ends = lost_ends or ends.keys()
         for object_id, field in claimed_ends:
-            self._links[object_id][field] = self._get_claim_id(ends[object_id, field])
+            points_to = ends[object_id, field]
+            self._links[object_id][field] = self._get_claim_id(points_to)
 
     def _build_new_claim(self, object_id: ObjectId, links: dict[str, str]) -> Claim | None:
         item = self._objects.get(object_id)
@@ -158,16 +163,22 @@ class _ClaimBuilder:
     # What is carried over
 
     def _keep_links(self, item: DesiredObject, name: str) -> None:
-        """Claim again the existing links of an incomplete field that stay although the row does not list them."""
+        """Claim again the links of an incomplete field that stay on the node although the row does not list them.
+
+        Any of them may be the link that was left out of the row, so this source must not release it.
+        """
         if item.node is None:
             return
         matches = self._resolution.matches
-        written = self._resolution.objects[item.id].peers  # Unlike ``item``, this has the peers that stay.
-        listed = matches.get_ids(item.peers.get(name, ()))
-        unlisted = set(matches.get_ids(written.get(name, ()))).difference(listed)
-        for pointer in item.node.get_pointers(name):
-            stays = name not in written or pointer.id in unlisted
-            if stays and self._claims.has_own_link(item.node, name, pointer):
+        staying = item.node.get_pointers(name)  # All of them, unless the plan writes the field.
+        written = self._resolution.objects[item.id].peers
+        if name in written:
+            # The plan writes the peers that the row lists, and those that ``ownership`` has added to keep them linked.
+            listed_ids = matches.get_ids(item.peers.get(name, ()))
+            added_ids = set(matches.get_ids(written[name])).difference(listed_ids)
+            staying = tuple(pointer for pointer in staying if pointer.id in added_ids)
+        for pointer in staying:
+            if self._claims.has_own_link(item.node, name, pointer):
                 self._add_link(item, name, pointer)
 
     def _carry_over_links(self, node_id: str, previous: Claim) -> dict[str, str]:

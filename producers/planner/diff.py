@@ -119,9 +119,12 @@ def is_ignored(context: Context, node: Node) -> bool:
 
 def _explain_not_created(context: Context, matches: Matches, unmatched: Set[Node], item: DesiredObject) -> str | None:
     """Return why a row without a node must not be created, if there is a reason."""
-    # A create is an upsert. It would overwrite a node that has its identity, unless that node loses its name.
+    # A create is an upsert, so it would overwrite a node that has the row's name and keeps it. Matching leaves such a
+    # node without a row when it cannot choose between namesakes, of the object itself or of a parent.
     for node in context.destination.find(item.row.ref):
-        if matches.get_row(node.id) is None and node not in unmatched:
+        is_renamed = matches.get_row(node.id) is not None  # It belongs to another row, and takes that row's name.
+        loses_name = node in unmatched  # A node whose name a row has is listed there only if the name passes on.
+        if not is_renamed and not loses_name:
             return "it or a peer in its identity matches several objects at the destination"
     if context.flags & DiffSyncFlags.SKIP_UNMATCHED_SRC:  # diffsync would drop the row without a trace in the review.
         return "not at the destination, and diffsync_flags has SKIP_UNMATCHED_SRC"

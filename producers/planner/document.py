@@ -59,9 +59,7 @@ async def _plan(run: Run, document: Document, tenant: str) -> PlannedRun:
     # Destroys run first, wherever they stand, and the other operations do not see what they remove.
     findings: list[Finding] = []
     destroys = [operation for operation in document.operations if operation.action == "destroy"]
-    compiler = await run.reporter.run_in_thread(_compile, planner.context, destroys, findings)
-    run.warnings += [f"{locate(item)}: the destroy matches no {item.kind}." for item in compiler.unmatched]
-    await planner.delete_first(compiler.locate_deletes(), compiler.explain_kept)
+    await _plan_destroys(run, planner, destroys, findings)
 
     writes = [operation for operation in document.operations if operation.action != "destroy"]
     compiler = await run.reporter.run_in_thread(_compile, planner.context, writes, findings)
@@ -77,10 +75,19 @@ async def _plan(run: Run, document: Document, tenant: str) -> PlannedRun:
     reconciled_kinds = {kind for operation in reconciles for kind in operation.selector.kinds}
     check_unlisted_copies(planner.context, computed.drafts, reconciled_kinds, computed.problems)
     if computed.claims is not None:
-        # A teardown says nothing about the source's other objects.
+        # A document that only destroys says nothing about the source's other objects, so it must not release them.
         claims = _drop_claims_on_copies(computed, objects, compiler) if writes else []
         computed = replace(computed, claims=claims)
     return await planner.save(computed, config_version=document.digest)
+
+
+async def _plan_destroys(
+    run: Run, planner: DeclaredPlanner, destroys: Sequence[Operation], findings: list[Finding]
+) -> None:
+    """Plan the first deletes. Afterwards, the destination in ``planner.context`` lacks their nodes."""
+    compiler = await run.reporter.run_in_thread(_compile, planner.context, destroys, findings)
+    run.warnings += [f"{locate(item)}: the destroy matches no {item.kind}." for item in compiler.unmatched]
+    await planner.delete_first(compiler.locate_deletes(), compiler.explain_kept)
 
 
 def _compile(context: Context, operations: Sequence[Operation], findings: list[Finding]) -> Compiler:
@@ -92,7 +99,12 @@ def _compile(context: Context, operations: Sequence[Operation], findings: list[F
 def _drop_claims_on_copies(
     computed: ComputedPlan, objects: Sequence[DeclaredObject], compiler: Compiler
 ) -> list[ClaimChange]:
-    """Return the claims without what was copied from templates. The document asserts only its links to the copies."""
+    """Return the claims without what was copied from templates.
+
+    A copy that no entry describes is planned only because something refers to it, as a cable does to an interface of a
+    new device. Its values and its own peers come from the template, so the document claims neither. What remains are
+    the links that other objects set, and that are claimed on the copy's end, such as the interface's cable.
+    """
     copies: dict[str, DeclaredObject] = {}  # By the id of the create.
     for item, row in zip(objects, computed.matches.rows, strict=True):
         if item.id in compiler.copies.implicit:

@@ -9,6 +9,9 @@ a delete. The first evidence that leads to a node counts:
 4. Another key of the schema, which a create would hit.
 
 Peers are compared by node and not by name, so the children of a renamed object still match.
+
+A node is *reserved* if the id of a skipped row stands for it, so that no other row takes it in the meantime. A row is
+*rebound* if a person has rejected a rename that followed from row ids. It is then matched as if there were no ids.
 """
 
 from __future__ import annotations
@@ -100,10 +103,10 @@ class _Matcher:
         self._matches = matches
         self._index = index
         self._problems = problems
-        # The rows without a node. An identity contains those of its parents, so this puts parents first.
+        # The rows without a node, parents first: an identity contains those of its parents, so its text is longer.
         valid_rows = [row for row in matches.rows if row.has_valid_identity]
         self._pending = sorted(valid_rows, key=lambda row: len(row.ref.text))
-        self._rebound = find_rebound_rows(context, self._pending)  # These are matched as if they had no ids.
+        self._rebound = find_rebound_rows(context, self._pending)
         self._reserved = find_reserved_nodes(context, matches, problems)
 
     def add_matches(self) -> list[Row]:
@@ -199,9 +202,11 @@ class _Matcher:
         """Return whether a node has no row yet, and is not reserved for another row."""
         if self._matches.get_row(node_id) is not None:
             return False
-        if node_id not in self._reserved or row in self._rebound:
+        if node_id not in self._reserved:
             return True
-        return node_id in self._context.get_tracked_ids(row.record)
+        if row in self._rebound:  # A reservation rests on a row id, and ids do not count for this row.
+            return True
+        return node_id in self._context.get_tracked_ids(row.record)  # The node is reserved for this row's own id.
 
 
 def _block_ambiguous_row(row: Row, nodes: Sequence[Node], problems: Problems) -> None:
@@ -303,12 +308,19 @@ def _hold_doubtful_keys(
     context: Context, matches: Matches, new_rows: Sequence[Row], renames: Sequence[Rename], problems: Problems
 ) -> None:
     """Hold the renames and creates that look accidental, and the deletes that would follow from them."""
-    # If a row still has the key that it claimed, it only undoes a rename by hand or by another source.
+    # Only a key that has changed in the source is in doubt. If a row still has the key that it claimed, it merely
+    # undoes a rename by hand or by another source.
     in_source = [rename for rename in renames if rename.node.id not in context.claims.find_renamed(rename.row.ref)]
     hold_doubtful_renames(context, matches, in_source, problems)
     hold_similar_keys(context, [*new_rows, *(rename.row for rename in in_source)], problems)
+    _hold_deletes_of_children(matches, problems)
 
-    # Both hold the deletes of nodes in doubt. The rows of their children may be there too, under another parent.
+
+def _hold_deletes_of_children(matches: Matches, problems: Problems) -> None:
+    """Extend the hold on the delete of a node to its descendants that have no row.
+
+    If a device has been matched wrongly, its interfaces only seem to be dropped: their rows are under another device.
+    """
     if not problems.delete_holds:
         return
     parents_first = sorted(matches.unmatched, key=lambda node: len(node.ref.text) if node.ref else 0)

@@ -3,6 +3,17 @@
 A read yields every row that exists from its start to its end, or raises. If the API gives no evidence either way,
 ``Pager.is_end_certain`` says so. Rows that are created or deleted in the meantime may or may not be included. The host
 of a ``next`` link is ignored, because a proxy can change it.
+
+A source uses the first of these reads that its API allows:
+
+``read_by_id``
+    Asks for the ids above the last one, as NetBox allows. Concurrent changes cannot shift the pages.
+``read_by_offset``
+    Overlaps the pages by one row, and so notices a shift. It needs offsets, row ids and a total.
+``read_in_sequence``
+    Follows links, cursors or page numbers. It can only check afterwards that the counts agree.
+
+``tests/sources/test_paging.py`` has examples of the APIs that the special cases here serve.
 """
 
 from __future__ import annotations
@@ -121,16 +132,26 @@ class Pager:
         sections = body if isinstance(body, dict) else {}
         envelope = {key: value for key, value in sections.items() if key not in self._keys}
         hints = parse_hints(response, envelope, self._settings)
+        return self._build_page(query, response.url.path, rows, hints)
+
+    def _build_page(self, query: Mapping[str, Any], url_path: str, rows: list[Row], hints: PagingHints) -> SourcePage:
+        """Return a page with the first way to the next one that works, or as the last page if there is none."""
+        # 1. The parameter that the settings name.
         if next_query := self._build_next_query(query, rows, hints):
             return SourcePage(rows, hints, next_query)
+
+        # 2. A link. If the settings name a page number or an offset, we count the pages ourselves and ignore links.
         is_numbered = self._settings.page_param or self._settings.offset_param
         has_link = hints.has_more and is_link(hints.next) and not is_numbered
-        target = self._parse_link(hints.next, response.url.path) if has_link else None
+        target = self._parse_link(hints.next, url_path) if has_link else None
         if target is not None:
             return SourcePage(rows, hints, *target)
+
+        # 3. The offset that the response states, if the total is not reached.
         if hints.offset is not None and hints.offset + len(rows) < (hints.total or 0):
             return SourcePage(rows, hints, {self._offset_param: hints.offset + len(rows)})
-        # Taking this for the last page would make the remaining rows look deleted.
+
+        # Taking a page that announces more rows for the last one would make those rows look deleted.
         if _announces_more(rows, hints, is_first_page=not query):
             reason = "the response announces more rows, but has no link to them"
             raise self._client.build_error(self._path, reason, _PAGING_ADVICE)
@@ -148,10 +169,13 @@ class Pager:
             is_last = not rows and (not hints.has_more or cursor == query.get(settings.cursor_param))
             return {settings.cursor_param: cursor} if is_usable and not is_last else None
         if settings.page_param and rows:
+            # The first request has no number and counts as page 0, so that an API which starts at 0 loses no page.
             return {settings.page_param: query.get(settings.page_param, 0) + 1}
         if settings.offset_param and rows:
             offset = query.get(settings.offset_param, 0) + len(rows)
-            is_last = offset == hints.total and (hints.is_total_certain or offset > len(rows))
+            # A ``count`` may mean the rows of this page. It is the total for sure only if it is larger than the page.
+            is_later_page = offset > len(rows)
+            is_last = offset == hints.total and (hints.is_total_certain or is_later_page)
             return None if is_last else {settings.offset_param: offset}
         return None
 
@@ -205,9 +229,14 @@ class Pager:
                 raise self._build_incomplete_error("its pages repeat")
             visited.add(request)
             previous, page = page, self.fetch(page.next_query, page.next_path)
-            if not page.rows or page.rows != previous.rows:
+            is_repeat = bool(page.rows) and page.rows == previous.rows
+            if not is_repeat:
                 yield page
-            elif previous.next_query != {self._settings.page_param: 1}:  # Page 1 is the first or, after 0, the second.
+                continue
+            # If an API numbers its pages from 1, page 1 repeats the first request, which had no number. That is not
+            # the end, so go on with page 2.
+            is_page_one = previous.next_query == {self._settings.page_param: 1}
+            if not is_page_one:
                 return
 
     def _judge_end(self, last: SourcePage, *, count: int, total: int | None, pages: int) -> None:
@@ -217,7 +246,10 @@ class Pager:
             raise self._build_incomplete_error(f"{count} of {total} rows arrived")
         if (hints.has_more and last.rows) or pages < (hints.page_count or 0):
             raise self._build_incomplete_error(f"the server announces more than the {count} rows that it sent")
+        # A single page without a link proves nothing, as the API may page in a way that we do not know. If it has led
+        # us to further pages and then stops, that is the end.
         has_run_out = pages > 1 and last.next_query is None and not hints.has_more
+        # The API has marked the last page or counted the pages, or the user says that it always sends all rows.
         is_declared = hints.has_more is False or hints.page_count is not None or not self._settings.paged
         self.is_end_certain = total is not None or has_run_out or is_declared
 
