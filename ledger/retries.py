@@ -12,7 +12,7 @@ from typing import Any
 from ledger.plan.model import PlannedOperation
 
 MIN_REPEATS = 3
-"""The number of equal writes after which a value does not stay. Two are normal: the second undoes a manual edit."""
+"""The number of equal writes that shows that a value does not stay. Two are normal: one may undo a manual edit."""
 
 MIN_BACKOFF = timedelta(minutes=5)
 MAX_BACKOFF = timedelta(hours=6)
@@ -92,8 +92,9 @@ class RetryPolicy:
         """Return whether a plan that is made at ``now`` must not try a write again."""
         if self.skip_after is not None and attempts.position > self.skip_after:
             return True
+        elapsed = now - attempts.planned_at
         # A plan that claims to be from the future must not keep a write out.
-        return self.backs_off and timedelta() <= now - attempts.planned_at < attempts.backoff
+        return self.backs_off and timedelta() <= elapsed < attempts.backoff
 
 
 def build_repeat_key(kind: str, field: str | None) -> str:

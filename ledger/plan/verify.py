@@ -1,7 +1,7 @@
-"""Verification that a plan is unmodified and belongs to its run, configuration and snapshots (document 001).
+"""Verification that a plan is unmodified and belongs to its run, configuration and snapshots.
 
 All checks use the bytes of one :class:`RawPlanArtifact`. Only the snapshots are read from disk. None of these checks
-can be overridden, so the destination binding, which can, is checked by the writer.
+can be overridden. The check of the destination binding can be, so it is left to the writer.
 """
 
 from __future__ import annotations

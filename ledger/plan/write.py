@@ -1,4 +1,4 @@
-"""Writing a plan (document 001).
+"""Writing a plan.
 
 The manifest is written last, so its presence marks a complete plan. An existing ``plan/`` directory is never
 overwritten, because it may have been reviewed.
@@ -51,7 +51,9 @@ def write_plan_artifact(
     coverage: Iterable[CoverageLine] | None = None,
     claims: Iterable[ClaimChange] | None = None,
 ) -> PlanManifest:
-    """Write the ``plan/`` directory of a run and return its manifest. The format is 3 unless an operation needs 100.
+    """Write the ``plan/`` directory of a run and return its manifest.
+
+    The plan has the extended format version only if one of its operations needs that.
 
     Args:
         run_dir: The run directory, whose name is the run id. It already contains the snapshots.
@@ -132,7 +134,7 @@ def _write_files(run_dir: Path, files: Mapping[str, bytes]) -> None:
     for name, data in files.items():
         require_size(run_dir / name, len(data), MAX_FILE_BYTES)
     _create_plan_directory(run_dir)
-    for name in PLAN_FILES:
+    for name in PLAN_FILES:  # The manifest comes last.
         if name in files:
             write_durably(run_dir / name, files[name])
 

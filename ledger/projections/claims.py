@@ -141,7 +141,8 @@ class _RunEnd:
         claimed: set[str] = set()
         history = await read_field_history(self._tx.session, self._tx.binding_id, self._position)
         async for changes in iter_claim_changes(self._tx, self._run.checksum):
-            due, names = {}, {}
+            due: dict[str, ClaimChange] = {}  # Both are by node id.
+            names: dict[str, Name] = {}
             for change in changes:
                 node_id = self._run.get_node_id(change.node)
                 if node_id is None or not self._run.is_due(change):
@@ -204,7 +205,7 @@ class _RunEnd:
         """End the ownership of the deleted nodes, and drop every claim on a link to them."""
         tx, removed = self._tx, self._run.removed
         await tx.session.fetch_all("fold_end_ownership", tx.binding_id, list(removed), self._position)
-        # The cascades do not list these nodes, because a link that lost a conflict is not at the destination.
+        # Search the claims instead of the cascades: a link that lost a conflict is claimed, but was never written.
         rows = await tx.session.fetch_all("fold_nodes_linking_to", tx.binding_id, list(removed))
         for node_ids in split_batches(row["node_id"] for row in rows):
             batch = await _Batch.load(tx, self._position, node_ids)
@@ -219,8 +220,9 @@ def _replace_former_names(change: ClaimChange, history: FieldHistory) -> ClaimCh
     if change.claim is None or not former_names:
         return change
     claimed = [*change.claim.fields, *change.claim.peers]
-    names = {name: new_name for name, new_name in former_names.items() if new_name and name in claimed}
-    return change.model_copy(update={"claim": change.claim.rename_fields(names)})
+    # A field that was removed has no new name.
+    renames = {name: new_name for name, new_name in former_names.items() if new_name and name in claimed}
+    return change.model_copy(update={"claim": change.claim.rename_fields(renames)})
 
 
 def _build_implicit_claim(operation: PlannedOperation, index: NodeIndex) -> Claim:
@@ -302,7 +304,7 @@ class _Batch:
             identities = owned.list_identities()
             if not identities:
                 continue
-            name = Name.build(owned.kind, identities[-1])
+            name = Name.build(owned.kind, identities[-1])  # The last is from the source that owns most of the key.
             if not self.index.has_name(node_id, name):
                 self.index.set_display_name(node_id, name, self._position)
 

@@ -86,6 +86,7 @@ class _Result:
 
     @property
     def is_step_of_update(self) -> bool:
+        """Whether this is an additional write to an existing object, whose main update is another operation."""
         return bool(self.operation.step and self.operation.destination_id)
 
     @property
@@ -134,7 +135,7 @@ async def fold_outcomes(tx: Transaction, entries: Sequence[LoadedEvent]) -> None
     """Record consecutive outcomes, with the nodes and names that they are about."""
     results = await asyncio.to_thread(_parse_results, tx.binding_id, entries)
     batches = groupby(results, lambda result: (result.event.run_id, result.operation.is_executed_delete))
-    for (_, are_deletes), batch in batches:
+    for (_run_id, are_deletes), batch in batches:
         if are_deletes:
             for result in batch:
                 await _fold_delete(tx, result)
@@ -213,7 +214,7 @@ def _list_names(results: Sequence[_Result]) -> list[Name]:
 async def _load_last_writes(
     tx: Transaction, results: Sequence[_Result], index: NodeIndex
 ) -> dict[tuple[str, str], FieldWrite]:
-    node_ids, fields = [], []
+    node_ids, fields = [], []  # The query reads them as pairs.
     for result in results:
         # A node that has another name now may get this one back earlier in the batch, so former names count.
         node_id = result.node_id or index.find_last_holder(result.name)
@@ -291,7 +292,8 @@ class _RowBuilder:
         if field in result.peer_names:
             peer_ids = [self.index.find_last_holder(peer) for peer in result.peer_names[field]]
         repeats = 1
-        if result.applied is not None and last is not None and field in observed:
+        had_to_be_written = field in observed  # The plan observes only the values that differed.
+        if result.applied is not None and last is not None and had_to_be_written:
             repeats = self._count_repeats(result, new, last)
         return result.build_row(node_id, field, old=old, new=new, peer_ids=peer_ids, repeats=repeats)
 
@@ -304,7 +306,8 @@ class _RowBuilder:
         """Return how many runs in a row have had to write this value. A high count means that it does not last."""
         # From MIN_REPEATS on, passes leave the write out for a while. Their runs must not restart the count.
         is_consecutive = last.position >= self.previous_run_start or last.repeats >= MIN_REPEATS
-        if last.source != result.source or not is_consecutive or not _is_same_json(last.new, new):
+        is_repeat = last.source == result.source and is_consecutive and _is_same_json(last.new, new)
+        if not is_repeat:
             return 1
         return last.repeats if last.run_id == str(result.event.run_id) else last.repeats + 1
 
@@ -421,7 +424,8 @@ def _build_removal(result: _Result, item: RemovedObject, last_writes: Iterable[F
 def _build_unlink(result: _Result, last: FieldWrite, removed: Collection[str]) -> FieldWrite:
     """Return the row that drops deleted nodes from a written relationship, as the destination did."""
     value, peer_ids = json.loads(last.new), last.peer_ids or []
-    kept = [number for number, peer_id in enumerate(peer_ids) if peer_id not in removed]
-    remaining = [value[number] for number in kept] if isinstance(value, list) else None
+    kept = [index for index, peer_id in enumerate(peer_ids) if peer_id not in removed]
+    is_many = isinstance(value, list)  # Its peers are in the order of peer_ids.
+    remaining = [value[index] for index in kept] if is_many else None
     row = result.build_row(last.node_id, last.field, old=last.new, new=canonical_json_text(remaining))
-    return row._replace(action="unlink", peer_ids=[peer_ids[number] for number in kept])
+    return row._replace(action="unlink", peer_ids=[peer_ids[index] for index in kept])

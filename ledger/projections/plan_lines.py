@@ -57,6 +57,7 @@ def iter_claim_changes(tx: Transaction, checksum: str) -> AsyncIterator[list[Cla
 
 def iter_observed_updates(tx: Transaction, checksum: str) -> AsyncIterator[list[ObservedUpdate]]:
     """Yield the coverage lines of a plan's updates."""
+    # The lines are canonical JSON with sorted keys, so the action comes first and the others need no parsing.
     lines = (line async for line in tx.iter_coverage_lines(checksum) if line.startswith(b'{"action":"update"'))
     return _parse_batches(lines, ObservedUpdate.model_validate_json)
 

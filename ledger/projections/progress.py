@@ -62,7 +62,7 @@ class RunProgress:
     _last_success: dict[str, int] = field(default_factory=dict)
     """The position of the last applied operation on each target."""
     _pending_fields: dict[str, set[str]] = field(default_factory=dict)
-    """The fields that the remaining operations change, by target."""
+    """The fields that the remaining operations change, by target. A target with an empty set is pending too."""
     _relinked: set[str] = field(default_factory=set)
     """The targets on which an update sets a relationship, which may change the other end too."""
 
@@ -104,7 +104,7 @@ class RunProgress:
         """Return whether a claim, or a further part of it, takes effect at the end of this attempt."""
         target = change.node
         if target in self._pending_fields and target not in self._last_success:
-            return False
+            return False  # It has operations, and none of them has been applied.
         if self._is_first_attempt or self._was_just_written(target):
             return True
         # An earlier attempt has put this claim in force, and another source may have taken its fields since. It is
@@ -120,10 +120,11 @@ class RunProgress:
         """
         target, planned = change.node, change.claim
         if planned is None:
-            return None, []
+            return None, []  # The source releases the object.
 
         links = self._resolve_links(target, planned)
-        waiting = self._pending_fields.get(target, set()) | (planned.links.keys() - links.keys())
+        waiting_links = planned.links.keys() - links.keys()
+        waiting = self._pending_fields.get(target, set()) | waiting_links
         claim = Claim(
             identity=self._resolve_identity(target, planned),
             rows=planned.rows,
@@ -133,7 +134,7 @@ class RunProgress:
             peers=_keep_previous(self._resolve_peers(planned), previous.peers, waiting),
         )
         if waiting and claim == Claim():
-            return None, []
+            return None, []  # No part of it is in force yet.
 
         forced = [name for name in change.forced if name not in waiting]
         if not self._is_first_attempt and not self._was_just_written(target):
@@ -146,6 +147,7 @@ class RunProgress:
         return self.previous_end == 0
 
     def _was_just_written(self, target: str) -> bool:
+        """Return whether this attempt applied an operation on a target."""
         return self._last_success.get(target, 0) > self.previous_end
 
     def _resolve_identity(self, target: str, claim: Claim) -> dict[str, Any] | None:
@@ -154,12 +156,17 @@ class RunProgress:
         return claim.identity
 
     def _resolve_links(self, target: str, claim: Claim) -> dict[str, str]:
-        """Return the links whose peer exists, without those that a remaining update of the peer has yet to write."""
+        """Return the links that are in force, with node ids.
+
+        A link waits until its peer exists. If the run has not written the target, the link may be written from the
+        other end, so it also waits for the remaining updates of a peer that gets new relationships.
+        """
         links = {}
         for name, peer in claim.links.items():
             node_id = self.get_node_id(peer)
             peer_will_link = peer in self._pending_fields and peer in self._relinked
-            if node_id and (target in self._last_success or not peer_will_link):
+            waits_for_peer = peer_will_link and target not in self._last_success
+            if node_id and not waits_for_peer:
                 links[name] = node_id
         return links
 

@@ -112,11 +112,15 @@ class Projector:
             await asyncio.sleep(_LOCK_POLL_SECONDS)
 
     async def _read_progress(self, binding_id: int) -> tuple[int, int]:
-        """Return the positions of the head and of the cursor, after checking that the log has the cursor's event."""
+        """Return the positions of the head and of the cursor, which is created if it is missing.
+
+        Raises:
+            TamperingError: The log does not have the cursor's event.
+        """
         row = await self._session.fetch_one("projection_progress", binding_id)
         if row is None or row["head_position"] == 0:
             return 0, 0
-        if row["position"] is None:
+        if row["position"] is None:  # Locking the cursor needs its row.
             await self._session.fetch_all("create_cursor", binding_id)
         if row["position"] and row["hash"] != row["logged_hash"]:
             raise _mismatch_error(binding_id, row["position"])
@@ -135,7 +139,7 @@ class Projector:
 
 
 async def _advance(tx: Transaction, cursor: Cursor, *, head: int, page_size: int) -> int:
-    if cursor.position < head:
+    if cursor.position < head:  # Another projector may have moved it before this one got the lock.
         cursor = await _fold_page(tx, cursor, min(page_size, head - cursor.position))
         await tx.session.fetch_all("move_cursor", tx.binding_id, *cursor)
     return cursor.position

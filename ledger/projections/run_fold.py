@@ -43,6 +43,7 @@ _STATE_AFTER: dict[str, RunState] = {
     "plan.superseded": "superseded",
 }
 _MAX_PLANNED = 2**31 - 1
+"""The largest number that the column ``planned`` can hold."""
 
 
 def apply_event(run: Run, entry: LoadedEvent) -> Run:
@@ -109,6 +110,7 @@ def _add_attempt(run: Run, event: StoredEvent, body: OutcomeBody) -> Changes:
             "rejected": isinstance(body, OperationUnknown) and body.rejected,
         }
     )
+    # The operation moves to the end, because Run takes the last unsettled one for the one that stopped it.
     operations = {operation.operation_id: operation for operation in run.attempts}
     earlier = operations.pop(str(event.operation_id), None)
     operation = OperationAttempts(
@@ -189,7 +191,7 @@ def _describe_decision(body: Body) -> str | None:
             return f"for approval, because {' and '.join(body.reasons)}"
         case PlanSuperseded():
             return f"by run {body.superseded_by}" + (", which has the same changes" if body.duplicate else "")
-        case PlanDecided(targets=[_, *_]):
+        case PlanDecided() if body.targets:
             return format_count(len(body.targets), "change")
         case PlanNarrowed():
             return f"the rest waits as run {body.remainder}" if body.remainder else "no other change remains"

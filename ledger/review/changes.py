@@ -191,6 +191,7 @@ def _format_text_diff(observed: Any, desired: Any) -> ChangeText:
     if not isinstance(observed, str):
         before = "" if observed is NOT_RECORDED else f"{format_value(observed)} → "
         return ChangeText(f"{before}text of {_describe_size(desired)}")
+    # Carriage returns are data, so they are escaped rather than treated as line endings.
     old, new = observed.split("\n"), desired.split("\n")
     size = f"{len(old)} → {len(new)} lines" if len(old) != len(new) else format_count(len(new), "line")
     if len(old) == len(new) == 1:
@@ -203,8 +204,7 @@ def _format_text_diff(observed: Any, desired: Any) -> ChangeText:
         )
     if max(len(old), len(new)) > MAX_COMPARED_LINES:
         return ChangeText(f"differs ({size}; too many to compare here, --output json shows all)")
-    # Carriage returns are data, so they are escaped rather than treated as line endings.
-    delta = list(difflib.unified_diff(old, new, lineterm="", n=1))[2:]
+    delta = list(difflib.unified_diff(old, new, lineterm="", n=1))[2:]  # The first two lines would name files.
     excerpt = [
         f"{line[0]} {shorten_text(line[1:], MAX_LINE)}" if line[:2] != "@@" else line
         for line in delta[:MAX_EXCERPT_LINES]

@@ -41,7 +41,7 @@ class ChangeGroup:
 def group_changes(resources: Iterable[Resource]) -> list[ChangeGroup]:
     """Group the changes of all updates by kind, field, old value and new value. The largest group comes first.
 
-    The changes of a field that no other object shares form one group, whose change is "various values".
+    If a field has several changes that each occur only once, they form one group, whose change is "various values".
     """
     fields: dict[tuple[str, str], list[tuple[Resource, FieldChange]]] = {}
     for resource in resources:

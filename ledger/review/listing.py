@@ -126,7 +126,7 @@ def _get_action(resource: Resource) -> Category:
     action = resource.action
     if action == "remove":
         return "delete" if resource.cascade else "kept"
-    return "conflict" if action == "none" else action
+    return "conflict" if action == "none" else action  # An unchanged object is listed only for its conflicts.
 
 
 def _get_categories(resource: Resource) -> set[Category]:

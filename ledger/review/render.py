@@ -1,4 +1,4 @@
-"""The terminal form of a review (documents 002 and 003).
+"""The terminal form of a review.
 
 Each action has a sign as well as a colour. Text from the plan is always escaped and never treated as markup.
 """
@@ -73,8 +73,10 @@ def render_review(
     print_undone_edits(printer, resources)
     problems = origin.problems if origin else ()
     if listed:
-        is_summarised = bool(problems) and not detail  # The section on problems stands for the objects that have them.
-        print_changes(printer, [item for item in resources if not (is_summarised and item.has_problem)], detail=detail)
+        changes = list(resources)
+        if problems and not detail:  # The section on problems stands for the objects that have them.
+            changes = [item for item in resources if not item.has_problem]
+        print_changes(printer, changes, detail=detail)
     print_recorded_deletes(printer, saved, resources, detail=detail)
     print_blocked_deletes(printer, resources, detail=detail)
     print_executed_deletes(printer, resources, detail=detail)

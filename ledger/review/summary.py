@@ -189,7 +189,9 @@ def print_shared(printer: Printer, resources: Sequence[Resource]) -> None:
 
 def print_released(printer: Printer, saved: SavedPlan, kind: str | None) -> None:
     """Print how many objects of each kind the source has dropped, if no recorded deletes can show them."""
-    if saved.manifest.delete_operations_computed and saved.manifest.source_snapshot:  # Documents record none.
+    # The plan of a document has no snapshot, and records no deletes.
+    records_deletes = saved.manifest.delete_operations_computed and bool(saved.manifest.source_snapshot)
+    if records_deletes:
         return
     removed = collect_removed(saved.operations)
     released = (item for item in saved.claims or () if item.claim is None and item.node not in removed)
@@ -205,13 +207,14 @@ def print_released(printer: Printer, saved: SavedPlan, kind: str | None) -> None
 def print_notes(printer: Printer, saved: SavedPlan, resources: Sequence[Resource], kind: str | None) -> None:
     """Print notes about deletes, missing coverage, an empty plan, withdrawals and the kind filter."""
     summary = saved.summary
+    has_deletes = summary.counts["remove"] > 0 or any(item.blocker for item in resources)
     notes = []
     if not summary.delete_operations_computed and not summary.deletes:
         notes.append(
             "Deletes were not computed (for example, because of SKIP_UNMATCHED_DST in diffsync_flags), "
             "so objects that exist only at the destination are not listed."
         )
-    elif not (summary.counts["remove"] or saved.manifest.reverts or any(item.blocker for item in resources)):
+    elif not has_deletes and not saved.manifest.reverts:
         found = "this plan has none" if saved.manifest.claims else "no object exists only at the destination"
         notes.append(f"Deletes were computed: {found}.")
     if not summary.coverage_recorded:

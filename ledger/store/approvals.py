@@ -41,7 +41,10 @@ class ApprovalQueries(PlanQueries):
     async def record_narrowing(
         self, binding_id: int, run_id: str, commit: PlanCommit | None = None, request: ApprovalRequested | None = None
     ) -> None:
-        """Record that the rest of a request waits as ``commit``, or that nothing is left. A repeat has no effect."""
+        """Record that a request was narrowed: some changes were rejected or withdrawn, and the rest is a new run.
+
+        ``commit`` and ``request`` are those of the new run, or None if no change is left. A repeat has no effect.
+        """
         bodies = [None if body is None else body.canonical_bytes().decode() for body in (commit, request)]
         await self._session.fetch_one("narrow_request", binding_id, run_id, *bodies)
 
@@ -91,7 +94,7 @@ class ApprovalQueries(PlanQueries):
             rejected = set(approval.rejection.targets)
             changes = [change for change in changes if change.target in rejected]
         withdrawn: set[str] = set()
-        for run_id in approval.withdrawn_by:
+        for run_id in approval.withdrawn_by:  # The manifests of these later runs list what the source has given up.
             if stored := await self.get_artifact(binding_id, run_id):
                 withdrawn.update(json.loads(stored.manifest)["withdraws"][approval.run_id])
         return [change for change in changes if change.target not in withdrawn]

@@ -31,7 +31,7 @@ _JITTER = random.SystemRandom()
 
 async def retry_transient(seconds: float, func: Callable[..., Awaitable[T]], *arguments: Any) -> T:
     """Call ``func``, and retry transient driver errors for up to ``seconds``."""
-    # Every query passes through here, and setting up tenacity takes longer than most of them.
+    # This does not use tenacity, because every query passes through here and most are faster than its setup.
     deadline, max_delay = time.monotonic() + seconds, _FIRST_RETRY_DELAY
     while True:
         try:
@@ -154,7 +154,7 @@ class PinnedSession(Session):
     """Named queries on one connection, for use inside :meth:`Session.run`, which retries and translates errors."""
 
     def __init__(self, connection: Any) -> None:
-        self._connection = connection
+        self._connection = connection  # There is no pool, so close() must not be called.
 
     async def run(self, func: Callable[[Any], Awaitable[T]], *, action: str) -> T:  # noqa: ARG002
         """Call ``func`` with the connection."""

@@ -169,6 +169,7 @@ class EmbeddedPostgres:
                 raise self._build_folder_error("it contains other files")
             if is_empty:
                 self._marker.write_text('{"contents": "embedded database of apply-ledger"}\n', encoding="utf-8")
+            # Under root, the server's account has to pass through the folder.
             self._folder.chmod(0o711 if os.geteuid() == 0 else 0o700)
         except OSError as exc:
             raise self._build_folder_error(exc.strerror or type(exc).__name__) from exc

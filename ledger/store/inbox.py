@@ -76,7 +76,7 @@ class InboxQueries(BindingQueries):
             )
         _check_text_sizes(commit.actor, commit.reason)
         _check_position(commit, row.head_position)
-        if self.is_committer:
+        if self.is_committer:  # The database builds the event for such a login.
             return await self._submit(binding_id, None, "commit", commit.run_id, commit.model_dump(mode="json"))
 
         event_id = derive_event_id(

@@ -160,6 +160,8 @@ class RunQueries(Projector, PlanQueries, WorkerQueries):
         self, run: Run, filters: OperationFilter = OperationFilter(), *, after: int = -1, limit: int | None = 100
     ) -> list[Operation]:
         """Return the operations after an ordinal, in plan order. There are none until a writer has stored the plan."""
+        # One successful attempt decides the outcome, so the query can filter by it. _select_ordinals finds failures.
+        successful_outcome = filters.outcome if filters.outcome in ("applied", "skipped") else None
         rows = await self._session.fetch_all(
             "run_operations",
             run.binding_id,
@@ -169,7 +171,7 @@ class RunQueries(Projector, PlanQueries, WorkerQueries):
             limit,
             _select_ordinals(run, filters),
             filters.kind,
-            filters.outcome if filters.outcome in ("applied", "skipped") else None,
+            successful_outcome,
             filters.outcome == "not_attempted",
         )
         return [_parse_operation(row) for row in rows]
@@ -186,11 +188,12 @@ class RunQueries(Projector, PlanQueries, WorkerQueries):
         """Return runs with only the fields that come from the log."""
         recent = await self._fold_recent_events(filters.binding_id)
         key = before or (None, None, None)
+        # The query reads the recent runs in place of their stored rows, so that it filters and sorts all alike.
         rows = await self._session.fetch_all("find_runs", encode_runs(recent), limit, *key, *astuple(filters))
         return [decode_run(row["run"]) for row in rows]
 
     async def _fold_recent_events(self, binding_id: int | None) -> list[Run]:
-        """Return the runs that have events after the cursor. There are none if this login could move it."""
+        """Return the runs that have events after the cursor. There are none if the tables are current."""
         await self.catch_up(binding_id)
         recent: list[Run] = []
         for row in await self._session.fetch_all("projection_progress", binding_id):

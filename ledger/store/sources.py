@@ -51,7 +51,7 @@ class SourceQueries:
         """
         baseline: bytes | None = None
         reverted: set[str] = set()
-        for offset in count():
+        for offset in count():  # The newest run comes first, so a revert is seen before the run that it undoes.
             raw = await self._session.fetch_value("last_applied_manifest", binding_id, source, offset)
             if raw is None:
                 break

@@ -115,11 +115,11 @@ class SyncQueries(RunQueries):
     async def _add_runs(self, status: SyncStatus) -> SyncStatus:
         """Complete the status of a schedule and its last pass with what the log says about the source's runs."""
         if status.binding_id is None:
-            return _set_state(status, last_result=None)
+            return _add_state(status, last_result=None)
         runs = RunFilter(status.binding_id, status.source)
         latest = await self._find_latest_run(replace(runs, states=_NOT_SUPERSEDED))
         if latest is None:
-            return _set_state(status, last_result=None)
+            return _add_state(status, last_result=None)
 
         # A later pass that succeeded without a run makes the result of the last run irrelevant.
         last_event_at = latest.timeline[-1].at if latest.timeline else latest.committed_at
@@ -141,9 +141,10 @@ class SyncQueries(RunQueries):
         facts["rejected_runs"] = [run.run_id for run in rejected if run.approval and run.approval.state == "rejected"]
 
         is_stopped_on_purpose = status.paused and last_result == "stopped"
-        if last_result in _FAILURES and not (status.error or is_applying or is_stopped_on_purpose):
+        has_failed = last_result in _FAILURES and not is_stopped_on_purpose
+        if has_failed and not status.error and not is_applying:
             facts["error"] = _describe_failure(latest)
-        return _set_state(SyncStatus(**(dict(status) | facts)), last_result=last_result)
+        return _add_state(SyncStatus(**(dict(status) | facts)), last_result=last_result)
 
     async def _find_latest_run(self, filters: RunFilter) -> Run | None:
         runs = await self._find_runs(filters, before=None, limit=1)
@@ -174,10 +175,12 @@ class SyncQueries(RunQueries):
 
     async def renew_pass(self, name: str, holder: str, ttl: float) -> bool:
         """Extend the lease of a pass, or return False if it was lost."""
-        return bool(await self._session.fetch_value("renew_pass", name, holder, ttl, True))
+        keep_holder = True
+        return bool(await self._session.fetch_value("renew_pass", name, holder, ttl, keep_holder))
 
     async def release_pass(self, name: str, holder: str, *, repeat: bool) -> None:
         """End the lease of a pass. With ``repeat``, the pass is due again."""
+        # A lease that has expired but keeps its holder hands the pass to the next worker.
         await self._session.fetch_value("renew_pass", name, holder, 0, repeat)
 
     async def control_schedule(self, name: str, action: SyncAction, actor: str = "", reason: str = "") -> None:
@@ -233,6 +236,7 @@ class SyncQueries(RunQueries):
         open_keys = {problem.key for problem in await self.list_open_problems(target)} if rows else set()
         writes = []
         for row in rows:
+            # A later pass did without the write. If it reported the problem, it only left the write out.
             has_stayed = row["has_later_pass"] and build_repeat_key(row["kind"], row["field"]) not in open_keys
             if not has_stayed:
                 value, attempts = json.loads(row["value"]), _parse_attempts(row)
@@ -262,14 +266,15 @@ def _parse_attempts(row: Any) -> Attempts:
 
 def _describe_failure(run: Run) -> str:
     description = f"Run {run.run_id} {_FAILURES[run.state]}."
-    for finding in run.findings[:1]:
+    if run.findings:
+        finding = run.findings[0]
         description += f" {finding.message} {format_sentence(finding.next_action)}"
-    if run.failure is not None and not run.findings:
+    elif run.failure is not None:
         description += f" {run.failure.message}"
     return description
 
 
-def _set_state(status: SyncStatus, *, last_result: RunState | None) -> SyncStatus:
+def _add_state(status: SyncStatus, *, last_result: RunState | None) -> SyncStatus:
     state: SyncState
     if status.paused:
         state = "paused"

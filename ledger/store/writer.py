@@ -176,7 +176,7 @@ class WriterStore:
 
     async def _fetch_once(self, name: str, arguments: Sequence[Any]) -> Any:
         connection = await self._connect()
-        # On a timeout the driver would send a cancel request, which has no timeout of its own.
+        # Cut the connection instead of using the driver's timeout, whose cancel request could itself hang.
         timer = asyncio.get_running_loop().call_later(self._timeouts.command, connection.terminate)
         try:
             return await connection.fetchrow(get_query(name), *arguments)
@@ -200,5 +200,5 @@ class WriterStore:
         task = asyncio.ensure_future(check_server(connection, allow_unsafe_fsync=self._allow_unsafe_fsync))
         done, _ = await asyncio.wait({task}, timeout=self._timeouts.command)
         if not done:
-            connection.terminate()
+            connection.terminate()  # This makes the task fail with a connection error.
         await task

@@ -21,7 +21,11 @@ _RESERVED_FIELDS = {"get": ("create", "update"), "items": ("update",), "keys": (
 
 
 def find_reserved_names(kind: Kind, action: str) -> list[str]:
-    """Describe the kind and field names that make Infrahub fail every ``action`` on this kind."""
+    """Describe the kind and field names that make Infrahub fail every ``action`` on this kind.
+
+    Infrahub tells what a mutation does from its name, which includes the name of the kind. For example, every mutation
+    of a kind with "Create" in its name is a create.
+    """
     fields = kind.attributes.keys() | kind.relationships.keys()
     reasons = [
         f"a field named '{name}'" for name, actions in _RESERVED_FIELDS.items() if action in actions and name in fields
@@ -37,7 +41,8 @@ def find_reserved_names(kind: Kind, action: str) -> list[str]:
 
 def _is_upsert_an_update(kind: Kind) -> bool:
     """Return whether Infrahub would mistake the kind's upsert mutation for an update because of its name."""
-    return "Update" in kind.kind and "Create" not in kind.kind and not kind.keyed_by_constraint_alone
+    is_created_by_upsert = not kind.keyed_by_constraint_alone
+    return is_created_by_upsert and "Update" in kind.kind and "Create" not in kind.kind
 
 
 def check_operation_values(
@@ -138,7 +143,7 @@ def _check_payload_field(subject: _Subject, name: str, value: Any) -> list[Refus
     if attribute is None:
         return _check_non_attribute(subject, name, value)
     if attribute.is_secret:
-        return []
+        return []  # _check_secrets reports it, without quoting the value.
     if attribute.read_only:
         return [subject.mismatch_error(name, "a field that can be written", "a read-only attribute")]
     return [subject.mismatch_error(name, problem.expected, problem.found) for problem in check_value(attribute, value)]
@@ -155,7 +160,7 @@ def _check_non_attribute(subject: _Subject, name: str, value: Any) -> list[Refus
     if value is not None or relationship.cardinality == "many":
         return [subject.mismatch_error(name, "a relationship reference", "a plain value")]
     if relationship.optional:
-        return []  # The adapter omits the field and warns about it.
+        return []  # The write omits the field. See find_unsent_nulls.
     return [
         NullRelationshipValueError(
             f"The mandatory relationship {name} of {subject.label} is null.",

@@ -58,7 +58,7 @@ class RunEventsQuery(EventsQuery):
 @router.get("/bindings/{binding_id}/events", response_model=Page[EventView])
 async def list_events(service: Service, binding_id: BindingId, query: Annotated[EventsQuery, Query()]) -> Response:
     """Return events in position order. To follow the log, poll with the last position received as `after`."""
-    await service.get_binding_row(binding_id)
+    await service.get_binding_row(binding_id)  # An unknown binding gives 404 instead of an empty page.
     return await _respond_with_events(service, binding_id, query)
 
 
@@ -67,7 +67,7 @@ async def list_run_events(
     service: Service, binding_id: BindingId, run_id: RunId, query: Annotated[RunEventsQuery, Query()]
 ) -> Response:
     """Return the events of a run, or of one of its operations, in position order."""
-    await service.get_run(binding_id, run_id)
+    await service.get_run(binding_id, run_id)  # An unknown run gives 404 instead of an empty page.
     return await _respond_with_events(service, binding_id, query, run_id, query.operation)
 
 

@@ -86,6 +86,7 @@ async def find_objects(service: Service, query: Annotated[ObjectQuery, Query()])
     if (query.name is None) == (query.identity is None):
         raise UsageError("A search needs either a name or an identity.", next_action="pass one, such as name=sw1")
     ledger = service.ledger
+    # This comes before either search, so that an unknown binding gives 404 in both.
     rows = await ledger.list_bindings() if query.binding is None else [await service.get_binding_row(query.binding)]
     if query.name is not None:
         matches = await lookup.search_nodes(
