@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from itertools import product
 
 from ledger.approvals import HeldChange
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
 from tests.schedules.month.delivery import PassReport
-from tests.schedules.month.model import Item, Model
+from tests.schedules.month.model import Identity, Item, Model
 from tests.schedules.month.person import describe_change
 from tests.schedules.month.servers import ATTRIBUTES, PARENT_FIELDS, Node, Nodes
 
@@ -72,6 +73,7 @@ class Checks:
         self.edits: list[Edit] = []
         self._sources_by_node: dict[str, set[str]] = defaultdict(set)  # Those that have had a row for it.
         self._known_nodes: dict[Item, set[tuple[str, str]]] = defaultdict(set)  # Which source saw it in which node.
+        self._successors: set[tuple[Identity, str]] = set()  # Objects that had the key of a node without a row.
 
     def check_writes(self, writes: Writes) -> None:
         """Check that writes have harmed no object, and that none of them lacked a decision."""
@@ -119,6 +121,8 @@ class Checks:
         owners = [item for item in self._model.export(writes.source) if item.identity == old.identity]
         is_known = any((writes.source, old.id) in self._known_nodes[item] for item in owners)
         assert not is_known, f"{takeover}, although its own row is there."
+        if (new.identity, old.id) in self._successors:  # It has taken the key earlier, but a conflict kept it waiting.
+            return
         names = {old.name, *(edit.previous for edit in self.edits if (edit.node_id, edit.field) == (old.id, "name"))}
         assert new.name in names, f"{takeover}, although it had another name."
         assert new.parent_id == old.parent_id, f"{takeover}, although it had another parent."
@@ -142,10 +146,14 @@ class Checks:
                 assert writes.is_approved(old.id), f"The edited {edit.field} of {old} was overwritten without approval."
 
     def _note_sources(self, source: str, nodes: Nodes) -> None:
-        for item in self._model.export(source):
-            for node in nodes.values():
-                if node.identity == item.identity or _has_key(node, item, nodes):
-                    self._sources_by_node[node.id].add(source)
+        items = self._model.export(source)
+        identities = {item.identity for item in items}
+        for item, node in product(items, nodes.values()):
+            has_key = _has_key(node, item, nodes)
+            if has_key or node.identity == item.identity:
+                self._sources_by_node[node.id].add(source)
+            if has_key and node.identity not in identities:
+                self._successors.add((item.identity, node.id))
 
     def _note_known_nodes(self, source: str, nodes: Nodes) -> None:
         for item in self._model.export(source):
