@@ -60,8 +60,8 @@ class ObjectOwnership(BaseModel):
         owners: The owning source of each claimed field. The owner's claim always has a value for that field.
         created_by: The source that created the object, or None if it was not created through this ledger.
         orphan_of: The last source that mapped the object, if none maps it now.
-        dropped_rows: For each source that has stopped mapping the object, the identity and the row ids of its last
-            claim. A row that returns finds its node by them. They assert nothing.
+        dropped_rows: For each source that has stopped mapping the object, its last claim. It asserts nothing. A
+            row that returns finds its node by it, and tells manual edits from its own values.
         former_identities: The identities that sources have replaced with another one.
         former_ids: The node ids that the object had before it was deleted and a revert created it again.
     """
@@ -177,8 +177,8 @@ class ObjectOwnership(BaseModel):
             self._remember_rename(previous, claim)
         if source in self.claimants:
             self.dropped_rows.pop(source, None)
-        elif previous.rows:
-            self.dropped_rows[source] = Claim(identity=previous.identity, rows=previous.rows, issuer=previous.issuer)
+        elif previous.identity is not None:
+            self.dropped_rows[source] = previous
 
         for field in claimed_fields:
             owner = self.owners.get(field)

@@ -1599,7 +1599,7 @@ create table ledger.ownership (
     -- The source that created the object, and the last one that mapped it if none does now.
     created_by text,
     orphan_of text,
-    -- The last identity and row IDs of each source that no longer maps the object.
+    -- The last claim of each source that no longer maps the object.
     dropped_rows json not null,
     former_identities json not null,
     -- The IDs that the object had before it was deleted and a revert created it again.

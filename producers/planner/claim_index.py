@@ -81,6 +81,13 @@ class ClaimIndex:
         state = self.get(node_id) if node_id in self.own else None
         return None if state is None else state.claims[self.source]
 
+    def get_dropped_claim(self, node_id: str) -> Claim | None:
+        """Return the last claim of this source on a node that it has dropped, if no other source has mapped it since."""
+        state = self.get(node_id) if node_id in self.dropped else None
+        if state is None or state.orphan_of != self.source:
+            return None
+        return state.dropped_rows[self.source]
+
     def find_by_row_id(self, record: SourceRecord) -> Sequence[str]:
         """Return the existing nodes that are claimed with the id of a record, or else the dropped ones that were."""
         node_ids = self._by_row_id.get((record.kind, record.entry.endpoint, record.row_id or ""), ())

@@ -1,7 +1,8 @@
 """Drift: what ``on_drift`` and ``create_only`` make of the differences that a sync would write (ADR 0037).
 
 A field was *edited* if the destination does not have the value that its owner claims. A field without an owner counts
-as claimed to be null, but only on an object that this source has mapped before: adopting an object finds no edits.
+as claimed to be null, but only on an object that this source has mapped before: adopting an object finds no edits. A
+row that returns, as after a wrong export, adopts nothing: its object is compared with the claim that it left with.
 
 A link is judged on each of its single ends, whichever end the source maps, because that is where it is claimed. A link
 without a single end, like a tag, is judged by itself.
@@ -20,6 +21,7 @@ from typing import Any
 
 from ledger.infrahub.objects import PeerPointer
 from ledger.plan.canonical import same_bytes
+from ledger.plan.claims import Claim
 from ledger.plan.holds import Hold
 from producers.config.model import DriftPolicy
 from producers.planner.extract.mapping import FieldMapping
@@ -240,23 +242,46 @@ class DriftJudge:
             return _Edit.NONE
         is_claimed_by_others = peer.id in self._claims.get_other_peers(node.id, name)
         is_claimed = is_claimed_by_others or self._claims.has_own_link(node, name, peer)
+        dropped = self._get_dropped_claim((node.id, name))
+        if dropped is not None and peer.id in dropped.peers.get(name, ()):
+            is_claimed = True
+        is_judged = dropped is not None or self._was_mapped(node)
         is_removed_by_hand = is_added and is_claimed
-        is_added_by_hand = not is_added and not is_claimed and self._was_mapped(node)
+        is_added_by_hand = not is_added and not is_claimed and is_judged
         return _Edit.REPAIR if is_removed_by_hand or is_added_by_hand else _Edit.NONE
 
     def _get_claimed_value(self, end: End) -> Any:
         node_id, name = end
         state = self._claims.get(node_id)
-        return state.get_value(name) if state is not None and name in state.owners else None
+        if state is not None and name in state.owners:
+            return state.get_value(name)
+        dropped = self._get_dropped_claim(end)
+        return None if dropped is None else dropped.get(name)
 
     def _is_claim_in_force(self, end: End, updated: Node | None) -> bool:
         """Return whether a field would have its claimed value, or else null, if nobody had edited it."""
         node_id, name = end
         state = self._claims.get(node_id)
         if state is None or name not in state.owners:
-            return updated is not None and self._was_mapped(updated)
+            return self._get_dropped_claim(end) is not None or (updated is not None and self._was_mapped(updated))
         # A field that has just passed to its owner still has the value of the former one.
         return name not in state.claims[state.owners[name]].unwritten
+
+    def _get_dropped_claim(self, end: End) -> Claim | None:
+        """Return the claim with which a row has left, unless a sync may have changed the field since."""
+        node_id, name = end
+        claim = self._claims.get_dropped_claim(node_id)
+        if claim is None or name in claim.unwritten:
+            return None
+        kind, mapping = self._nodes[node_id].kind, self._context.mapping
+        mapped = mapping.kinds.get(kind)
+        if mapped is None or name not in mapped.fields:
+            return None
+        for peer_kind in mapped.peer_kinds.get(name, ()):  # The rows of its peers go on setting their end of a link.
+            reverse = mapping.get_reverse(kind, name, peer_kind)
+            if reverse is not None and peer_kind in mapping.kinds and reverse.name in mapping.kinds[peer_kind].fields:
+                return None
+        return claim
 
     def _was_mapped(self, node: Node) -> bool:
         """Return whether an earlier plan of this source has mapped a node."""

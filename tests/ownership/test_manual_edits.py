@@ -56,6 +56,23 @@ async def test_policy_of_a_field_beats_that_of_the_file(lab: Lab) -> None:
     assert list_holds(await lab.plan("a", hosts(note="a", mtu=1), **options)) == ["manual_edit"]
 
 
+async def test_row_that_returns_finds_the_edits_and_nothing_else(lab: Lab) -> None:
+    await lab.sync("a", hosts(note="a", mtu=1, place="ams", tags=["red"]), **KEEP)
+    lab.edit("h", note="mine", place=lab.find("ber").id, tags=[lab.find("blue").id])
+    await lab.sync("a", hosts() | {"Host": {}}, **KEEP)
+    await lab.sync("a", hosts(note="a", mtu=2, place="ams", tags=["red"]), **KEEP)
+    assert (lab.find("h").values["note"], lab.find("h").values["mtu"]) == ("mine", 2)
+    assert (lab.get_peers("h", "place"), lab.get_peers("h", "tags")) == ({"ber"}, {"blue"})
+
+
+async def test_link_that_a_peer_has_dropped_while_a_row_was_away_is_no_edit(lab: Lab) -> None:
+    linked: Inventory = {"Campus": {"ams": {"hosts": ["h"]}}, "Host": {"h": {"place": "ams"}}}
+    await lab.sync("a", linked, **KEEP)
+    await lab.sync("a", {"Campus": {"ams": {"hosts": []}}, "Host": {}}, **KEEP)
+    await lab.sync("a", linked, **KEEP)
+    assert lab.get_peers("h", "place") == {"ams"}
+
+
 async def test_adopting_an_object_finds_no_edits(lab: Lab) -> None:
     lab.pipeline.add("LabHost", name="h", note="old", tags=[lab.pipeline.add("LabTag", name="blue")])
     run = await lab.sync("a", hosts(note="a", tags=["red"]), **HOLD)

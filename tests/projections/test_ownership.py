@@ -7,7 +7,7 @@ import pytest
 from ledger.core.errors import TamperingError, UnavailableError
 from ledger.events.catalog import OwnershipTransferred, PolicyChanged
 from ledger.events.policy import Precedence
-from ledger.ownership import Conflict, ObjectOwnership
+from ledger.ownership import Conflict
 from ledger.plan.claims import ClaimChange
 from ledger.projections.claims import StoredOwnership
 from ledger.store.ledger import Ledger
@@ -32,7 +32,8 @@ async def test_field_passes_to_next_claimant_and_last_one_leaves_orphan(tags: Ta
     assert not (await tags.ledger.read_conflicts(tags.binding_id)).objects
     assert (await tags.read_owned())[RED].owners == {"color": "b"}
     await tags.run("b", claims=[ClaimChange(kind=TAG, node=RED)])
-    assert await tags.read_owned() == {RED: ObjectOwnership(kind=TAG, created_by="a", orphan_of="b")}
+    [orphan] = (await tags.read_owned()).values()
+    assert (orphan.claims, orphan.owners, orphan.created_by, orphan.orphan_of) == ({}, {}, "a", "b")
 
 
 async def test_claim_waits_for_its_operation(tags: Tags) -> None:
