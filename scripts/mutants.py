@@ -34,6 +34,13 @@ class Mutant:
 
 MUTANTS = (
     Mutant(
+        "objects in use count toward a mass delete",
+        "producers/planner/guards.py",
+        "if node.id in removed or (is_mapped and node.id in released):",
+        "if node.id in removed:",
+        "tests/ownership/test_prune.py::test_objects_in_use_count_toward_a_mass_delete",
+    ),
+    Mutant(
         "init does not rename what Infrahub already has",
         "producers/scaffold/twins.py",
         "entry.table.qualifies_all and existing.keys().isdisjoint(names)",

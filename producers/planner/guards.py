@@ -47,23 +47,18 @@ def _doubt_all_deletes(context: Context) -> Iterator[Hold]:
 def _find_mass_deletes(
     context: Context, content: PlanContent, deletes: Sequence[PlannedOperation]
 ) -> list[tuple[str, Hold]]:
-    """Hold the deletes of each kind that would lose more than half of the source's objects, and its creates.
+    """Hold the deletes of each kind of which the source has lost more than half, and its creates.
 
     New rows do not make up for missing ones: a wrong export or a wrong key replaces every object with another.
     """
     is_prune = context.is_sync and context.options.prune_mode  # A document spells out what it deletes.
     if not is_prune or context.options.allow_rowcount_drop:
         return []
-    removed = Counter(item.kind for delete in deletes for item in delete.cascade or ())
-    known: Counter[str] = Counter()
-    for node in context.destination.nodes.values():
-        if node.kind in removed and _is_known(context, node):
-            known[node.kind] += 1
-
+    lost, known = _count_lost_objects(context, content, deletes)
     holds_by_kind = {}
     for kind, count in known.items():
-        if 2 * removed[kind] > count:
-            reason = f"the prune deletes more than half of the source's {kind} objects ({removed[kind]:,} of {count:,})"
+        if 2 * lost[kind] > count:
+            reason = f"the source has lost more than half of its {kind} objects ({lost[kind]:,} of {count:,})"
             holds_by_kind[kind] = Hold(cause="mass_delete", reason=reason)
     holds = []
     for operation in content.operations:
@@ -71,6 +66,33 @@ def _find_mass_deletes(
             doubted_kinds = sorted(operation.affected_kinds & holds_by_kind.keys())
             holds += [(operation.target, holds_by_kind[kind]) for kind in doubted_kinds]
     return holds
+
+
+def _count_lost_objects(
+    context: Context, content: PlanContent, deletes: Sequence[PlannedOperation]
+) -> tuple[Counter[str], Counter[str]]:
+    """Return how many objects the source loses and how many it had, for each kind that has a delete.
+
+    An object that stays because it is in use is lost too. Otherwise, an empty export could delete all the others.
+    Earlier losses that a person or a blocker has kept count for neither.
+    """
+    removed = {item.id: item.kind for delete in deletes for item in delete.cascade or ()}
+    kinds = set(removed.values())
+    released = {change.node for change in content.claims or () if change.claim is None or change.claim.identity is None}
+    rejected = {item.id for change in context.ledger.rejected for item in change.operation.cascade or ()}
+    lost: Counter[str] = Counter()
+    known: Counter[str] = Counter()
+    for node in context.destination.nodes.values():
+        if node.kind not in kinds:
+            continue
+        claim = context.claims.get_own_claim(node.id)
+        is_mapped = claim is not None and claim.identity is not None
+        if node.id in removed or (is_mapped and node.id in released):
+            lost[node.kind] += 1
+            known[node.kind] += 1
+        elif is_mapped and node.id not in rejected:
+            known[node.kind] += 1
+    return lost, known
 
 
 def _is_known(context: Context, node: Node) -> bool:

@@ -158,6 +158,14 @@ async def test_prune_of_most_of_a_kind_is_held_unless_allowed(lab: Lab) -> None:
     assert (await prune(lab, replaced, allow_rowcount_drop=True)).deletes_count == 3
 
 
+async def test_objects_in_use_count_toward_a_mass_delete(lab: Lab) -> None:
+    await lab.sync("a", {"Campus": {"ams": {}, "ber": {}, "unused": {}}})
+    await lab.sync("b", {"Host": {"x": {"place": "ams"}, "y": {"place": "ber"}}})
+    run = await lab.plan("a", {"Campus": {}}, prune=True)
+    assert run.held is not None
+    assert (list_writes(run), list_writes(run.held)) == ([], ["delete unused"])
+
+
 @pytest.mark.parametrize(("confirmed", "reason"), [({"token": "old"}, "the token of a changed"), (None, "not know")])
 async def test_prune_is_held_until_the_settings_are_confirmed(
     lab: Lab, confirmed: dict[str, str] | None, reason: str
