@@ -214,12 +214,14 @@ class EarlierDecisions:
 
         A plan also lacks a delete without ``--prune``, or if it is blocked, so its absence alone says nothing.
         """
-        if earlier.target not in self._unmatched_nodes:
+        matches, claims = self._computed.matches, self._context.claims
+        node = self._context.destination.nodes.get(earlier.target)
+        is_named_by_row = node is not None and node.ref in matches.refs  # That may be a bad row of another object.
+        if earlier.target not in self._unmatched_nodes and not is_named_by_row:
             return True
         node_ids = [earlier.target]
         if earlier.approval.rejection is None:  # A request must not take along a component whose row is back.
             node_ids = [member.id for member in earlier.operation.cascade or ()]
-        matches, claims = self._computed.matches, self._context.claims
         for node_id in node_ids:
             if matches.get_row(node_id) or node_id in matches.referenced or claims.is_used_by_others(node_id):
                 return True

@@ -218,6 +218,19 @@ async def test_request_is_withdrawn_when_its_row_is_back_beside_a_bad_one(site: 
     assert await describe_waiting(site) == {}
 
 
+async def test_bad_row_that_takes_the_name_of_a_kept_object_ends_no_rejection(site: Installation) -> None:
+    async def sync_with_ids(*rows: dict[str, object]) -> str:
+        site.cli.source(*rows)
+        (site.cli.folder / "config.yml").write_text(f"{CONFIGURATION}track_renames: true")
+        return (await site.sync()).state
+
+    await sync_with_ids(*make_tags("abc"))
+    await sync_with_ids(*make_tags("ab"))
+    await decide(site, approve=False)
+    state = await sync_with_ids(*make_tags("a"), {"name": "c", "description": ["not", "text"]})
+    assert (state, await list_rejected(site)) == ("problems", ["c"])
+
+
 async def test_rejection_ends_only_when_a_pass_sees_the_row_again(site: Installation) -> None:
     await site.sync()
     site.write("ab")

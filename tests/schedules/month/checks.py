@@ -73,6 +73,7 @@ class Checks:
         self.edits: list[Edit] = []
         self._sources_by_node: dict[str, set[str]] = defaultdict(set)  # Those that have had a row for it.
         self._known_nodes: dict[Item, set[tuple[str, str]]] = defaultdict(set)  # Which source saw it in which node.
+        self._names: dict[str, set[str]] = defaultdict(set)  # All that each node has had.
         self._successors: set[tuple[Identity, str]] = set()  # Objects that had the key of a node without a row.
 
     def check_writes(self, writes: Writes) -> None:
@@ -80,6 +81,7 @@ class Checks:
         self._note_sources(writes.source, writes.before)
         self._note_sources(writes.source, writes.after)
         for node in writes.before.values():
+            self._names[node.id].add(node.name)
             if node.id in writes.after:
                 self._check_identity(writes, node, writes.after[node.id])
             else:
@@ -173,7 +175,7 @@ class Checks:
                 yield Difference(item, None)
                 continue
             for field, value in item.exported_values.items():
-                if node.values.get(field) != value and not _has_renamed_peer(node, item, field, nodes):
+                if node.values.get(field) != value and not self._has_renamed_peer(node, item, field, nodes):
                     yield Difference(item, node, field)
             if not _has_parent(node, item, nodes):
                 yield Difference(item, node, PARENT_FIELDS[item.kind])
@@ -195,6 +197,12 @@ class Checks:
             if not sources or item.source in sources:
                 return node
         return None
+
+    def _has_renamed_peer(self, node: Node, item: Item, field: str, nodes: Nodes) -> bool:
+        """Return whether a node's peer has had the name in its row. Such a name counts until another node has it."""
+        name = item.exported_values[field]
+        is_taken = any(other.name == name for other in nodes.values())
+        return field in node.peer_ids and name in self._names[node.peer_ids[field]] and not is_taken
 
     def _is_kept_edit(self, source: str, difference: Difference) -> bool:
         node, field = difference.node, difference.field
@@ -218,8 +226,13 @@ class _Explanations:
             return True
         if any(map(self._is_skipped_for_listed_reason, self._find_lines(difference))):
             return True
-        # A row without a name may stand for any node, so none is deleted until it is corrected.
-        return difference.item is None and self._has_nameless_row and bool(self._problems)
+        return difference.item is None and difference.node is not None and self._may_have_bad_row(difference.node)
+
+    def _may_have_bad_row(self, node: Node) -> bool:
+        """Return whether a row with a listed problem has the name of a node, or has none. The node then stays."""
+        lines = [line for line in self._coverage if line.kind == node.kind and line.problem is not None]
+        names = {line.identity.get("name") for line in lines if self._is_skipped_for_listed_reason(line)}
+        return node.name in names or (self._has_nameless_row and bool(self._problems))
 
     def describe(self, difference: Difference) -> str:
         lines = [f"{line.action}: {line.reason}" for line in self._find_lines(difference)]
@@ -291,14 +304,6 @@ def _has_parent(node: Node, item: Item, nodes: Nodes) -> bool:
         return True
     parent = nodes[node.parent_id]
     return parent.identity == item.parent.identity or parent.name == item.parent.name
-
-
-def _has_renamed_peer(node: Node, item: Item, field: str, nodes: Nodes) -> bool:
-    """Return whether a node has the right peer under another name, which is up to the source of that peer."""
-    if field not in node.peer_ids or field in item.typos:
-        return False
-    peer: Item = getattr(item, field)
-    return nodes[node.peer_ids[field]].identity == peer.identity
 
 
 def _is_line_of(line: CoverageLine, item: Item) -> bool:
