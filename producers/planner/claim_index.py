@@ -82,7 +82,7 @@ class ClaimIndex:
         return None if state is None else state.claims[self.source]
 
     def get_dropped_claim(self, node_id: str) -> Claim | None:
-        """Return the last claim of this source on a node that it has dropped, if no other source has mapped it since."""
+        """Return the last claim of this source on a node that it has dropped, if no other has mapped it since."""
         state = self.get(node_id) if node_id in self.dropped else None
         if state is None or state.orphan_of != self.source:
             return None
