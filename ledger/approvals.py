@@ -1,4 +1,7 @@
-"""Approvals: which plans need one, how equal changes are recognised, and the state of a request (ADR 0032)."""
+"""Approvals: which plans need one, how equal changes are recognised, and the state of a request (ADR 0032).
+
+A *target* is the key of a change to one object: its node id or, if it has none yet, the id of its main operation.
+"""
 
 from __future__ import annotations
 
@@ -309,7 +312,10 @@ class HeldChange:
         return self.operation.action == "update" and self.hold is not None and self.hold.cause == "reassigned_ids"
 
     def is_repeated_by(self, later: PlannedOperation, changed: Container[str]) -> bool:
-        """Return whether a later operation on the object also creates or deletes it, or writes one of these values."""
+        """Return whether a later operation on the object also creates or deletes it, or writes one of these values.
+
+        Here and below, ``changed`` has the fields whose values the later operation changes.
+        """
         if later.action != self.operation.action:
             return False
         return later.action != "update" or bool(self.find_repeated_fields(later, changed))
@@ -342,7 +348,10 @@ class HeldClaim:
 
 
 def list_standalone_claims(plan: PlanArtifact | PlanContent) -> list[ClaimChange]:
-    """Return the claims of a held plan that do not merely follow its writes: the forced ones, or all if it has none."""
+    """Return the claims of a held plan that need a decision of their own.
+
+    These are the forced claims on objects that it does not write. If it neither writes nor forces, they are all claims.
+    """
     if not has_changes(plan):
         return list(plan.claims or ())
     written = {operation.target for operation in plan.operations}
@@ -355,19 +364,20 @@ def list_binding_rejections(rejected: Sequence[HeldChange]) -> list[HeldChange]:
     Rejecting renames as reassigned ids only says how to match their rows. Once those are matched by key, the writes
     that needed the renames may well be right. A rejected delete always stays rejected.
     """
-    rebinding_runs = {change.approval.run_id for change in rejected if change.is_doubted_rename}
-    binding = []
+    runs_with_doubted_renames = {change.approval.run_id for change in rejected if change.is_doubted_rename}
+    forbidden = []
     for change in rejected:
         is_dependant = change.hold is None and change.operation.action != "delete"
-        followed_ids = change.is_doubted_rename or (is_dependant and change.approval.run_id in rebinding_runs)
-        if not followed_ids:
-            binding.append(change)
-    return binding
+        may_need_rename = is_dependant and change.approval.run_id in runs_with_doubted_renames
+        if change.is_doubted_rename or may_need_rename:
+            continue
+        forbidden.append(change)
+    return forbidden
 
 
 def list_held_changes(approval: Approval, artifact: PlanArtifact) -> list[HeldChange]:
     """Return all changes of a request's plan."""
-    holds_by_cause = {hold.cause: hold for hold in reversed(approval.request.holds)}
+    holds_by_cause = {hold.cause: hold for hold in reversed(approval.request.holds)}  # The first of a cause wins.
     causes = {line.operation_id: line.hold for line in artifact.coverage or ()}
     forced_by_node = {claim.node: {(claim.node, name) for name in claim.forced} for claim in artifact.claims or ()}
     all_forced = set(chain.from_iterable(forced_by_node.values()))
@@ -405,7 +415,7 @@ def advance_approval(approval: Approval | None, event: StoredEvent) -> Approval 
                 requested_position=event.position,
             )
         if approval is not None:
-            return approval.model_copy(update=_get_changes(approval, event))
+            return approval.model_copy(update=_get_updates(approval, event))
     return approval
 
 
@@ -414,15 +424,15 @@ def fold_approval(events: Iterable[StoredEvent]) -> Approval | None:
     return reduce(advance_approval, events, None)
 
 
-def _get_changes(approval: Approval, event: StoredEvent) -> dict[str, object]:
+def _get_updates(approval: Approval, event: StoredEvent) -> dict[str, object]:
     """Return the fields that an event changes. An event that does not fit the state changes none."""
     match approval.state, event.kind:
         case "waiting", "plan.approved":
-            return _get_decision_changes(approval, event, state="approved", field="decision")
+            return _get_decision_updates(approval, event, state="approved", field="decision")
         case "waiting", "plan.rejected":
-            return _get_decision_changes(approval, event, state="rejected", field="decision")
+            return _get_decision_updates(approval, event, state="rejected", field="decision")
         case "rejected" | "withdrawn", "rejection.lifted":
-            return _get_decision_changes(approval, event, state="lifted", field="lifted")
+            return _get_decision_updates(approval, event, state="lifted", field="lifted")
         case "rejected", "rejection.withdrawn":
             withdrawal = RejectionWithdrawn.model_validate_json(event.body)
             state = "rejected" if withdrawal.remaining else "withdrawn"
@@ -439,7 +449,7 @@ def _get_changes(approval: Approval, event: StoredEvent) -> dict[str, object]:
     return {}
 
 
-def _get_decision_changes(approval: Approval, event: StoredEvent, *, state: str, field: str) -> dict[str, object]:
+def _get_decision_updates(approval: Approval, event: StoredEvent, *, state: str, field: str) -> dict[str, object]:
     """Return the new ``state`` and the decision as ``field``, unless the decision is about another plan."""
     body = PlanDecided.model_validate_json(event.body)
     if body.plan_checksum != approval.request.plan_checksum:

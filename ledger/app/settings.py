@@ -265,7 +265,7 @@ class Settings(BaseSettings):
     def _validate_artifact_store(cls, address: str | None) -> str | None:
         if address is not None:
             try:
-                ObjectStore.from_url(address)
+                ObjectStore.from_url(address)  # Raises if the address is invalid.
             except ConfigurationError as exc:
                 raise ValueError(f"{exc.message} {format_sentence(exc.next_action)}".removesuffix(".")) from None
         return address
@@ -382,7 +382,8 @@ def load_settings(*, config: Path | None = None) -> Settings:
     path = _find_file(config)
     try:
         values = tomllib.loads(path.read_text(encoding="utf-8")) if path else {}
-        settings = _LoadedSettings(**(_read_default_destination() | values | _read_secret_files()))
+        arguments = _read_default_destination() | values | _read_secret_files()  # A later one overrides an earlier one.
+        settings = _LoadedSettings(**arguments)
     except ValidationError as exc:
         # Pydantic's own text includes the input, which may be a secret.
         problems = "; ".join(_describe_problem(error["type"], error["loc"], error["msg"]) for error in exc.errors())

@@ -272,7 +272,7 @@ def _select_other_binding(
             next_action="check --url, --branch and INFRAHUB_ADDRESS, or add --allow-destination-change",
         )
     try:
-        settings.get_destination(other)
+        settings.get_destination(other)  # Raises if it is not declared.
     except ConfigurationError as error:  # The caller chose this destination, so the installation is not at fault.
         raise UsageError(error.message, next_action=error.next_action) from None
     context.reporter.warning(f"The plan was created for {original} and goes to {other} instead.")
@@ -330,8 +330,9 @@ async def _repeat_commit(
     stored = await ledger.submit_commit(row.id, commit.model_copy(update={"authenticated": earlier.authenticated}))
     if commit.policy.allow_deletes:
         run = await ledger.get_run(row.id, commit.run_id)
-        refusal = run.findings if run is not None and not run.running else []
-        if any(finding.code == DeletesNotAllowedError.code for finding in refusal):
+        findings = run.findings if run is not None and not run.running else []
+        was_refused_for_deletes = any(finding.code == DeletesNotAllowedError.code for finding in findings)
+        if was_refused_for_deletes:
             return await ledger.submit_resume(
                 row.id, run_id=commit.run_id, actor=commit.actor, reason=commit.reason, policy=commit.policy
             )
@@ -391,7 +392,9 @@ async def _check_repeat(
 ) -> None:
     """Report a command that was submitted before, and reject a reused idempotency key."""
     ledger = await context.get_ledger()
-    earlier = None if stored.first else await ledger.get_command(row.id, stored.command_id)
+    if stored.first:
+        return
+    earlier = await ledger.get_command(row.id, stored.command_id)
     if earlier is None:
         return
     if stored.command_id == command_id and dict(earlier.body) != body:

@@ -1,6 +1,8 @@
 """One pass of a sync, for the ``sync`` command and the scheduler alike.
 
-A pass plans, applies the safe plan, and commits the held plan. It plans again if that can get it past a failure.
+A pass plans, applies the safe plan, and commits the held plan, whose changes wait for a decision. If no change is safe,
+the plan itself has ``holds``. Otherwise the held plan, if any, is its ``held``. The pass plans again if that can get it
+past a failure.
 """
 
 from __future__ import annotations
@@ -144,7 +146,7 @@ class Pass:
             run = None
             if not plan.holds:
                 review = await review_plan(self.context, plan.run)
-                if not await _has_news(self.context, self.source, plan, review.plan):
+                if not await _needs_commit(self.context, self.source, plan, review.plan):
                     mark_disposable(plan)
                 elif await self._is_confirmed(review):
                     run = await self._commit(plan)
@@ -175,13 +177,14 @@ class Pass:
             return RetryPolicy(backs_off=backs_off)
         if len(self._earlier_runs) == MAX_REPLANS:  # The last plan risks no retry, so that the pass can end well.
             return RetryPolicy(skip_after=0)
-        return RetryPolicy(skip_after=self._earlier_runs[0].committed_position, backs_off=backs_off)
+        pass_start = self._earlier_runs[0].committed_position  # What has failed in this pass is not tried again.
+        return RetryPolicy(skip_after=pass_start, backs_off=backs_off)
 
     def _should_plan_again(self, plan: Plan, run: Run) -> bool:
         if run.is_pending or not plan.is_repeatable or len(self._earlier_runs) == MAX_REPLANS:
             return False
-        if any(earlier.plan_checksum == run.plan_checksum for earlier in self._earlier_runs):  # It has not helped.
-            return False
+        if any(earlier.plan_checksum == run.plan_checksum for earlier in self._earlier_runs):
+            return False  # Planning again has already led back to the same plan.
         if run.state == "applied":
             return plan.needs_second_pass
         if run.state == "refused":
@@ -196,7 +199,9 @@ class Pass:
     async def _is_confirmed(self, review: Review) -> bool:
         self._preview(review)
         is_interrupted = any(event is not None and event.is_set() for event in (self.wait.stop, self.wait.detach))
-        if is_interrupted or (self.prompts.confirm is not None and not self.prompts.confirm(review)):
+        if is_interrupted:
+            return False
+        if self.prompts.confirm is not None and not self.prompts.confirm(review):
             return False
         return await self._may_commit()
 
@@ -239,12 +244,14 @@ class Pass:
         is_new = held.duplicate_of is None
         if is_new and not await self._may_commit():
             return self._decline(plan)
-        return await self._record(plan, safe_run, await self._request_decision(held), is_new_request=is_new)
+        held_run = await self._request_decision(held)
+        return await self._record(plan, safe_run, held_run, is_new_request=is_new)
 
     async def _record(
         self, plan: Plan, safe_run: Run | None, held_run: Run | None = None, *, is_new_request: bool = False
     ) -> SyncResult:
         has_committed = safe_run is not None or is_new_request
+        # After a commit, the state of the sync follows from that run instead of from ``succeeded``.
         await record_pass(self.context, get_sync_target(self.source), plan, succeeded=not has_committed)
 
         outcome: Outcome = "unchanged"
@@ -308,7 +315,7 @@ async def _compute_fingerprint(plan: Plan) -> str:
     return await asyncio.to_thread(lambda: fingerprint_plan(load_plan_artifact(plan.run_dir)))
 
 
-async def _has_news(context: Context, source: ResolvedSource, plan: Plan, saved: SavedPlan) -> bool:
+async def _needs_commit(context: Context, source: ResolvedSource, plan: Plan, saved: SavedPlan) -> bool:
     """Return whether a safe plan has anything to write, or to add to the last applied run of its source."""
     if plan.needs_apply or saved.manifest.withdraws or await has_unrecorded_policy(context, source.destination):
         return True

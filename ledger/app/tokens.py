@@ -184,7 +184,7 @@ async def revoke_token(context: Context, id_or_name: str) -> TokenInfo:
         # The argument is not quoted, because it may be the token itself.
         raise NotFoundError("No token has this ID or name.", next_action="list the tokens: `apply-ledger token list`")
     active = [token for token in matches if token.state == "active"]
-    *others, newest = active or matches[-1:]
+    *others, newest = active or matches[-1:]  # If none is active, revoke the newest match all the same.
     ledger = await context.get_ledger()
     for other in others:
         await ledger.revoke_token(other.token_id)

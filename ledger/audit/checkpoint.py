@@ -163,7 +163,8 @@ async def _require_unbroken_chain(ledger: Ledger, row: BindingRow, start: Checkp
     else:
         chain = ChainVerifier(row.url, row.branch, start.position, bytes.fromhex(start.head_hash))
     async for event in ledger.iter_events(row.id, after=chain.position, until=row.head_position):
-        if chain.feed(event):
+        breaks = chain.feed(event)
+        if breaks:
             raise _build_refusal(row, f"its hash chain is broken at event {event.position:,}")
     if (chain.position, chain.head) != (row.head_position, row.head_hash):
         raise _build_refusal(row, "its last event is not the binding's head")

@@ -144,9 +144,10 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
     entries = await _load_entries(ledger, node, {*written, deletion, recorded_delete})
 
     # A write counts for the name that its field has now.
-    former_names = (await ledger.read_field_history(node.binding_id, at)).get_former_names(node.kind)
+    field_history = await ledger.read_field_history(node.binding_id, at)
+    current_names = field_history.get_former_names(node.kind)  # By former name. None for a removed field.
     writes = sorted(state.writes.values(), key=lambda write: write.position)
-    last_writes = {former_names.get(write.field) or write.field: write for write in writes}
+    last_writes = {current_names.get(write.field) or write.field: write for write in writes}
 
     fields = []
     for name in sorted({*last_writes, *ownership.owners, *(write.field for write in state.in_doubt)}):
@@ -161,7 +162,7 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
                 last_change=entries[last.position] if last else None,
                 in_doubt=doubts,
                 former_name=last.field if last and last.field != name else None,
-                is_removed=name in former_names and former_names[name] is None,
+                is_removed=name in current_names and current_names[name] is None,
             )
         )
     return Blame(

@@ -281,7 +281,8 @@ def _has_fields(identity: Identity, wanted: Identity) -> bool:
         for name in path.split("."):
             fields = value["identity"] if is_reference(value) else value
             value = fields.get(name) if isinstance(fields, Mapping) else None
-        if value != expected and expected not in list(_iter_leaves(value)):
+        is_match = value == expected or expected in list(_iter_leaves(value))
+        if not is_match:
             return False
     return True
 

@@ -177,8 +177,11 @@ async def list_attempts_by_name(ledger: Ledger, node: Node) -> list[AttemptWitho
 
 def _has_changed(old: ObjectState, new: ObjectState) -> bool:
     if new.is_deleted:
-        is_short_lived = not old.exists and new.node.created_position is not None
-        return not old.is_deleted and not is_short_lived
+        if old.is_deleted:
+            return False
+        # An object that was both created and deleted between the two positions is no difference.
+        was_created_since = not old.exists and new.node.created_position is not None
+        return not was_created_since
     if old.recorded_delete != new.recorded_delete or old.list_doubts() != new.list_doubts():
         return True
     return not same_bytes(old.fields, new.fields)
@@ -242,8 +245,8 @@ def _build_state(
     deletion = milestones.deletion
     if deletion and (deletion.confirmed or deletion.position > last_sent):
         state.deletion = deletion
-    skipped = [attempt.position for attempt in attempts if attempt.outcome == "skipped"]
-    recorded_delete = max([milestones.recorded_delete or 0, *skipped])
+    skipped_deletes = [attempt.position for attempt in attempts if attempt.outcome == "skipped"]
+    recorded_delete = max([milestones.recorded_delete or 0, *skipped_deletes])
     if recorded_delete > last_sent and not state.is_deleted:
         state.recorded_delete = recorded_delete
     return state

@@ -436,13 +436,14 @@ def _check_approvals(
     for position, policy in run.policies.items():
         approval = fold_approval([event for event in approval_events if event.position < position])
         # The destination's schema is not in the log, so a rule on a generic kind cannot be evaluated here.
-        reasons = list_approval_reasons(plan, None, policy.get_approval_policy(commit.source), commit.policy)
-        reasons += [hold.reason for hold in holds if hold.cause == "approval_rule"]
+        rule_reasons = list_approval_reasons(plan, None, policy.get_approval_policy(commit.source), commit.policy)
+        rule_reasons += [hold.reason for hold in holds if hold.cause == "approval_rule"]
         if approval is None:
-            reasons = reasons or [hold.reason for hold in holds]
+            # Any hold needs a decision, but only a rule needs a second person.
+            reasons = rule_reasons or [hold.reason for hold in holds]
             problem = f"none was requested, although {' and '.join(reasons)}" if reasons else None
         else:
-            problem = _find_approval_problem(approval, commit, needs_approver=bool(reasons))
+            problem = _find_approval_problem(approval, commit, needs_approver=bool(rule_reasons))
         if problem is None:
             continue
         report.add_problem(Check.APPROVALS, position, f"Run {run.id} started without a valid approval: {problem}.")

@@ -408,7 +408,8 @@ def _print_commit(receipt: Receipt, run: str, policy: Policy, output: OutputForm
         else:
             state = "is committed" if receipt.first else "was already committed"
             stderr.print(f"Run {receipt.run_id} {state} (ledger position {receipt.position}).")
-    if receipt.served or receipt.first is False:
+    is_duplicate = receipt.first is False  # It is None for a commit that was published to Kafka.
+    if receipt.served or is_duplicate:
         print_next(f"apply-ledger runs show {receipt.run_id}")
     elif policy != Policy(allow_deletes=policy.allow_deletes):
         # A plain `apply` would ask for another policy, or another destination.

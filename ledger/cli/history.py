@@ -138,7 +138,8 @@ def _look_up(context: typer.Context, command: str, query: Callable[[Context], Aw
     except AmbiguousNameError as error:
         _print_candidates(command, error.candidates)
         raise
-    if len({item.node.binding_id for item in results}) < len(results):
+    has_several_on_one_binding = len({item.node.binding_id for item in results}) < len(results)
+    if has_several_on_one_binding:
         stderr.print("Several objects have had this name; the latest is first. Pass a node id to select one.")
     return results
 
@@ -147,7 +148,8 @@ def _print_candidates(command: str, candidates: Sequence[Node]) -> None:
     """Print a command for each candidate. It has the node id if the kind and the name would not select the object."""
     counts = Counter((node.kind, node.name) for node in candidates)
     for node in candidates[:MAX_CANDIDATES]:
-        if counts[node.kind, node.name] == 1 and not node.name.startswith(("-", "{")):
+        looks_like_option_or_json = node.name.startswith(("-", "{"))
+        if counts[node.kind, node.name] == 1 and not looks_like_option_or_json:
             line = f"apply-ledger {command} {shlex.join([node.kind, node.name])}"
         else:
             line = f"apply-ledger {command} {shlex.quote(node.key)}  # {node.name} ({node.kind}) on {node.branch}"

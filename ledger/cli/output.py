@@ -190,7 +190,8 @@ def print_error(error: ApplyLedgerError, *, console: Console = stderr) -> None:
     findings = error.findings
     print_findings(findings, console=console)
     closing = []
-    if isinstance(error, ErrorGroup) and error.message not in {"", *(finding.message for finding in findings)}:
+    printed_messages = {finding.message for finding in findings}
+    if isinstance(error, ErrorGroup) and error.message and error.message not in printed_messages:
         closing.append(error.message)
     if error.next_action not in {finding.next_action for finding in findings}:
         closing.append(format_sentence(error.next_action))

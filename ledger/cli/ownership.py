@@ -83,7 +83,7 @@ def _describe(result: Transfer) -> str:
 
 def _print_result(result: Transfer, output: OutputFormat) -> int:
     write_result(result.model_dump(mode="json"), output, stream="ownership-transfer")
-    if result.position is None:
+    if result.position is None:  # No event was recorded.
         stderr.print("Nothing was changed.")
         return ExitCode.REFUSED
     if output is OutputFormat.TABLE:
@@ -122,6 +122,6 @@ def write_drift(drift: Sequence[DriftView], output: OutputFormat) -> None:
         stderr.print("There is no drift.")
 
 
-def _build_row(item: ConflictView | DriftView, *values: str) -> dict[str, object]:
+def _build_row(item: ConflictView | DriftView, *value_columns: str) -> dict[str, object]:
     row = dict(item, object=format_object(item.kind, item.identity), status=item.status.replace("_", " "))
-    return row | {name: format_value(row[name]) for name in values}
+    return row | {name: format_value(row[name]) for name in value_columns}

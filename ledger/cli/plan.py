@@ -292,6 +292,9 @@ def snapshot(
 
 
 def print_summary(review: Review, console: Console, *, detail: bool = False, listed: bool = False) -> None:
-    """Print a new plan, without the warnings that planning has just printed."""
+    """Print a new plan, without the warnings that planning has just printed.
+
+    Only its deletes are listed, unless ``listed`` or ``detail`` is set.
+    """
     origin = replace(review.origin, warnings=())
     render_review(review.plan, console, detail=detail, listed=detail or listed, ledger=review.ledger, origin=origin)

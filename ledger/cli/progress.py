@@ -89,6 +89,5 @@ def _format_estimate(done: int, remaining: int | None, seconds: float) -> str:
     if seconds < 1.0 or not done:
         return ""
     rate = done / seconds
-    return f", {format_rate(rate)}/s" + (
-        "" if remaining is None else f", about {max(remaining, 0) / rate:,.0f} s to go"
-    )
+    time_left = "" if remaining is None else f", about {max(remaining, 0) / rate:,.0f} s to go"
+    return f", {format_rate(rate)}/s{time_left}"

@@ -202,7 +202,8 @@ def summarize_event(kind: str, body: object) -> str:
     if kind == "plan.refused":
         findings = body.get("findings")
         codes = [_get_text(finding, "code") for finding in findings[:3]] if isinstance(findings, list) else []
-        return "; ".join(filter(None, [", ".join(filter(None, codes)), _format_values(body, _ORIGIN_KEYS)]))
+        parts = [", ".join(filter(None, codes)), _format_values(body, _ORIGIN_KEYS)]
+        return "; ".join(filter(None, parts))
     if kind == "checkpoint.published":
         return f"events up to {escape_name(str(body.get('position')))}"
     if kind.startswith(("plan.", "run.", "rejection.")):

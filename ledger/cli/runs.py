@@ -188,6 +188,7 @@ def _format_problems(run: Run) -> Iterator[Text]:
         yield Text(f"  failed operation {run.failed_operation}: {effect}", style="red")
     if run.failure is not None:
         yield Text(shorten_text(f"  {run.failure.error}: {run.failure.message}"), style="red")
+    # The lines above have already described a failed operation that had only one attempt.
     operations = [item for item in run.attempts if len(item.attempts) > 1 or item.operation_id != run.failed_operation]
     for operation in operations[:MAX_ITEMS]:
         attempts = ", ".join(

@@ -59,8 +59,7 @@ def list_syncs(context: typer.Context, output: OutputOption = OutputFormat.TABLE
     if context.invoked_subcommand is not None:
         return
     settings = get_settings(context)
-    if not settings.sync:
-        require_ledger(settings)
+    _require_schedule_or_ledger(settings)
     statuses = call_app(context, schedules.list_syncs)
     if output is not OutputFormat.TABLE:
         write_rows([status.model_dump(mode="json") for status in statuses], form=output, stream="syncs", columns=())
@@ -80,8 +79,7 @@ def list_syncs(context: typer.Context, output: OutputOption = OutputFormat.TABLE
 def show(context: typer.Context, name: NameArgument, output: OutputOption = OutputFormat.TABLE) -> None:
     """Show one sync with its open problems, and since when each is open."""
     settings = get_settings(context)
-    if not settings.sync:
-        require_ledger(settings)
+    _require_schedule_or_ledger(settings)
     status = call_app(context, lambda app: schedules.get_sync(app, name))
     write_result(status.model_dump(mode="json"), output, stream="syncs")
     if output is not OutputFormat.TABLE:
@@ -91,6 +89,12 @@ def show(context: typer.Context, name: NameArgument, output: OutputOption = Outp
         print_line(note)
     for problem in status.problems:
         print_problem(problem, label=f"problem since {_format_value(problem.since)}", console=get_stdout_console())
+
+
+def _require_schedule_or_ledger(settings: Settings) -> None:
+    """Raise ``ConfigurationError`` if there is neither. A declared sync can be shown before its first pass."""
+    if not settings.sync:
+        require_ledger(settings)
 
 
 def _print_table(statuses: Sequence[schedules.SyncStatus]) -> None:

@@ -14,6 +14,8 @@ from ledger.cli.output import print_next, print_warning, stderr
 from ledger.cli.serve import DEFAULT_PORT, run_server
 
 if TYPE_CHECKING:
+    import socket
+
     from ledger.app.context import Context
 
 PortOption = Annotated[
@@ -80,8 +82,9 @@ def up(
     from ledger.app.service import ServiceOptions, run_service
     from ledger.core.http_server import get_listener_url, listen
 
-    async def serve(app: Context) -> None:
-        stop, dashboard = create_stop_event(), partial(run_server, app, listener, local=local)
+    async def serve(app: Context, listener: socket.socket) -> None:
+        stop = create_stop_event()
+        dashboard = partial(run_server, app, listener, local=local)
         async with database.stop_if_started(app):
             if not app.settings.destination and not app.settings.sync:
                 print_warning("No destination is declared, so only the dashboard runs.")
@@ -95,9 +98,11 @@ def up(
             await run_service(app, options, stop)
 
     with listen(host, port, local=local) as listener:
-        if "dashboard_url" not in (settings := get_settings(context)).model_fields_set:
+        settings = get_settings(context)
+        if "dashboard_url" not in settings.model_fields_set:
+            # Links to reviews lead to this dashboard. ``call_app`` takes its settings from ``context.obj``.
             context.obj.settings = settings.model_copy(update={"dashboard_url": get_listener_url(listener)})
-        call_app(context, serve, traced=True)
+        call_app(context, lambda app: serve(app, listener), traced=True)
     stderr.print("Stopped. Open runs continue at the next start.")
 
 

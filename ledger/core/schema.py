@@ -245,10 +245,10 @@ def parse_schema(document: Mapping[str, Any]) -> DestinationSchema:
             f"The document is not a valid Infrahub schema ({type(exc).__name__}: {exc}).",
             next_action="check that the address is an Infrahub server of version 1.x",
         ) from exc
-    main = document.get("main")
+    schema_hash = document.get("main")
     for name, kind in nodes.items():
         nodes[name] = _inherit_field_ids(_resolve_key_matching(kind, generics), generics)
-    return DestinationSchema(kinds={**generics, **nodes}, hash=main if isinstance(main, str) else None)
+    return DestinationSchema(kinds={**generics, **nodes}, hash=schema_hash if isinstance(schema_hash, str) else None)
 
 
 def list_nodes(document: Mapping[str, Any]) -> list[Mapping[str, Any]]:
@@ -267,8 +267,9 @@ def _resolve_key_matching(kind: Kind, generics: Mapping[str, Kind]) -> Kind:
     parents = [generic for generic in parents if generic.uniqueness_constraints]
     constraints = _get_constraint_paths(kind)
     searches_generic = any(constraints <= _get_constraint_paths(generic) for generic in parents)
-    matched = not searches_generic or any(_has_key_constraint(generic) for generic in parents)
-    return kind if matched else replace(kind, key_is_matched=False)
+    if searches_generic and not any(_has_key_constraint(generic) for generic in parents):
+        return replace(kind, key_is_matched=False)
+    return kind
 
 
 def _inherit_field_ids(kind: Kind, generics: Mapping[str, Kind]) -> Kind:

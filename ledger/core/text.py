@@ -51,7 +51,7 @@ def _escape_char(char: str) -> str:
 
 
 def shorten_text(text: str, limit: int = MAX_TEXT_LENGTH) -> str:
-    """Escape ``text`` and truncate it to at most ``limit`` characters."""
+    """Escape ``text`` and truncate it to at most ``limit`` characters. Escaping can make it longer."""
     if len(text) <= limit:
         escaped = escape_text(text)
         if len(escaped) <= limit:
@@ -99,7 +99,7 @@ def _escape_json_char(match: re.Match[str]) -> str:
     code = ord(char)
     if code <= 0xFFFF:
         return f"\\u{code:04x}"
-    high, low = divmod(code - 0x10000, 0x400)
+    high, low = divmod(code - 0x10000, 0x400)  # JSON writes a larger code point as a UTF-16 surrogate pair.
     return f"\\u{0xD800 + high:04x}\\u{0xDC00 + low:04x}"
 
 
