@@ -67,7 +67,8 @@ def build_commit(
     _require_unaltered(artifact)
     _require_checksum(manifest, expected_checksum)
     removed = collect_removed(artifact.operations)
-    if removed and not (policy.allow_deletes or manifest.holds):  # The approval of a held plan is the consent.
+    may_delete = policy.allow_deletes or bool(manifest.holds)  # The approval of a held plan is the consent.
+    if removed and not may_delete:
         raise DeletesNotAllowedError(manifest.run_id, len(removed))
     record = _load_run_record(run_dir, configuration)
     config_version = _verify_config_version(record, manifest, configuration or record.find_input(run_dir))

@@ -94,6 +94,7 @@ def build_problem(exception: Exception) -> ProblemDetails:
     if isinstance(exception, ApplyLedgerError):
         status, code = get_http_status(exception), exception.code
         message, next_action = exception.message, exception.next_action
+        # Every error has a finding, but without a failed check it only repeats the message.
         if exception.findings[0].checked or isinstance(exception, ErrorGroup):
             findings = list(exception.findings[:MAX_LISTED_FINDINGS])
     elif isinstance(exception, HTTPException):

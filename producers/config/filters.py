@@ -133,7 +133,9 @@ def _is_within(field: Any, value: Any) -> bool:
             field = str(interface.ip)
     is_ip_within(field, field)  # Raises for text that is no address, even if no network is of its family.
     networks = value if isinstance(value, list) else [value]
-    return any(is_ip_within(field, network) for network in networks if (":" in network) == (":" in field))
+    is_ipv6 = ":" in field
+    same_family = [network for network in networks if (":" in network) == is_ipv6]
+    return any(is_ip_within(field, network) for network in same_family)
 
 
 _PREDICATES: dict[str, _Predicate] = {

@@ -1,4 +1,9 @@
-"""Compilation of a document's operations into one desired state per object, without I/O (ADR 0031)."""
+"""Compilation of a document's operations into one desired state per object, without I/O (ADR 0031).
+
+An entry finds its object by a *key*, or else *by value*: by its scalar attributes and its peers. The *scope* is what an
+operation's selector requires. A *root* is an object that an operation deletes, and a *member* one that the cascade of
+that delete takes with it.
+"""
 
 from __future__ import annotations
 
@@ -73,7 +78,7 @@ class Compiler:
         self._findings = findings
         self._object_ids: dict[str, str] = {}  # By client id.
         self._creators: dict[str, tuple[Operation, Entry]] = {}  # By the id of each new object.
-        self._matched_by_value: set[str | None] = set()  # The client ids of the entries that have no key.
+        self._matched_by_value: set[str | None] = set()  # The client ids of the entries that found an object by value.
         # By object id and relationship: the references that may point to a later entry.
         self._deferred: dict[tuple[str, str], tuple[Operation, Entry]] = {}
 
@@ -91,7 +96,7 @@ class Compiler:
                 self.graph.update(object_id, {name: peers}, override=False)
                 if name == TEMPLATE_FIELD:
                     self.copies.watch(object_id)
-            if name not in item.peers:
+            if name not in item.peers:  # The block above reported an error. Do not report the field as missing too.
                 item.invalid_fields |= {name}
 
     def locate_deletes(self) -> dict[str, str]:
@@ -167,7 +172,7 @@ class Compiler:
         entries = operation.entries
         keys = [operation.get_match_key(self.graph.schema.kinds[kind]) for kind in operation.selector.kinds]
         if not all(keys):
-            # Without a key, entries are matched by value. An entry must not take the object of one that says more.
+            # Entries with more values are matched first, so that a vaguer one cannot take their object.
             entries = sorted(entries, key=lambda entry: len(entry.values), reverse=True)
         seen: dict[str, Entry] = {}  # The entries of this operation so far, by the id of their object.
         for entry in entries:
@@ -176,7 +181,8 @@ class Compiler:
                 object_id = self._declare(operation, entry, match)
                 seen[object_id] = entry
         # After an error, the object of the failed entry would look unwanted.
-        if operation.action in ("destroy", "reconcile") and len(seen) == len(entries):
+        is_every_entry_declared = len(seen) == len(entries)
+        if operation.action in ("destroy", "reconcile") and is_every_entry_declared:
             self._select_deletes(operation, scope)
 
     def _resolve_scope(self, operation: Operation) -> Fields | None:
@@ -186,7 +192,7 @@ class Compiler:
         for name, references in selector.peers.items():
             kinds = {peer for kind in selector.kinds for peer in self._list_peer_kinds(kind, name)}
             if operation.action == "destroy" and not all(self._find(kinds, item) for item in references):
-                return None  # An earlier run of this teardown may have removed it.
+                return None  # An earlier run of this document may have removed it.
             scope[name] = tuple({self._resolve(kinds, name, item) for item in references})
         return scope
 
@@ -234,12 +240,12 @@ class Compiler:
         """
         links = {}
         for name in entry.peers:
-            with suppress(_CompileError):  # A peer that comes later is compared at the end.
+            with suppress(_CompileError):  # A peer that comes later is compared by _require_same_peers.
                 links[name] = self._resolve_field(entry, name)
         given = {name: value for name, value in scalars.items() if name in entry.values or name in scope}
 
         exact = self.graph.find([entry.kind], {**scalars, **links})
-        if exact or not (given or links):
+        if exact or not (given or links):  # With nothing to compare, the next search would find every object.
             return exact
         # Next, accept objects that have further values, unless another entry has taken them.
         with_more_values = self.graph.find([entry.kind], given | links)

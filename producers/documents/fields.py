@@ -100,7 +100,7 @@ def _parse_value(attribute: Attribute, value: Any) -> Any:
     if attribute.is_secret:
         raise ParseError(f"Field {name!r} is a password, which a plan never stores", "remove it and set it in Infrahub")
     if value is None and (attribute.read_only or attribute.default is not None):
-        return None
+        return None  # Infrahub supplies the value, so null is valid even if the field is mandatory.
     if attribute.kind in BOOLEAN_KINDS and isinstance(value, Unquoted):
         value = _BOOLEANS.get(value.lower(), value)
     if attribute.kind in TYPED_KINDS:
@@ -113,7 +113,8 @@ def _parse_value(attribute: Attribute, value: Any) -> Any:
     if problems:
         expected, found = problems[0]
         # A misplaced object may contain a password. The description of a pool request does not quote it.
-        if _contains_mapping(value) and (attribute.kind in ("JSON", "Any") or not is_pool_request(value)):
+        is_described_as_pool_request = attribute.kind not in ("JSON", "Any") and is_pool_request(value)
+        if _contains_mapping(value) and not is_described_as_pool_request:
             found = "a list or a mapping"
         raise ParseError(f"Field {name!r} must be {expected}, but is {found}", "correct the value")
     return value

@@ -52,7 +52,7 @@ class Report:
     """The errors and warnings of a document."""
 
     def __init__(self) -> None:
-        self.warnings: dict[str, str] = {}
+        self.warnings: dict[str, str] = {}  # The text with its location, by message.
         self._errors: dict[Finding, Location] = {}
 
     @property
@@ -165,7 +165,7 @@ class Operation:
         number: The position in the document, counted from 1.
         kind: The ``object``: a node kind or a generic.
         selector: The scope or filter. Without one, it selects every object of ``kind``.
-        match_on: The ``matchOn``, if there is one. Every entry has these fields.
+        match_on: The ``matchOn``, if there is one. Every entry has these fields. ``*`` matches by value.
         target: The ``id`` of an update, or the ``id`` in the filter of a destroy.
         entries: One for an update, and none for a destroy.
     """
@@ -186,7 +186,7 @@ class Operation:
         """
         if self.match_on is None:
             return find_default_key(kind)
-        return () if isinstance(self.match_on, str) else self.match_on
+        return () if isinstance(self.match_on, str) else self.match_on  # The only string is "*".
 
 
 @dataclass(slots=True)

@@ -113,6 +113,7 @@ class ObjectFileConverter:
             return {relationship.name: None}
         is_many = relationship.cardinality == "many"
         items = value if is_many and isinstance(value, list) else [value]
+        # The last nested block replaces this. Without any, the relationship's own peer kind decides.
         parent_link = self._find_parent_link(relationship, relationship.peer)
         peers: list[Any] = []
         for item in items:

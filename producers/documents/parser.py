@@ -325,7 +325,7 @@ class _Parser:
         for kind in keyless:
             if operation.action == "upsert":
                 self.report.warn(operation.location, f"{kind} is matched by value, so a changed entry is a new object.")
-            elif has_entries or len(keyless) == len(kinds):
+            elif has_entries or len(keyless) == len(kinds):  # Without entries, one kind with a key is enough.
                 self.report.add(operation.location, f"{kind} has no key to reconcile on", 'set matchOn, or use "*"')
 
     def _check_entry_keys(self, operation: Operation, bodies: LocatedTable, scope: Any) -> None:
@@ -350,6 +350,7 @@ class _Parser:
                     self.report.add(entry.location, problem, "merge them, or add a field to matchOn", entry.client_id)
 
     def _get_key(self, operation: Operation, kind: str) -> tuple[str, ...]:
+        """Return what ``operation.get_match_key`` does, but take a default key from the cache."""
         if operation.match_on is None:
             return self._get_default_key(kind)
         return operation.get_match_key(self.schema.kinds[kind])

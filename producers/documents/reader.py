@@ -172,7 +172,8 @@ class _YamlReader(_Reader):
         if isinstance(event, yaml.AliasEvent):
             value, size = self.anchors.get(str(event.anchor), (None, 0))
             self.size += size
-            if not size or self.size > MAX_EXPANSION + len(self.text):
+            is_undefined = size == 0
+            if is_undefined or self.size > MAX_EXPANSION + len(self.text):
                 raise yaml.MarkedYAMLError(problem="an alias is undefined or too large", problem_mark=mark)
             return value
         if event.tag not in (None, "!", "tag:yaml.org,2002:str"):

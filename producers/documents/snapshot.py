@@ -145,7 +145,7 @@ class _Builder:
 
     def build(self) -> Snapshot:
         """Return the snapshot of what :meth:`read` has read."""
-        for kind in sorted(self._nodes):
+        for kind in sorted(self._nodes):  # The keys of one kind limit those of the next, so the order is fixed.
             self._choose_keys(self._schema.kinds[kind])
         for kind in self._chosen:
             for node in self._nodes[kind].values():

@@ -98,7 +98,10 @@ class TemplateCopies:
                         self._copy_components(copy_id, original)
 
     def _copy(self, kind: Kind, original: str, parent_field: str, parent_id: str) -> Iterable[str]:
-        """Add the copy of a component template unless an entry has its key, and return the new objects that have it."""
+        """Add the copy of the component template ``original``, unless an object already has its key.
+
+        Return the id of the copy, or else the ids of the objects with that key which the document creates.
+        """
         graph = self._graph
         fields = {name: graph.get(original, name) for name in sorted(_list_copied_fields(graph.schema, kind))}
         fields[parent_field] = (parent_id,)

@@ -35,7 +35,7 @@ def find_tenant_links(schema: DestinationSchema, tenant: str, written: Collectio
             for peer in kinds.keys() & schema.concrete_kinds(link.peer):
                 if (name in written or peer in written) and not _is_mirror(schema, link, peer):
                     links.setdefault(name, set()).add(link.name)
-                    links.setdefault(peer, set())
+                    links.setdefault(peer, set())  # check_tenants takes a kind that is not listed as shared.
     return links
 
 
@@ -48,7 +48,7 @@ def check_tenants(graph: Graph, tenant: str, links: dict[str, set[str]], deleted
         links: The result of :func:`find_tenant_links`.
         deleted: The ids of the objects that the document deletes.
     """
-    for holder in graph.find(links, {}):
+    for holder in graph.find(kinds=links, fields={}):  # Every object of these kinds.
         own_tenants = set(graph.get(holder, tenant))
         if not own_tenants or holder in deleted:
             continue

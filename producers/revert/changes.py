@@ -40,7 +40,7 @@ class RunChanges:
     """The effects of a run. An object that an earlier revert created again has its current id.
 
     Attributes:
-        written: The values that the run sent, by node and attribute. A step adds a second one.
+        written: The values that the run sent, by node and attribute. There are several if it wrote in steps.
         previous: The values that they replaced. None stands for a default too.
         added, dropped: Links, each by the end that the plan has.
         names: The identity of each object in the plan.
@@ -128,7 +128,7 @@ class ChangeReader:
         await self._identify_peers([operation for operation, _ in effective])
         for operation, node in effective:
             self._changes.names[node] = operation.identity
-            if operation.cascade:
+            if operation.cascade:  # A delete.
                 self._changes.removed |= {self._point(item.kind, item.id): item for item in operation.cascade}
             else:
                 await self._add_write(operation, node)
@@ -136,6 +136,7 @@ class ChangeReader:
         return self._changes
 
     def _point(self, kind: str, node_id: str) -> PeerPointer:
+        """Return a pointer to a node, or to the one with which an earlier revert has replaced it."""
         return PeerPointer(kind, self._history.get_current_id(node_id))
 
     async def _read_updates(self) -> None:
@@ -155,7 +156,8 @@ class ChangeReader:
         node_id = node_id or await self._find_unconfirmed_create(operation)
         if node_id is None:
             return None
-        if not operation.cascade:
+        is_delete = bool(operation.cascade)
+        if not is_delete:
             self._ids[object_key(operation.kind, operation.identity)] = node_id
         elif confirmed_id is None and await self._lookup.read([(operation.kind, node_id, ())]):
             return None  # The outcome of the delete is unknown, and the object is still there.
@@ -191,7 +193,7 @@ class ChangeReader:
 
     async def _add_write(self, operation: PlannedOperation, node: PeerPointer) -> None:
         changes = self._changes
-        line = self._updates.get(operation.target)
+        line = self._updates.get(operation.target)  # What the plan observed, or None unless it planned an update.
         # A create is an upsert, so one that hit a known node did not create it.
         if operation.action == "create" and not self._history.was_known(self._run.outcomes[operation.target] or ""):
             changes.created.add(node)
@@ -244,8 +246,8 @@ class ChangeReader:
         if node_id := self._lookup.get_peer_ids(peer).pop():
             return node_id
         key = object_key(peer["peer_kind"], peer["identity"])
-        holders = await self._run.ledger.find_nodes_by_key(self._run.binding_id, [key])
-        return holders[key][-1] if holders else None
+        ids_by_key = await self._run.ledger.find_nodes_by_key(self._run.binding_id, [key])
+        return ids_by_key[key][-1] if ids_by_key else None
 
     def _add_links_of_removed_objects(self, planned: Sequence[PlannedOperation]) -> None:
         """Record every observed link to or from a removed object as dropped, apart from the link to its template."""

@@ -1,4 +1,8 @@
-"""The state that undoes a run: a three-way merge of what it found, what it left and what the destination has now."""
+"""The state that undoes a run: a three-way merge of what it found, what it left and what the destination has now.
+
+The holder of a *link* is the object that has the field. The holder of a *claim* is a source, here always another than
+the run's. A link is *frozen* if the revert must leave it as it is now.
+"""
 
 from __future__ import annotations
 
@@ -85,6 +89,7 @@ class Inverse:
         for template in templates:
             for link in iter_links(template):
                 copied_ids.update((link.holder.id, link.peer.id))
+        # Apart from what the run linked, an unchanged copy refers only to new objects and to its template's peers.
         references = filter(self.links.is_reference, set(iter_links(item)) - self.links.added)
         return all(link.peer.id in created or link.peer.id in copied_ids for link in references)
 
@@ -210,38 +215,41 @@ class Inverse:
         added, dropped = relationship & self.links.added, relationship & self.links.dropped
         current, previous = self._get_peers(end), {link.peer for link in dropped}
 
+        # A link cannot come back if its peer is gone and the revert does not create it again.
         frozen = {link for link in dropped if link.peer.id not in self.nodes and link.peer not in self.objects}
         if frozen:
             self.changes.notes[end.holder].append(f"a previous peer in {end.field} has been deleted since the run")
 
-        holders = self._find_link_holders([link for link in added if link.peer in current], bool(previous))
-        holder = min(holders.values(), default=None)
+        still_linked = [link for link in added if link.peer in current]
+        claimed = self._find_claimed_links(still_linked, is_replacement=bool(previous))
+        claimant = min(claimed.values(), default=None)
         is_edited = False
         if self.links.is_single(end) and current != previous:
             # A single peer is replaced as a whole, like the value of an attribute.
             previous_id = min(previous).id if previous else None
-            holder = holder or self.history.find_holder(end.holder, end.field, previous_id)
+            claimant = claimant or self.history.find_holder(end.holder, end.field, previous_id)
             is_edited = current != {link.peer for link in added if link.peer.id in self.nodes}
-            if frozen or holder or is_edited:
+            if frozen or claimant or is_edited:
                 frozen = relationship
-        if holder or is_edited:
-            self._add_link_conflict(relationship, holder)
-        return frozen | holders.keys()
+        if claimant or is_edited:
+            self._add_link_conflict(relationship, claimant)
+        return frozen | claimed.keys()
 
-    def _find_link_holders(self, links: Sequence[Link], is_replacement: bool) -> dict[Link, str]:
+    def _find_claimed_links(self, links: Sequence[Link], is_replacement: bool) -> dict[Link, str]:
         """Return, for each link that another source claims at either end, one such source."""
-        holders = {}
+        claimed = {}
         for link in links:
             sources: set[str] = set()
             for node, name, peer in self.links.list_ends([link]):
                 owned = self.history.get(node)
                 # Whether the peer of an owned field may be replaced depends on its owner, not on who else claims it.
-                if not (is_replacement and name in owned.owners):
-                    sources.update(owned.list_linking_sources(name, peer.id))
+                if is_replacement and name in owned.owners:
+                    continue
+                sources.update(owned.list_linking_sources(name, peer.id))
             sources.discard(self.history.source)
             if sources:
-                holders[link] = min(sources)
-        return holders
+                claimed[link] = min(sources)
+        return claimed
 
     def _spread_frozen_links(self, relationships: Sequence[set[Link]], frozen: set[Link]) -> set[Link]:
         """Return ``frozen`` and all that follows from it.

@@ -29,7 +29,8 @@ class OwnershipHistory:
     """The ownership around a run of ``source``, for only the objects that its revert concerns.
 
     Attributes:
-        now: The present ownership of the nodes that were passed to :meth:`fetch`.
+        now: The present ownership of the nodes that were passed to :meth:`fetch`, and of those that earlier reverts
+            have created again.
     """
 
     def __init__(self, ledger: Ledger, binding_id: int, source: str, run: RunOwnership, restored: Ownership) -> None:
@@ -97,19 +98,20 @@ class OwnershipHistory:
         before, after, now = self._get_versions(node)
         owners = self._list_previous_owners(node)
         restore = Restoration(owners=owners, orphan_of=before.orphan_of)
-        restored = self._translate_claim(before, get_name)
+        restored_claim = self._translate_claim(before, get_name)
         if name != node.id:
             # The plan creates the object again. It gets its old claim and its origin back.
             origin = {"created_by": before.created_by, "former_ids": [*before.former_ids, node.id]}
             restore = restore.model_copy(update=origin)
         else:
             claim_after, claim_now = self._translate_claim(after, get_name), self._translate_claim(now, get_name)
-            restored = _merge_claims(restored, claim_after, claim_now)
-            if not owners and same_bytes(dict(restored), dict(now.claims.get(self.source, Claim()))):
+            restored_claim = _merge_claims(restored_claim, claim_after, claim_now)
+            if not owners and same_bytes(dict(restored_claim), dict(now.claims.get(self.source, Claim()))):
                 return None
 
-        claim = restored if any(dict(restored).values()) else None
-        forced = sorted(field for field in restored.fields if owners.get(field) == self.source)
+        claim = restored_claim if any(dict(restored_claim).values()) else None  # An empty claim is no claim.
+        # The fields that the source takes back from their present owner.
+        forced = sorted(field for field in restored_claim.fields if owners.get(field) == self.source)
         contested = now.find_contested(self.source, claim) | {field: now.get_owned_value(field) for field in forced}
         return ClaimChange(kind=node.kind, node=name, claim=claim, forced=forced, contested=contested, restore=restore)
 

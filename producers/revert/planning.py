@@ -91,7 +91,8 @@ class _Revert:
         self._claims = ClaimIndex(self._history.source, self._history.now, context.mapping, context.destination)
         self._created = {node.id: node for node in self._changes.created if node.id in graph.objects}
         self._edits = {node_id: inverse.find_edits(graph.objects[node_id]) for node_id in self._created}
-        self._rows: dict[str, Row] = {}  # The planner's row for each declared object, by its old node id.
+        # The planner's row for each declared object, by its old node id. It is empty until compute() has planned.
+        self._rows: dict[str, Row] = {}
 
     async def compute(self) -> ComputedPlan:
         inverse = self._inverse
@@ -101,9 +102,9 @@ class _Revert:
 
         replaced = self._list_replaced_relationships()
         first, last = self._split_deletes(self._created.keys() - blocked, replaced)
-        await self._planner.delete_first(first, self._keep_member, replaced)
+        await self._planner.delete_first(first, self._explain_kept_member, replaced)
         objects = [inverse.objects[node] for node in sorted(inverse.objects)]
-        computed = await self._planner.compute(objects, last, self._keep_member)
+        computed = await self._planner.compute(objects, last, self._explain_kept_member)
 
         self._rows = {item.id: row for item, row in zip(objects, computed.matches.rows, strict=True)}
         computed = replace(computed, claims=self._restore_claims(computed))
@@ -149,7 +150,7 @@ class _Revert:
         last = dict.fromkeys(sorted(still_needed), _DELETE_ORIGIN)
         return first, last
 
-    def _keep_member(self, _root: str, member: RemovedObject) -> str | None:
+    def _explain_kept_member(self, _root: str, member: RemovedObject) -> str | None:
         return self._explain_kept(member.id)
 
     def _explain_kept(self, node_id: str) -> str | None:
@@ -231,7 +232,7 @@ class _Revert:
                 reasons.append(f"not restorable: {notes}")
                 warnings.append(f"{format_object(node.kind, self._inverse.get_identity(node))}: {reasons[-1]}.")
             key = self._get_name(node.id)
-            line = lines.get(key) or self._cover(node, len(lines))
+            line = lines.get(key) or self._build_coverage_line(node, len(lines))
             lines[key] = _annotate(line, reasons, conflicts).model_copy(update={"blocker": blocked.get(node.id)})
         return replace(computed, coverage=list(lines.values()), warnings=warnings)
 
@@ -255,7 +256,7 @@ class _Revert:
                 reasons = ["it conflicts with an object that now has its key"]
             self._changes.notes[node] += reasons or ["it needs an object that is left out"]
 
-    def _cover(self, node: PeerPointer, number: int) -> CoverageLine:
+    def _build_coverage_line(self, node: PeerPointer, number: int) -> CoverageLine:
         """Return the line of an object without a write. It has an entry of its own, as its key may be used twice."""
         entry = MappingEntry(index=len(self._planner.context.mapping.kinds) + number, name=node.kind)
         identity = self._inverse.get_identity(node)

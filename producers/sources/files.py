@@ -200,7 +200,8 @@ def _parse_header(cells: Sequence[str]) -> list[str]:
     if len(names) == 1 and any(delimiter in names[0] for delimiter in ",;\t"):
         raise csv.Error("the header uses another delimiter")
     for name in filter(None, names):
-        if names.count(name) > 1 or any(other.startswith(f"{name}.") for other in names):
+        is_also_nested = any(other.startswith(f"{name}.") for other in names)  # As with "site" and "site.id".
+        if names.count(name) > 1 or is_also_nested:
             raise csv.Error(f"the column {name!r} is defined more than once")
     return names
 

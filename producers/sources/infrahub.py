@@ -73,7 +73,7 @@ class InfrahubSource:
         if paths <= {("id",), ("__typename",)}:
             return {"id": peer.id, "__typename": peer.kind}
         key = (peer.kind, paths)
-        if peer.id not in self._peers.get(key, ()):
+        if peer.id not in self._peers.get(key, ()):  # The kind is unread, or the peer is newer than that read.
             self._peers[key] = {row["id"]: row for row in self._read(self._get_kind(peer.kind), paths)}
         if peer.id not in self._peers[key]:
             raise self._build_error(f"{peer.kind} {peer.id} was deleted during the read", "plan again")

@@ -15,6 +15,7 @@ import httpx
 
 from producers.sources.http import RestSettings
 
+# The patterns match whole keys after _normalise. "entrie" is the stem of "entries".
 _ROWS = "(item|element|result|record|row|entrie|hit|object)s?"
 _SECTION = re.compile(r".*(meta|pag(e|ing|ination)|link|cursor|info|next).*")
 _TOTAL = re.compile(rf"total(count|size|{_ROWS}(count)?)?|{_ROWS}total|numfound|odatacount")
@@ -58,7 +59,7 @@ def parse_hints(response: httpx.Response, envelope: Mapping[str, Any], settings:
             values.setdefault(_normalise(name.removeprefix("x-").removeprefix("pagination")), text)
     if "/" in response.headers.get("content-range", ""):
         values.setdefault("total", response.headers["content-range"].rpartition("/")[2])
-    if response.links.keys() & {"next", "prev", "first", "last"}:
+    if response.links.keys() & {"next", "prev", "first", "last"}:  # Without "next", this is the last page.
         values["linknext"] = response.links.get("next", {}).get("url")
 
     totals = _select_path(envelope, settings.total_path) if settings.total_path else _select(values, _TOTAL)
@@ -129,7 +130,7 @@ def _find_number(values: list[Any]) -> int | None:
 
 
 def _select_path(envelope: Any, path: str) -> list[Any]:
-    """Return the value at a dotted path in a list, which is empty if the path does not exist."""
+    """Return ``[value]`` for the value at a dotted path, or ``[]`` if the path does not exist."""
     for key in path.split("."):
         if not isinstance(envelope, dict) or key not in envelope:
             return []

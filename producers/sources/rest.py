@@ -39,7 +39,7 @@ class RestSource:
         self._context = context
         self._settings = RestSettings.resolve({**self.PRESET, **settings}, context.environ, overridden)
         self._client = RestClient(self._settings, base_directory)
-        self._single_pages: dict[str, SourcePage] = {}
+        self._single_pages: dict[str, SourcePage] = {}  # By endpoint: an only page, which count() keeps for rows().
         self.incomplete_read: str | None = None
         self.location = self._client.base_url
         self.effective_settings = self._settings.model_dump(exclude_defaults=True) | {"url": self.location}
@@ -67,7 +67,7 @@ class RestSource:
         if not page.has_ids:
             yield from _add_ids(list(pager.read_in_sequence(page)))
         elif is_offset and can_overlap_pages:
-            yield from self._create_pager(endpoint, query).read_by_offset()
+            yield from self._create_pager(endpoint, query).read_by_offset()  # This starts again from the first row.
         else:
             yield from pager.read_in_sequence(page)
         if not pager.is_end_certain:
@@ -87,7 +87,8 @@ class RestSource:
         else:
             keys = [default, resource, "results"]
         # An unknown API may reject "limit", so it gets that only if the user has set page_size.
-        if self.PRESET or "page_size" in self._settings.model_fields_set:
+        is_known_api = bool(self.PRESET)
+        if is_known_api or "page_size" in self._settings.model_fields_set:
             params = {self._settings.page_size_param: self._settings.page_size, **params}
         return Pager(self._client, self._settings, self._build_path(endpoint), params, keys)
 
@@ -109,7 +110,7 @@ class _DjangoSource(RestSource):
                     continue
                 with suppress(SourceUnreadableError):  # A plug-in need not list its endpoints.
                     endpoints += [f"plugins.{name}.{item}" for item in self._list_names(f"plugins/{name}/")]
-        # In a dotted name, an underscore stands for a hyphen.
+        # _build_path would turn the underscore of a dotted name into a hyphen, so such a name is given as a path.
         return [name.replace(".", "/") if "_" in name else name for name in endpoints]
 
     def _list_names(self, path: str) -> set[str]:

@@ -77,7 +77,7 @@ async def list_binding_runs(
     service: Service, binding_id: BindingId, query: Annotated[BindingRunsQuery, Query()]
 ) -> Page[Run]:
     """Return the runs of one destination in reverse commit order."""
-    await service.get_binding_row(binding_id)
+    await service.get_binding_row(binding_id)  # An unknown binding is a 404, not an empty list.
     return await paginate_runs(service.ledger, query.to_filter(binding_id), query.cursor, query.limit)
 
 
@@ -132,7 +132,7 @@ async def list_commands(
     service: Service, binding_id: BindingId, query: Annotated[Pagination, Query()]
 ) -> Page[RunCommand]:
     """Return the open and closed commands of a destination, newest first."""
-    await service.get_binding_row(binding_id)
+    await service.get_binding_row(binding_id)  # An unknown binding is a 404, not an empty list.
     scope = ["commands", binding_id]
     before = decode_cursor(query.cursor, scope, (int,))[0] if query.cursor else None
     commands = await service.ledger.list_commands(binding_id, before=before, limit=query.limit + 1)

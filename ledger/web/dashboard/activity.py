@@ -78,7 +78,7 @@ async def load_activity(ledger: Ledger, period: Period | None, now: datetime) ->
 
     bucket = next((size for size in _BUCKETS if last - first <= size * MAX_BARS), _BUCKETS[-1])
     first = min(first, last - bucket * (MIN_BARS - 1))
-    start = first - (first - _MONDAY) % bucket
+    start = first - (first - _MONDAY) % bucket  # Round down to the start of a bucket.
     starts = [start + bucket * index for index in range((last - start) // bucket + 1)]
     bars = {time: Bar(time, time + bucket, {}) for time in starts}
     for row in await ledger.count_operations(start, bucket, until=starts[-1] + bucket):

@@ -109,7 +109,7 @@ async def commit(request: Request, service: Service, form: Annotated[CommitForm,
             error=exc,
             entered=form.model_dump(),
         )
-    if receipt.binding_id is None or receipt.command_id is None:
+    if receipt.binding_id is None or receipt.command_id is None:  # It was published to Kafka, and is not stored yet.
         return RedirectResponse(href("/runs", submitted="commit"), status_code=303)
     return _redirect_to_run(receipt.binding_id, receipt.run_id, "commit")
 
@@ -174,7 +174,7 @@ async def _render_run_form(
     form: ResumeForm | StopForm,
     error: ApplyLedgerError | None = None,
 ) -> Response:
-    service.require_writable()
+    service.require_writable()  # A read-only server shows an error instead of the form.
     command = "resume" if isinstance(form, ResumeForm) else "stop"
     if isinstance(error, IdempotencyConflictError):
         # A retry normally keeps its key (G7), but this one belongs to another command.
@@ -197,9 +197,10 @@ async def _load_run(service: WebService, binding_id: int, run_id: str, error: Ap
     try:
         return await service.get_run(binding_id, run_id)
     except ApplyLedgerError as exc:
-        if error is None or get_http_status(exc) < 500:
-            raise
-        return None
+        was_submitted = error is not None
+        if was_submitted and get_http_status(exc) >= 500:
+            return None
+        raise
 
 
 def render_form(

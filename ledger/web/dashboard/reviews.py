@@ -69,6 +69,7 @@ async def decide(
         return await _render_review(service, request, binding_id, run_id, ReviewQuery(), form, exc)
     if approval.state == "approved":
         return RedirectResponse(build_run_url(binding_id, run_id), status_code=303)
+    # The remainder is the run with the changes that were not selected.
     next_run = approval.remainder if form.decision == "reject_selected" else None
     return RedirectResponse(build_run_url(binding_id, next_run or run_id) + "/review", status_code=303)
 
@@ -118,7 +119,10 @@ async def _render_review(
 
 
 def _list_offered_decisions(run: Run, caller: Caller) -> list[str]:
-    """Return the decisions for which the page has a button. The database enforces the same rules."""
+    """Return the decisions for which the page has a button. The database enforces the same rules.
+
+    ``lift`` undoes a rejection. Its button submits ``approve``.
+    """
     approval = run.approval
     if approval is None or approval.state not in ("waiting", "rejected") or not caller.has(Permission.DECIDE):
         return []
@@ -128,6 +132,7 @@ def _list_offered_decisions(run: Run, caller: Caller) -> list[str]:
     if caller.role is not Role.APPROVER:
         return []
     if approval.request.needs_approver and is_same_person(run.actor, caller.name):
+        # Those who committed a plan may reject it, but not approve it.
         return [decision for decision in decisions if decision == "reject"]
     return decisions
 

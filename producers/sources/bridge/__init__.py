@@ -150,7 +150,10 @@ class AdapterSource:
         return {"config": document, "models": models}
 
     def _choose_directory(self, base_directory: Path) -> Path:
-        """Return the configuration's folder, unless its paths start at the current one, as in infrahub-sync."""
+        """Return the folder in which the adapter's paths exist: the configuration's, or else the current one.
+
+        infrahub-sync resolves them from the current folder, so a configuration that was written for it may need that.
+        """
         paths = [self._spec.partition(":")[0], *self._adapter_paths]
         for directory in (base_directory, Path.cwd()):
             if any((directory / path).exists() for path in paths if path != self._config.source.name):

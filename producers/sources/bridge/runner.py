@@ -23,6 +23,7 @@ _TYPES: dict[str, Any] = {"str": str, "int": int, "bool": bool, "list": list[Any
 def main() -> None:
     """Answer the request on stdin."""
     request = json.load(sys.stdin)
+    # Keep a private copy of stdout for the reply, and send whatever else is printed to stderr.
     output = os.fdopen(os.dup(sys.stdout.fileno()), "w")
     os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
     logging.basicConfig(level=logging.INFO)
@@ -107,6 +108,7 @@ def _export(item: Any) -> dict[str, Any]:
     """Return an object as a row. A field that is null, or that the adapter never set, is left out."""
     row = {"id": item.get_unique_id(), **item.get_identifiers()}
     for name, value in item.get_attrs().items():
+        # Appending to a default list does not add the field to model_fields_set.
         is_appended = isinstance(value, list) and value != type(item).model_fields[name].default
         if value is not None and (name in item.model_fields_set or is_appended):
             row[name] = value
