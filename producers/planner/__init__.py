@@ -33,6 +33,8 @@ claim, owner
 dropped, adopted, displaced
     A node that the source has mapped but no longer has a row for; one that existed before any source mapped it; and a
     dropped one whose key a renamed row takes.
+holder, release
+    The object that has a unique value, a peer or a reference, and to give that up. A source also *releases* a claim.
 draft, operation, step
     A create or update that is still being planned, its form in the plan, and a second operation that writes the
     fields which had to wait.
@@ -62,6 +64,7 @@ pass, safe plan, held plan
     that wait with their dependants.
 request, withdraw
     A committed held plan. A pass withdraws a change of a request or a rejection that the source no longer asks for.
+    ``PlanRequest`` is something else: the input of the planner.
 hold, guard
     The reason why a change waits for a person, and a check that doubts changes which are valid but look accidental.
 template, component

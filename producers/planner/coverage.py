@@ -77,9 +77,9 @@ class _LineBuilder:
         self._problems = problems
         self._kind_tiers = _compute_kind_tiers(context.mapping)
         # The fields that all lines of a mapping entry share. Most lines are copies of these with an identity.
-        self._templates = {entry.index: self._build_template(entry) for entry in context.mapping.entries}
+        self._base_lines = {entry.index: self._build_base_line(entry) for entry in context.mapping.entries}
 
-    def _build_template(self, entry: EntryMapping) -> CoverageLine:
+    def _build_base_line(self, entry: EntryMapping) -> CoverageLine:
         filters = [
             {
                 "field": ".".join(condition.path),
@@ -100,7 +100,7 @@ class _LineBuilder:
 
     def _build_line(self, entry: EntryMapping, /, **values: Any) -> CoverageLine:
         """Return a line of a mapping entry, from values that are in canonical form already."""
-        return CoverageLine.model_validate(vars(self._templates[entry.index]) | values, context=DECODED)
+        return CoverageLine.model_validate(vars(self._base_lines[entry.index]) | values, context=DECODED)
 
     # Rows
 
@@ -145,7 +145,7 @@ class _LineBuilder:
         record, reason = item.record, self._explain_remaining_difference(item)
         values = {"identity": item.row.ref.identity, "destination_id": item.id, "client_id": record.client_id}
         if reason is None and not item.conflicts:  # As for most objects, so save the cost of validation.
-            return self._templates[record.entry.index].model_copy(update=values)
+            return self._base_lines[record.entry.index].model_copy(update=values)
         action = "skip" if reason else "none"
         return self._build_line(record.entry, action=action, reason=reason, conflicts=list(item.conflicts), **values)
 

@@ -67,7 +67,8 @@ class EarlierDecisions:
         self._wanted = wanted
         self._waiting = context.ledger.waiting
         self._waiting_claims = context.ledger.waiting_claims
-        # Renames that were rejected as reassigned ids need no leaving out, because the matcher no longer makes them.
+        # There are two sorts of rejection. Those in ``_rejected`` forbid a change. Those in ``_rebound`` concern
+        # reassigned row ids, and only tell the matcher to go by key (see ``renames``).
         self._rejected = list_binding_rejections(context.ledger.rejected)
         binding = {(change.approval.run_id, change.target) for change in self._rejected}
         self._rebound = [item for item in context.ledger.rejected if (item.approval.run_id, item.target) not in binding]
@@ -121,9 +122,9 @@ class EarlierDecisions:
         ended += [claim for claim in judged_claims if claim.target not in held_targets]
         replaced += [claim for claim in judged_claims if claim.target in held_targets]
 
-        # Their rows must be matched by key until a plan has recorded the new row ids.
-        unapplied = self._wanted.targets - safe_targets
-        ended += [change for change in self._rebound if change.target not in unapplied and self._could_ask_for(change)]
+        # A rebound row must be matched by key until a plan has recorded its new row id.
+        postponed = self._wanted.targets - safe_targets
+        ended += [change for change in self._rebound if change.target not in postponed and self._could_ask_for(change)]
 
         if duplicate_of := self._find_duplicate(held, ended):
             return Withdrawals(ended, duplicate_of=duplicate_of)
@@ -198,10 +199,10 @@ class EarlierDecisions:
         if earlier.target in self._skipped_nodes:
             return False
         fields = {(earlier.target, name) for name in earlier.observed or ()}
-        if not earlier.forced.isdisjoint(self._conflicting_fields):
+        if earlier.forced & self._conflicting_fields:  # Only a pass with --force-conflicts would ask for it.
             return False
-        # An ordinary request cannot be applied once another source owns its field, so a conflict may end it.
-        if earlier.approval.rejection is not None and not fields.isdisjoint(self._conflicting_fields):
+        # A rejection outlasts a conflict. An ordinary request ends: it cannot write a field that another source owns.
+        if earlier.approval.rejection is not None and fields & self._conflicting_fields:
             return False
         return fields.isdisjoint(self._unwritten_fields)
 
@@ -326,8 +327,8 @@ def _is_independent(context: Context, item: DesiredObject, name: str) -> bool:
     """Return whether a field can keep its value without making another change of the plan invalid."""
     kind = item.row.kind
     is_unique = any(name in constraint.fields for constraint in list_constraints(context.schema, kind))
-    is_taken_over = any(conflict.field == name for conflict in item.conflicts)
-    if name in item.row.ref.identity or is_unique or is_taken_over:
+    has_conflict = any(conflict.field == name for conflict in item.conflicts)
+    if name in item.row.ref.identity or is_unique or has_conflict:
         return False
     if name not in item.peers:
         return True
@@ -335,7 +336,8 @@ def _is_independent(context: Context, item: DesiredObject, name: str) -> bool:
         return False
     peer_kinds = context.schema.concrete_kinds(item.kind.relationships[name].peer)
     reverse_ends = [context.mapping.get_reverse(kind, name, peer_kind) for peer_kind in peer_kinds]
-    return not any(end is not None and end.cardinality == "one" for end in reverse_ends)
+    has_single_reverse = any(end is not None and end.cardinality == "one" for end in reverse_ends)
+    return not has_single_reverse  # Another object may be waiting for the old peer's only place.
 
 
 def _keep_claim(context: Context, matches: Matches, item: DesiredObject, name: str) -> DesiredObject:

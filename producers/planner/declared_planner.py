@@ -133,7 +133,8 @@ class DeclaredPlanner:
         writes = compute_plan(self.context, declaration)
         if not self._first.origins and not last.origins:
             return writes
-        # Messages about blocked deletes name a declared object with its place in the document.
+        # Messages about blocked deletes name a declared object with its place in the document. Each object has one
+        # row, in the same order.
         labels = {item.id: row.peer_label for item, row in zip(declaration.objects, writes.matches.rows, strict=True)}
         self._first.graph.labels.update(labels)
         last.graph.labels.update(labels)

@@ -110,7 +110,8 @@ def _apply_drafts(graph: DeleteGraph, drafts: Iterable[Draft]) -> dict[str, set[
         holder = PeerPointer(draft.row.kind, draft.desired.id)
         for name in draft.list_changed_links():
             peers = {pointer.id: pointer for pointer in draft.links[name]}
-            current = [link for link in graph.links.get(holder.id, ()) if (link.holder, link.field) == (holder, name)]
+            ends = graph.links.get(holder.id, ())  # Both ends of each of its links.
+            current = [link for link in ends if (link.holder, link.field) == (holder, name)]
             for link in current:
                 if link.peer.id in peers:
                     continue

@@ -60,8 +60,8 @@ def compute_issuer(location: str) -> str:
 
 def _select_address_settings(settings: Mapping[str, Any]) -> dict[str, str]:
     """Return the settings that say where the rows are. A plug-in's unknown setting counts, to be safe."""
-    others = {*_CONNECTION_SETTINGS, *find_secret_settings(settings), "username", "params"}
-    return {name: str(value) for name, value in settings.items() if _is_set(value) and name not in others}
+    ignored = {*_CONNECTION_SETTINGS, *find_secret_settings(settings), "username", "params"}
+    return {name: str(value) for name, value in settings.items() if _is_set(value) and name not in ignored}
 
 
 def _is_set(value: Any) -> bool:
@@ -87,7 +87,8 @@ def _describe_key(entry: EntryTable, mapping: CompiledMapping) -> list[str]:
     description = [entry.name, *sorted(f"{field.name} {field.mapping} {field.static!r}" for field in fields)]
     inputs = [field.mapping or "" for field in fields]
     for transform in reversed(entry.transforms):  # A transform can use the result of an earlier one.
-        if any(transform.field in text for text in inputs):
+        may_feed_key = any(transform.field in text for text in inputs)  # A search in the text, which is not parsed.
+        if may_feed_key:
             inputs.append(transform.expression)
             description.append(f"{transform.field} {transform.expression}")
     return description

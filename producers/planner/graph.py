@@ -195,24 +195,24 @@ def _add_temporary_keys(context: Context, dependencies: Dependencies, graph: _Op
 
     If a and b swap their names, the order becomes: a to a temporary name, b to a, and then a's main operation to b.
     """
-    renames: Graph = {}  # The edges by which a write waits for another to release a key.
+    key_edges: Graph = {}  # The edges by which a write waits for another to release a key.
     for vertex, draft in graph.drafts.items():
         if draft in dependencies.releases:
             identifiers = context.mapping.kinds[draft.row.kind].identifiers
             key_releases = [item for item in dependencies.releases[draft] if item.field in identifiers]
-            renames[vertex] = [Edge(releaser.operation_id, name) for name, releaser in key_releases]
+            key_edges[vertex] = [Edge(releaser.operation_id, name) for name, releaser in key_releases]
     edges, operations, drafts = dict(graph.edges), dict(graph.operations), dict(graph.drafts)
-    for cycle in assign_tiers(renames).cycles:
+    for cycle in assign_tiers(key_edges).cycles:
         main, waiting = cycle[0], cycle[-1]  # The last one of a cycle waits for the key of the first.
         step = _build_temporary_rename(context, graph.drafts[main])
         if step is None:
             continue
         # The step names the object's parents too, so it follows their creates and renames.
-        parent_edges = [edge for edge in graph.edges[main] if edge.field in step.identity and edge not in renames[main]]
-        edges[step.operation_id] = parent_edges
+        identity_edges = [edge for edge in graph.edges[main] if edge.field in step.identity]
+        edges[step.operation_id] = [edge for edge in identity_edges if edge not in key_edges[main]]
         edges[main] = [*edges[main], Edge(step.operation_id)]
         edges[waiting] = [  # The key is now released by the step.
-            replace(edge, target=step.operation_id) if edge.target == main and edge in renames[waiting] else edge
+            replace(edge, target=step.operation_id) if edge.target == main and edge in key_edges[waiting] else edge
             for edge in edges[waiting]
         ]
         operations[step.operation_id] = step

@@ -84,7 +84,7 @@ async def mark_protected(
 
 
 def _is_own_value(protection: Protection, lineage: Lineage | None) -> bool:
-    """Return whether a value may be this sync's. A sync that has only a source protects values without an owner."""
+    """Return whether a value may be this sync's: the sync writes lineage without an owner, and the value has none."""
     return lineage is not None and lineage.owner is None and protection.owner is None
 
 

@@ -61,7 +61,7 @@ def record_needs(context: Context, computed: ComputedPlan) -> PlanContent:
     needs = _group_by_target(content, [*computed.needs, *both_ends, *claim_needs])
 
     coverage = []
-    for line in content.coverage:
+    for line in content.coverage:  # Each line takes its needs out, so that only the rest are left for the claims.
         line_needs = needs.pop(line.target, None) if line.target else None
         coverage.append(line.model_copy(update={"needs": line_needs}) if line_needs else line)
     if content.claims is None:
@@ -90,7 +90,7 @@ def _group_by_target(content: PlanContent, needs: Iterable[Need]) -> dict[str, l
 
 
 def _find_relinked_pairs(drafts: Sequence[Draft]) -> set[tuple[str, str]]:
-    """Return the target of each write with each peer that it gains or loses."""
+    """Return a pair ``(target, peer)`` for each peer that a write gains or loses. A new peer is named by its create."""
     targets = {draft.desired.id: draft.operation.target for draft in drafts}
     pairs = set()
     for draft in drafts:

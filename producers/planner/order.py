@@ -60,18 +60,19 @@ def order_changes(context: Context, diff: Diff, problems: Problems) -> OrderedCh
     # What the source may delete is executed or blocked. The other deletes are only recorded.
     recorded = [delete for delete in diff.deletes if delete.node.id not in prune.candidates]
 
+    tentative_deletes = plan_prune(context, diff, prune, problems)  # Rows that are skipped below can block some.
     # A displaced node counts as removed even if its delete is blocked. The write that takes its key then waits for
     # that delete and is skipped, whereas a collision would be an error that refuses the plan.
-    removed = plan_prune(context, diff, prune, problems).removed.keys() | (diff.matches.displaced & prune.candidates)
+    removed = tentative_deletes.removed.keys() | (diff.matches.displaced & prune.candidates)
     keys = check_collisions(context, diff.matches, diff.drafts, removed, problems)
     dependencies = find_dependencies(context, diff, removed, problems)
     ordering, pruned = _order_until_stable(context, diff, prune, dependencies, recorded, problems)
 
     # A node that a skipped row may describe is not missing from the source, so its delete is not even recorded.
     untouched = find_skipped_nodes(context, diff.matches, problems)
-    withdrawn = {delete.operation.operation_id for delete in recorded if delete.node.id in untouched}
+    unrecorded = {delete.operation.operation_id for delete in recorded if delete.node.id in untouched}
     return OrderedChanges(
-        operations=[operation for operation in ordering.operations if operation.operation_id not in withdrawn],
+        operations=[operation for operation in ordering.operations if operation.operation_id not in unrecorded],
         drafts=diff.list_planned_drafts(problems),
         recorded=[delete for delete in recorded if delete.node.id not in untouched],
         pruned=pruned,

@@ -64,7 +64,8 @@ def resolve_ownership(context: Context, matches: Matches, problems: Problems) ->
 
 def _add_undeclared_key(item: DesiredObject) -> DesiredObject:
     """Add the key fields that a document or a revert leaves out. An operation needs them, but they are not claimed."""
-    if not item.record.origin:  # Only the row of a sync has no origin, and it always has its key fields.
+    is_declared = bool(item.record.origin)
+    if not is_declared:  # The row of a sync always has its key fields.
         return item
     for name, part in item.row.ref.identity.items():
         if name in item.kind.attributes and name not in item.values:
@@ -236,7 +237,7 @@ class _PeerLists:
             if self._belongs_elsewhere(node, peer, reverse, is_linked=peer_id in linked):
                 continue
             is_claimed = peer_id in listed_by_others or self._is_claimed_on_peer(peer, reverse)
-            # A bad link cannot have meant a peer whose row is in order, because it would have found that.
+            # A bad link may have meant any peer but one with a planned row, which it would have found.
             if is_claimed or (is_incomplete and not self._has_planned_row(peer)):
                 kept.append(peer)
                 continue

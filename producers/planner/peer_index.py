@@ -150,7 +150,10 @@ class CopyIndex:
                     self._parents[kind].add(format_unique_id(context.mapping, ref.kind, ref.identity))
 
     def is_expected(self, kinds: Iterable[str], text: str) -> bool:
-        """Return whether a unique id contains that of such a new object. A wrong guess fails in the next pass."""
+        """Return whether a unique id names a parent that is created from a template with components of these kinds.
+
+        This is a guess. If it is wrong, the reference fails in the next pass.
+        """
         parts = text.split("__")
         # The parent can be anywhere in it, so try every run of parts: "sw1__eth0" gives sw1, eth0 and sw1__eth0.
         names = {"__".join(parts[start:stop]) for start, stop in combinations(range(len(parts) + 1), 2)}

@@ -151,9 +151,12 @@ def _is_made_by_peer(context: Context, graph: DeleteGraph, link: Link) -> bool:
     """
     end = graph.get_relationship(link)
     reverse = context.schema.find_reverse(end, link.peer.kind)
-    if reverse is None or not end.optional or end.min_count:
+    is_required = not end.optional or bool(end.min_count)
+    if reverse is None or is_required:
         return False
-    if _is_mapped(context, link.holder.kind, end.name) or not _is_mapped(context, link.peer.kind, reverse.name):
+    is_mapped_on_holder = _is_mapped(context, link.holder.kind, end.name)
+    is_mapped_on_peer = _is_mapped(context, link.peer.kind, reverse.name)
+    if is_mapped_on_holder or not is_mapped_on_peer:
         return False
     sources: set[str] = set()
     for holder, name, peer in link.list_ends(context.schema):

@@ -234,7 +234,9 @@ class _Resolver:
         mapped = self._context.mapping.kinds[record.kind]
         for name in mapped.identifiers:
             for item in record.references.get(name, ()):
-                if isinstance(item, UniqueId) and self._find_named_peer(mapped.peer_kinds[name], item, set()) is None:
+                if not isinstance(item, UniqueId):
+                    continue
+                if self._find_named_peer(mapped.peer_kinds[name], item, pending_kinds=set()) is None:
                     return True
         return False
 

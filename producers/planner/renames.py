@@ -58,8 +58,8 @@ def _find_former_addresses(context: Context, matches: Matches) -> dict[tuple[str
 def choose_issuers(context: Context, matches: Matches) -> dict[str, str]:
     """Return the issuer to record with the ids of each kind.
 
-    It is the present address. A large kind keeps its earlier one, because a source in dated folders would otherwise
-    change every claim in every pass.
+    It is the present address. A large kind keeps an earlier address of the same system, because a source in dated
+    folders would otherwise change every claim in every pass.
     """
     issuers = dict.fromkeys(context.mapping.kinds, context.issuer)
     for (kind, issuer), count in _find_former_addresses(context, matches).items():
@@ -140,5 +140,6 @@ def find_rebound_rows(context: Context, rows: Sequence[Row]) -> set[Row]:
 
 
 def _list_indicated_nodes(context: Context, row: Row) -> list[str]:
+    """Return the nodes to which a row's id or its key leads."""
     by_key = [node.id for node in context.destination.find(row.ref)]
     return [*context.get_tracked_ids(row.record), *by_key]

@@ -102,7 +102,7 @@ def _match_unstable_writes(content: PlanContent, writes: Sequence[UnstableWrite]
         values: dict[str | None, Any]
         # A document may well create an object without a key every time.
         if line.action == "create" and not is_placeholder(line.identity):
-            values = {None: None}
+            values = {None: None}  # An ``UnstableWrite`` of a create has neither a field nor a value.
         elif line.action == "update":
             values = {field: difference.desired for field, difference in line.differences.items()}
         else:
@@ -112,8 +112,9 @@ def _match_unstable_writes(content: PlanContent, writes: Sequence[UnstableWrite]
             write = by_field.get((line.target or "", field))
             if write is not None and same_bytes(value, write.value):
                 repeated.append(write)
+        is_whole_change = len(repeated) == len(values)
         for write in repeated:
-            yield Retry(write.target, _describe_repeats(line, write), write.attempts), len(repeated) == len(values)
+            yield Retry(write.target, _describe_repeats(line, write), write.attempts), is_whole_change
 
 
 def _describe_failure(operation: PlannedOperation, write: FailedWrite) -> Occurrence:
@@ -154,8 +155,9 @@ def postpone_retries(content: PlanContent, retries: Sequence[Retry]) -> PlanCont
 def _move_to_end(content: PlanContent, targets: Collection[str]) -> PlanContent:
     """Give some changes and their dependants later tiers than all others, without changing their own order."""
     moved = {*targets, *find_dependants(content, targets)}
-    offset = 1 + max(operation.tier for operation in content.operations)
-    offset -= min(operation.tier for operation in content.operations if operation.target in moved)
+    first_free_tier = 1 + max(operation.tier for operation in content.operations)
+    first_moved_tier = min(operation.tier for operation in content.operations if operation.target in moved)
+    offset = first_free_tier - first_moved_tier
 
     def move(item: _Item) -> _Item:
         return item.model_copy(update={"tier": item.tier + offset}) if item.target in moved else item

@@ -135,6 +135,7 @@ def _find_excess_deletes(context: Context, content: PlanContent, holds: _Holds) 
 
 
 def _collect_stage_holds(computed: ComputedPlan) -> _Holds:
+    """Return the holds that the stages of the pipeline have recorded for rows and nodes."""
     by_record, by_node = computed.problems.holds, computed.problems.delete_holds
     holds = {draft.operation.target: by_record[draft.record] for draft in computed.drafts if draft.record in by_record}
     for operation in computed.operations:
@@ -160,7 +161,7 @@ def _divide(
 ) -> list[PlanPart]:
     planned = content.targets if holds else set()
     holds = [(target, hold) for target, hold in holds if target in planned]  # The others are left out.
-    by_precedence = sorted(holds, key=lambda item: _PRECEDENCE.get(item[1].cause, 0))
+    by_precedence = sorted(holds, key=lambda item: _PRECEDENCE.get(item[1].cause, 0))  # A target's last one counts.
     content = _mark_lines(content, "hold", {target: hold.cause for target, hold in by_precedence})
 
     safe_content, held_content = _split_at_holds(content, holds)
@@ -173,6 +174,7 @@ def _divide(
     held = PlanPart(held_content, reasons, select_fingerprints(context, matches, reasons), replaced, duplicate_of)
     if _needs_safe_plan(context.ledger, safe, held):
         return [safe, held]
+    # The held plan is the only one, so it also takes the unchanged objects and all withdrawals.
     return [replace(held, content=content, withdraws=[*ended, *replaced])]
 
 
@@ -184,7 +186,7 @@ def _needs_safe_plan(ledger: LedgerState, safe: PlanPart, held: PlanPart) -> boo
         return False
     if safe.withdraws and held.duplicate_of:  # A duplicate is not committed.
         return True
-    # The held plan may never be applied, so it cannot confirm new settings.
+    # If the safe plan confirms new settings, keep it: the held plan may never be applied.
     return bool(ledger.fingerprints) and safe.fingerprints != ledger.fingerprints
 
 

@@ -52,10 +52,10 @@ async def load_sides(
             destination_read.close()
             raise
         return source_side, await destination_read
-    desired, observed = await asyncio.gather(source_read, destination_read, return_exceptions=True)
-    if isinstance(desired, BaseException) or isinstance(observed, BaseException):
-        raise _combine_errors([error for error in (desired, observed) if isinstance(error, BaseException)])
-    return desired, observed
+    extracted, observed = await asyncio.gather(source_read, destination_read, return_exceptions=True)
+    if isinstance(extracted, BaseException) or isinstance(observed, BaseException):
+        raise _combine_errors([error for error in (extracted, observed) if isinstance(error, BaseException)])
+    return extracted, observed
 
 
 async def observe(

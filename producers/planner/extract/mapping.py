@@ -126,7 +126,8 @@ class KindMapping:
         if name == TEMPLATE_FIELD:  # A template has an effect only when the object is created.
             return False
         keys = (self.kind.human_friendly_id, *self.kind.uniqueness_constraints)
-        return name not in self.identifiers and all(path.field != name for path in chain.from_iterable(keys))
+        is_in_key = name in self.identifiers or any(path.field == name for path in chain.from_iterable(keys))
+        return not is_in_key
 
     @property
     def fields(self) -> tuple[str, ...]:
@@ -327,7 +328,7 @@ class _Compiler:
         if has_namespace(kind):
             identifiers = tuple(dict.fromkeys([*declared, NAMESPACE_FIELD]))
             peer_kinds[NAMESPACE_FIELD] = tuple(sorted({*peer_kinds.get(NAMESPACE_FIELD, ()), NAMESPACE_KIND}))
-        mapped = {field.name for _, table in tables for field in table.fields}
+        mapped_fields = {field.name for _, table in tables for field in table.fields}
         return KindMapping(
             kind=kind,
             identifiers=identifiers,
@@ -335,7 +336,7 @@ class _Compiler:
             peer_kinds=peer_kinds,
             declared_identifiers=declared,
             optional_identifiers=_find_optional_identifiers(kind, identifiers),
-            default_namespace_only=has_namespace(kind) and NAMESPACE_FIELD not in mapped,
+            default_namespace_only=has_namespace(kind) and NAMESPACE_FIELD not in mapped_fields,
         )
 
     def _reject_kind(self, name: str, *, index: int) -> None:

@@ -32,7 +32,8 @@ class RowId:
 
     def accepts(self, url_type: str | None, endpoint: str) -> bool:
         """Return whether a row with this id has the right type too. NetBox numbers each type from 1."""
-        if self.object_type is None or not self.text.isdecimal():  # A UUID is unique across types.
+        is_unique_across_types = not self.text.isdecimal()  # Such as a UUID.
+        if self.object_type is None or is_unique_across_types:
             return True
         if self.url_type and url_type:
             return self.url_type == url_type

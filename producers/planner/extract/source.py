@@ -289,7 +289,7 @@ def _set_attribute(record: SourceRecord, attribute: Attribute, value: Any) -> No
     record.values[attribute.name] = normal
     if value is normal:  # As for most values.
         return
-    if value is None and attribute.optional:
+    if value is None and attribute.optional:  # ``normal_form`` has put the default in place of the null.
         record.defaulted += (attribute.name,)
     is_scalar = not isinstance(value, list | tuple | Mapping)
     if is_scalar and not same_bytes(value, normal):
