@@ -40,10 +40,11 @@ class FieldHistory:
 
     def find_changes(self, schema: DestinationSchema, new_kinds: Iterable[str] = ()) -> list[SchemaRecorded]:
         """Return the events that bring the recorded kinds up to date with a schema, and that add ``new_kinds``."""
-        names = set(new_kinds)
+        added = set(new_kinds)
         changes = []
         for name, kind in sorted(schema.kinds.items()):
-            if kind.id is None or (name not in names and kind.id not in self._fields):
+            is_tracked = name in added or kind.id in self._fields
+            if kind.id is None or not is_tracked:
                 continue
             recorded = self._fields.get(kind.id, {})
             if recorded == kind.field_names and self._kind_ids.get(name) == kind.id:

@@ -137,7 +137,10 @@ class ObjectOwnership(BaseModel):
         return {field: self.get_owned_value(field) for field in contested}
 
     def list_identities(self) -> list[Identity]:
-        """Return the claimed identities that lost no conflict. That of the source that owns most of its key is last."""
+        """Return the identities that sources claim, except those in which a field differs from its owner's value.
+
+        They are sorted by how many of their fields their source owns, so the last one is the best name for the object.
+        """
         lost = {(conflict.source, conflict.field) for conflict in self.iter_conflicts()}
         ranked = []
         for source, claim in self.claims.items():
@@ -208,7 +211,7 @@ class ObjectOwnership(BaseModel):
             links=_omit(previous.links, fields) | written.links,
             peers=_omit(previous.peers, fields) | written.peers,
         )
-        # The destination has the new value, so the source owns each field that it overwrote. No other field moves.
+        # The destination has the new value, so the source owns each field that it overwrote.
         overwritten = [
             field
             for field in self.owners
@@ -216,12 +219,17 @@ class ObjectOwnership(BaseModel):
         ]
         other_owners = _omit(self.owners, fields)
         self.set_claim(source, claim, precedence, overwritten)
-        self.owners.update(other_owners)
+        self.owners.update(other_owners)  # Undoes any takeover by precedence of a field that was not written.
 
     def restore(self, source: str, earlier: Restoration, *, is_new: bool) -> None:
-        """Apply a revert by ``source``. It can give away its own fields. Taking one back is a forced conflict."""
+        """Return fields of ``source`` to their earlier owners, after :meth:`set_claim` has applied its revert.
+
+        A field that the revert takes back from another source is a forced conflict, which ``set_claim`` handles.
+        ``is_new`` says that the revert has created a deleted object again.
+        """
         for field, owner in earlier.owners.items():
-            if self.owners.get(field) == source and self.claims.get(owner, Claim()).get(field) is not None:
+            is_still_claimed = self.claims.get(owner, Claim()).get(field) is not None
+            if self.owners.get(field) == source and is_still_claimed:
                 self.owners[field] = owner
         if not self.claimants:
             self.orphan_of = earlier.orphan_of
@@ -239,8 +247,8 @@ class ObjectOwnership(BaseModel):
     def transfer(self, source: str, to: str, *, issuers: Collection[str] = ()) -> None:
         """Pass everything of a source to another one. Where both claim a field, the value of ``to`` is kept.
 
-        ``issuers`` are those of the row ids that ``to`` has already. If there are any, the ids of other systems are
-        forgotten, because ``to`` may use the same ids for other objects.
+        ``issuers`` are the systems from which ``to`` already has row ids (see ``Claim.issuer``). If there are any, row
+        ids from other systems are forgotten, because ``to`` may use the same ids for other objects.
         """
         if source in self.claims:
             old = self.claims.pop(source)
@@ -265,7 +273,9 @@ class ObjectOwnership(BaseModel):
         self.owners = rename_keys(self.owners, names)
 
     def _remember_rename(self, previous: Claim, claim: Claim) -> None:
-        if previous.identity and claim.identity and previous.identity not in (claim.identity, *self.former_identities):
+        if not previous.identity or not claim.identity:
+            return
+        if previous.identity != claim.identity and previous.identity not in self.former_identities:
             self.former_identities.append(previous.identity)
 
     def _release(self, field: str, value: Any, precedence: Precedence) -> None:
@@ -306,6 +316,7 @@ class Ownership:
         objects = {node_id: owned.model_copy() for node_id, owned in self.objects.items()}
         for owned in objects.values():
             owned.rename_fields(renames.get(owned.kind, {}))
+        # The result has no field history, so a second call cannot rename the fields again.
         return Ownership(objects, self.precedence, self.position)
 
 
@@ -362,7 +373,7 @@ def resolve_precedence(precedence: Precedence, schema: DestinationSchema) -> Pre
         for relationship in schema.kinds[kind].relationships.values():
             ends = list(_iter_owned_ends(kind, relationship.name, schema))
             if relationship.cardinality == "one" and len(ends) > 1:
-                fields = dict.fromkeys(ends, order) | fields
+                fields = dict.fromkeys(ends, order) | fields  # An existing entry for an end wins.
     resolved = Precedence(sources=precedence.sources, kinds=kinds, fields=fields)
     # An entry that was added for one end of a link still has to reach the link's other ends.
     return resolved if resolved == precedence else resolve_precedence(resolved, schema)

@@ -59,6 +59,7 @@ def _rank(end: Relationship) -> tuple[bool, ...]:
     is_writable = not end.read_only
     is_mandatory = not end.optional
     is_one = end.cardinality == "one"
+    # Users assign a parent, tags, groups and profiles. The peer's end only lists what it was assigned to.
     if is_one:
         is_assigned = end.kind == "Parent"
     else:
@@ -258,7 +259,10 @@ async def _read_one_way_links(reader: NodeReader, graph: DeleteGraph, ids_by_kin
 def _list_one_way_ends(
     schema: DestinationSchema, ids_by_kind: dict[str, list[str]]
 ) -> dict[tuple[str, Relationship], list[str]]:
-    """Return each kind and relationship that can refer to some of the objects unseen, with the ids of those."""
+    """Return the ids to search for, by the kind and relationship that may refer to them.
+
+    Reading a device shows its rack, but reading a tag does not show what is tagged. Such references need a search.
+    """
     get_kinds = cache(schema.concrete_kinds)
     searches: dict[tuple[str, Relationship], list[str]] = defaultdict(list)
     node_kinds = [kind for kind in schema.kinds.values() if kind.is_node]

@@ -6,6 +6,9 @@ error is proof: Infrahub can commit a write and then return a "defunct connectio
 or a list of GraphQL errors. The other causes therefore differ only in their advice.
 
 For a delete, neither ``ok`` nor an unknown id is proof. The write surface reads the objects back.
+
+The *recorded id* is the node id that the plan gives for an update or a delete. A *client id* is one that the writer
+chooses for a create, as ``write_surface.py`` explains.
 """
 
 from __future__ import annotations

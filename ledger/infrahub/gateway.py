@@ -80,7 +80,7 @@ class InfrahubGateway:
         url, headers = f"{self.settings.url}{path}", self._build_headers() | {"content-type": "application/json"}
         try:
             await self._retry_read(lambda: self.transport(url, "POST", headers, payload=payload))
-        except FailedExchange as failure:  # The transport takes any other answer than GraphQL data for a failure.
+        except FailedExchange as failure:  # Also on success, because the transport expects GraphQL data from a POST.
             return failure.exchange
         return Exchange(Ending.RESPONDED, status=200)
 
@@ -103,15 +103,15 @@ class InfrahubGateway:
         self, send: Callable[[], Awaitable[T]], *, when: Callable[[Exchange], bool], timeout: float = math.inf
     ) -> T:
         """Repeat ``send`` until it succeeds, fails permanently or runs out of attempts or time."""
-        sent = False
+        any_sent = False
 
         async def attempt() -> T:
-            nonlocal sent
+            nonlocal any_sent
             try:
                 return await send()
             except FailedExchange as failure:
-                failure.exchange = replace(failure.exchange, earlier_sent=sent)
-                sent = failure.exchange.sent
+                failure.exchange = replace(failure.exchange, earlier_sent=any_sent)
+                any_sent = failure.exchange.sent  # Includes the earlier attempts.
                 raise
 
         retrying = tenacity.AsyncRetrying(

@@ -57,7 +57,7 @@ def build_upsert(
     destination_id: str | None,
     reset_nulls: bool = False,
 ) -> Mutation:
-    """Build the convergent write: an update if ``destination_id`` is given, otherwise a create.
+    """Build a write that can be repeated: an update if ``destination_id`` is given, otherwise a create.
 
     A create omits the id, because even a null id makes the server look the object up by id. Prefixes and
     addresses are updated with ``Update``, because an upsert would move them to the default namespace.
@@ -118,7 +118,8 @@ def add_lineage(
 
     Only the values of a new object are protected. A null gets no metadata, because it is not a value of its own.
     """
-    metadata: dict[str, Any] = {role: account.id for role, account in lineage if account is not None}
+    accounts = {"source": lineage.source, "owner": lineage.owner}
+    metadata: dict[str, Any] = {role: account.id for role, account in accounts.items() if account is not None}
     if operation.action == "create" or operation.created_by is not None:
         metadata["is_protected"] = True
     link_metadata = {f"_relation__{name}": value for name, value in metadata.items()}

@@ -216,7 +216,7 @@ class NodeLookup:
     def _build_filters(
         self, kind: Kind, names: Sequence[str], keys: Sequence[Mapping[str, Any]]
     ) -> dict[str, list[Any]]:
-        """Return the distinct values of each field, if the destination can filter by all of them."""
+        """Return the distinct values of each field. A field is left out if any of its values cannot be a filter."""
         filters: dict[str, list[Any]] = {}
         for name in names:
             values = [key[name] for key in keys]
@@ -242,6 +242,7 @@ class NodeLookup:
         return " ".join(sorted({peer.id for peer in get_pointers(node, name)}))
 
     def _select(self, name: str, fields: Iterable[str]) -> FieldSelection:
+        """Return the selection of the readable ones among some fields of the kind ``name``."""
         kind = self._schema.kinds[name]
         readable = sorted(field for field in fields if is_readable(kind, field))
         attributes = tuple(field for field in readable if field in kind.attributes)

@@ -21,8 +21,9 @@ class PeerPointer:
 class ObservedObject:
     """An object read from the destination, with the requested fields only and without normalization.
 
-    ``one`` and ``many`` hold the relationships of each cardinality. ``inherited`` names those of the requested
-    ``origins`` whose value is not null and is a default or comes from a profile. Only a listing sets ``updated_at``.
+    ``one`` and ``many`` hold the relationships of each cardinality. ``inherited`` names the attributes in
+    ``FieldSelection.origins`` whose value is not null and is a default or comes from a profile. ``updated_at`` is set
+    only by the query for timestamps.
     """
 
     kind: str

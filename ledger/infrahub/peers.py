@@ -59,7 +59,7 @@ class InfrahubPeerResolver:
         """
         if node_id := get_node_id(identity):
             return node_id
-        if is_placeholder(identity):
+        if is_placeholder(identity):  # This run creates the peer, under an id that follows from the operation.
             create_id = canonical_operation_id("create", peer_kind, dict(identity))
             return self._cache.get(peer_kind, dict(identity)) or self._derive_id(create_id)
 
@@ -86,7 +86,8 @@ class InfrahubPeerResolver:
                 f"the destination's schema has no kind {quote_name(peer.kind)}",
                 next_action="load the schema that this plan was made for",
             )
-        if kinds == (peer.kind,):
+        is_node_kind = kinds == (peer.kind,)
+        if is_node_kind:
             return [peer.kind]
         candidates = [kind for kind in kinds if _covers_key(self._schema.kinds[kind], peer.identity)]
         if not candidates:
@@ -137,7 +138,10 @@ class InfrahubPeerResolver:
         return list({item.argument: item for item in filters}.values())
 
     async def _build_key_filter(self, kind: Kind, path: KeyPath, peer: _Peer) -> _Filter:
-        """Filter by the attribute of a related object if that is all of its identity, which saves a lookup."""
+        """Return the filter for one part of a key, such as ``site__name__value``.
+
+        If the name is the site's whole identity, the filter compares it. Otherwise the site is looked up first.
+        """
         if path.relationship is not None and path.attribute is not None:
             related_identity = peer.require_reference(path.relationship)["identity"]
             related_kind = self._schema.kinds.get(kind.relationships[path.relationship].peer)

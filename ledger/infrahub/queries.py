@@ -45,7 +45,10 @@ def build_count_query(kinds: Iterable[str]) -> str:
 
 
 def build_find_query(kind: Kind, fields: FieldSelection, filters: Iterable[str]) -> str:
-    """Return the query for a page of filtered objects. The values of the filters are in ``$v0``, ``$v1`` and so on."""
+    """Return the query for a page of filtered objects. The values of the filters are in ``$v0``, ``$v1`` and so on.
+
+    :meth:`ledger.infrahub.objects.NodeReader.find` describes the filters. Those without values skip their number.
+    """
     variables = ["$offset: Int!", "$limit: Int!"]
     arguments = ["offset: $offset", "limit: $limit", _BY_ID]
     for number, name in enumerate(filters):

@@ -117,9 +117,10 @@ class InfrahubReader:
                 page = queries.parse_objects(data, kind, fields)
             found |= {item.id: item for item in page}
 
-            is_last_page = len(page) < self._page_size or len(found) == offset
+            is_last_page = len(page) < self._page_size
+            has_nothing_new = len(found) == offset  # The next request would be the same as this one.
             has_every_id = "id" in filters and len(found) == len(filters["id"])
-            if is_last_page or has_every_id:
+            if is_last_page or has_nothing_new or has_every_id:
                 return list(found.values())
 
     async def read_revision(self) -> str | None:
@@ -173,7 +174,7 @@ class InfrahubReader:
             with self._gateway.parsing(f"the {kind} objects"):
                 count = queries.parse_total(data, kind)
                 page = queries.parse_objects(data, kind, fields)
-            if total not in (None, count):
+            if total is not None and count != total:
                 raise self._build_incomplete_error(kind, f"their number changed from {total} to {count}")
             total = count
 

@@ -99,7 +99,7 @@ class Exchange:
 
     @property
     def never_ran(self) -> bool:
-        """Whether the server provably did not run the request, which makes it safe to retry a write."""
+        """Whether the request was refused or shed. Only then does the gateway send a write again."""
         return self.ending is Ending.REFUSED or self.shed
 
     @property

@@ -105,9 +105,11 @@ async def check_schema_file(gateway: InfrahubGateway, content: Mapping[str, Any]
             format_sentence(f"Infrahub would refuse the schema extension: {gateway.describe(exchange)}"),
             next_action="run init with --no-extension, which fits the schema as it is",
         )
-    if exchange.status not in (200, 202, 401, 403, 404):
-        raise gateway.build_read_error(exchange, "the schema check")
-    return exchange.status in (200, 202)
+    if exchange.status in (200, 202):
+        return True
+    if exchange.status in (401, 403, 404):  # The account may not ask, or the server has no such check.
+        return False
+    raise gateway.build_read_error(exchange, "the schema check")
 
 
 async def _fetch_hash(gateway: InfrahubGateway) -> str | None:

@@ -113,7 +113,7 @@ def build_sdk_options(settings: InfrahubSettings, requester: AsyncRequester) -> 
         "retry_max_delay": 60,
         "retry_status_codes": [],
         "max_retry_duration": 0,
-        "rate_limit_retry_enabled": True,
+        "rate_limit_retry_enabled": True,  # With 0 retries. Disabled, the SDK reports HTTP 429 as a GraphQL error.
         "rate_limit_max_retries": 0,
         "rate_limit_backoff_base": 0.5,
         "rate_limit_backoff_max": 60.0,

@@ -38,7 +38,7 @@ class InfrahubSettings(BaseModel):
     @classmethod
     def _validate_url(cls, url: str) -> str:
         """Reject an address that could carry a credential into logs and proxies (G12)."""
-        normalise_url(url)
+        normalise_url(url)  # Raises ConfigurationError for an invalid URL.
         parts = urlsplit(url.strip())
         if "@" in parts.netloc or parts.query or parts.fragment:
             raise ConfigurationError(

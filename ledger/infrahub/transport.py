@@ -99,7 +99,8 @@ class Transport:
 
             shape = exchange.body.shape
             is_rest_document = method == "GET" and shape is Shape.NOT_GRAPHQL
-            if exchange.status != 200 or not (shape is Shape.DATA or is_rest_document):
+            is_success = exchange.status == 200 and (shape is Shape.DATA or is_rest_document)
+            if not is_success:
                 raise FailedExchange(exchange)
         return httpx.Response(200, content=exchange.body.content, request=request)
 

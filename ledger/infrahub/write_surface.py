@@ -3,7 +3,7 @@
 Each operation is validated, its peers are resolved, and one mutation is sent. :mod:`ledger.infrahub.classification`
 then decides what the response proves.
 
-Creates and updates use the same convergent upsert, except for objects with no key or only a uniqueness constraint,
+Creates and updates use the same repeatable upsert, except for objects with no key or only a uniqueness constraint,
 which an upsert cannot match. Those are created with ``<Kind>Create`` and a client id derived from the destination, run
 and operation. If an earlier attempt succeeded, the server reports the id as in use, and reading it back confirms that
 the object exists exactly once. Overlapping attempts would create two nodes with the same id, so this module never
@@ -104,8 +104,9 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         """Write one operation. See :meth:`PlannedWriteDestination.apply_planned_operation`."""
         kind = _validate(operation, self._schema)
         if operation.cascade is not None:
+            # A new object may take the key of a deleted one. Remembering that one by id makes the cache drop its key.
             for item in operation.cascade:
-                peers.remember(item.kind, {NODE_ID: item.id}, item.id)  # Drops its key, which a new object may take.
+                peers.remember(item.kind, {NODE_ID: item.id}, item.id)
             await self._delete(operation, kind, operation.cascade)
             return operation.target
 
@@ -178,7 +179,8 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         cause = classify(exchange, mutation.expected)
         if cause is Cause.ID_OF_OTHER_KIND:
             raise self._build_stale_id_error(operation, exchange, cause)
-        if cause not in (Cause.CONFIRMED, Cause.STALE_ID):
+        may_be_gone = cause in (Cause.CONFIRMED, Cause.STALE_ID)
+        if not may_be_gone:
             raise self._build_unknown_error(operation, exchange, cause)
 
         try:
@@ -277,7 +279,7 @@ def _validate(operation: PlannedOperation, schema: DestinationSchema) -> Kind:
     try:
         kind = require_known_kind(operation, schema)
         for name, value in (operation.payload or {}).items():
-            canonical_value(value, kind=operation.kind, field=name)
+            canonical_value(value, kind=operation.kind, field=name)  # Raises if the value has no canonical form.
     except PlanArtifactError as error:
         raise _build_refusal([error]) from error
 

@@ -119,8 +119,8 @@ def _parse_commit(body: bytes) -> PlanCommit:
     # Each error is raised from None, because its cause quotes the message.
     try:
         commit = PlanCommit.model_validate(json.loads(body))
-        commit.binding.normalised()
-        commit.canonical_bytes()
+        commit.binding.normalised()  # Raises ConfigurationError for an invalid URL.
+        commit.canonical_bytes()  # Raises ValueError for text that UTF-8 cannot encode.
     except ValidationError as exc:
         raise _build_refusal(
             "The commit has missing, unknown or invalid fields.",

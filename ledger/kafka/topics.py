@@ -94,12 +94,12 @@ async def fetch_topic_id(client: AIOKafkaClient, topic: str) -> str:
         raise NodeNotReadyError("no broker is known")
     try:
         response = await client.send(node, _TopicIdRequest(topic))
-    except NotImplementedError:
+    except NotImplementedError:  # The broker does not support this version of the request.
         return ""
     error_code, _, topic_id = response.topics[0]
     if error_code:
         raise for_code(error_code)(topic)
-    if not any(topic_id):
+    if not any(topic_id):  # An id of all zeros means that there is none.
         return ""
     return bytes(_UUID.encode(topic_id)).hex()
 
@@ -147,4 +147,5 @@ class _TopicIdRequest(Request[_MetadataRequest]):  # type: ignore[misc]
         self._topic = topic
 
     def build(self, request_struct_class: type[_MetadataRequest]) -> _MetadataRequest:
+        # The values follow _MetadataRequest.SCHEMA. A zero id asks for the topic by name.
         return request_struct_class([((0, 0), self._topic, {})], False, False, False, {})

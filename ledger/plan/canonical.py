@@ -111,7 +111,7 @@ def _convert_text(value: Any) -> str:
 
 def canonical_identity(identity: Mapping[str, Any], *, kind: str) -> Identity:
     """Return an identity or a payload with canonical values and sorted keys."""
-    names = canonical_value(dict.fromkeys(identity), kind=kind, field="identity")
+    names = canonical_value(dict.fromkeys(identity), kind=kind, field="identity")  # Checks and sorts the keys.
     return {name: canonical_value(identity[name], kind=kind, field=name) for name in names}
 
 
@@ -140,7 +140,7 @@ def parse_json(data: bytes) -> Any:
         value = json.loads(data.decode("utf-8"), parse_float=_parse_float, parse_constant=_parse_float)
         # Walking the value is slow, and only an escape or deep nesting can hide a problem from the parser.
         if b"\\u" in data or data.count(b"[") + data.count(b"{") > MAX_DOCUMENT_NESTING:
-            _convert(value, MAX_DOCUMENT_NESTING)
+            _convert(value, MAX_DOCUMENT_NESTING)  # Called only for its errors.
     except json.JSONDecodeError as exc:
         raise ValueError(f"invalid JSON at character {exc.pos + 1}") from None
     except UnicodeDecodeError:

@@ -36,8 +36,8 @@ class Claim(StrictModel):
         values: Normalised attribute values. Null asserts nothing and is left out.
         links: The peer of each cardinality-one relationship.
         peers: The sorted peers of each cardinality-many relationship.
-        unwritten: The fields that passed to this source from an owner with another value, which the destination still
-            has. That is no manual edit. Only the ledger sets this, and the source's next claim ends it.
+        unwritten: The fields that passed to this source while the destination still has the previous owner's value, so
+            the difference is not a manual edit. Only the ledger sets this, and the source's next claim clears it.
     """
 
     identity: dict[str, Any] | None = None
@@ -105,7 +105,7 @@ class ClaimChange(StrictModel):
         forced: The fields that are taken from their owners with ``--force-conflicts``.
         contested: The claimed fields that another source owned with a different value when the plan was made. The
             writer refuses the plan if it finds other conflicts than these. Every forced field is among them.
-        needs: As in the coverage line of an operation, for an object that has none.
+        needs: As ``CoverageLine.needs``, for an object that has no operation.
     """
 
     kind: str

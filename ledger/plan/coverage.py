@@ -1,7 +1,7 @@
 """The coverage report, which lists every resource that a plan considered (document 003).
 
-``plan/coverage.jsonl`` has one canonical line per mapping entry and object. Unchanged and skipped resources appear only
-here. Review and blame read the observed values from it.
+``plan/coverage.jsonl`` has one canonical line per mapping entry and object. That pair is a *resource*. Unchanged and
+skipped resources appear only here. Review and blame read the observed values from it.
 """
 
 from __future__ import annotations
@@ -125,10 +125,10 @@ class CoverageLine(StrictModel):
         client_id: The object's name in that document.
         filters: The filters of the mapping entry.
         reason: Why the resource was skipped, or a note for the reviewer.
-        needs: The targets of the changes without which this one cannot be applied. See ``split``.
+        needs: The targets of the changes without which this one cannot be applied. See ``split.py``.
         blocker: What keeps the object from being deleted, if the skipped change is a delete.
         problem: The key of the problem for which the resource was skipped, if it was skipped for one.
-        hold: The rule or guard that holds this change. None in a held plan means that it needs another held change.
+        hold: The rule or guard that holds this change. None if it waits only because it needs another held change.
     """
 
     kind: str

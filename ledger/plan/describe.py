@@ -183,7 +183,7 @@ def format_values(kind: str, field: str, values: Sequence[Any], *, secrets: Secr
         return texts
     masked = [mask_value(field, value, kind=kind, secrets=secrets) for value in values]
     exact_texts = [_format_json(value, _MAX_EXACT_LENGTH) for value in masked]
-    meanings: dict[str, set[str]] = defaultdict(set)
+    meanings: dict[str, set[str]] = defaultdict(set)  # The different values that each text stands for.
     for text, exact in zip(texts, exact_texts, strict=True):
         meanings[text].add(exact)
     return [text if len(meanings[text]) == 1 else exact for text, exact in zip(texts, exact_texts, strict=True)]

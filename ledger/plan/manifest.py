@@ -112,7 +112,7 @@ def _require_utc(value: str) -> str:
 def _require_no_credentials(binding: DestinationBinding) -> DestinationBinding:
     """Reject a URL that may contain credentials, because manifests are stored and displayed."""
     try:
-        binding.normalised()
+        binding.normalised()  # Called only for its errors.
         parts = urlsplit(binding.url)
     except (ConfigurationError, ValueError):
         raise ValueError("url is not an absolute http or https URL") from None
@@ -139,8 +139,8 @@ class PlanHeader(StrictModel):
         holds: Why the whole plan must wait for a person's decision. The writer enforces this.
         withdraws: The changes of waiting or rejected runs that this plan's pass has replaced, or that the source no
             longer asks for. Each is a ``PlannedOperation.target``, by run id.
-        narrows: The run that first asked for these changes, if the plan is what remains of a request. Such a plan has
-            no run directory.
+        narrows: The run that first asked for these changes, if the plan is what is left of that run after some of its
+            changes were taken out. Such a plan has no run directory.
     """
 
     config_version: ConfigVersion

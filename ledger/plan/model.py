@@ -1,6 +1,9 @@
 """The operations of a plan, which are the lines of ``plan/operations.jsonl`` (document 001).
 
 Validation is strict: nothing is coerced, and unknown keys are rejected. Values are converted to canonical form.
+
+An *executed* delete has a cascade and removes objects. A *recorded* delete has none, and the writer skips it. A *step*
+is an additional update of an object that also has a *main* operation.
 """
 
 from __future__ import annotations
@@ -280,11 +283,13 @@ class PlannedOperation(StrictModel):
             problems.append(f"action {self.action} needs a payload")
         if self.action == "update" and self.destination_id is not None and not self.destination_id.strip():
             problems.append("destination_id is blank")
-        if self.action != "update" and self.destination_id is not None and self.cascade is None:
+        may_have_id = self.action == "update" or self.is_executed_delete
+        if self.destination_id is not None and not may_have_id:
             problems.append(f"a {self.action} must not have a destination_id")
         return problems
 
     def _check_extensions(self) -> list[str]:
+        """Check what format 100 adds: steps, clears and cascades."""
         problems = []
         clears_peer = any(reference.is_clear for reference in self.relationships or ())
         if self.action != "update" and (self.step or clears_peer):

@@ -338,7 +338,7 @@ def _check_format(operations: Sequence[PlannedOperation], version: int) -> Itera
                 expected=f"an operation of plan format {version}",
                 found="a cascade, a step, peer_kinds, a node id as identity, or cardinality one without a peer",
             )
-        needs_id = version >= FORMAT_VERSION
+        needs_id = version >= FORMAT_VERSION  # An update of format 2 must not have one.
         has_id = operation.destination_id is not None or operation.created_by is not None
         if operation.action == "update" and has_id != needs_id:
             expected = "a destination_id" if needs_id else "no destination_id"

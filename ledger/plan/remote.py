@@ -97,7 +97,7 @@ class ObjectStore:
             PlanArtifactError: A different plan is stored at this location, or a snapshot cannot be read.
         """
         files = {name: _read_snapshot(path) for name, path in snapshots.items()}
-        files |= {name: raw.files[name] for name in PLAN_FILES if name in raw.files}
+        files |= {name: raw.files[name] for name in PLAN_FILES if name in raw.files}  # This puts the manifest last.
         with self._connect() as client:
             stored_sizes = self._list_files(client, artifact)
             if MANIFEST_FILE in stored_sizes:

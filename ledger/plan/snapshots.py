@@ -4,8 +4,8 @@ Each column has one type, and a value that the type would alter is rejected. Nes
 canonical JSON. Absent and null values are both stored as null.
 
 The digest is the SHA-256 of the canonical rows in file order, joined by line feeds. ``_extract_ts`` is excluded because
-it differs between runs. The writer digests the rows that it is given, and verification digests those in the file, so a
-plan whose snapshot lost a value is never applied.
+it differs between runs. ``SnapshotWriter`` digests the rows that it is given, and verification digests those in the
+file, so a plan whose snapshot lost a value is never applied.
 """
 
 from __future__ import annotations
@@ -180,7 +180,7 @@ class SnapshotWriter:
         with translate_write_errors(self._path):
             self._parquet.close()
         self._durable.commit()
-        self._durable.discard()
+        self._durable.discard()  # Closes the file, and keeps what was committed.
         relative = f"{self._path.parent.name}/{self._path.name}"
         return SourceSnapshotRecord(path=relative, digest=self._digest.sha256.hexdigest(), row_count=self._digest.count)
 

@@ -78,8 +78,8 @@ class CollisionIndex:
         self._schema = schema
         self._rules_by_kind: dict[str, tuple[_Rule, ...]] = {}
         self._rules: dict[tuple[str, frozenset[str]], _Rule] = {}
-        self._lookalikes: dict[tuple[str, str], list[_Entry]] = defaultdict(list)
-        self._peers: dict[bytes, bytes] = {}
+        self._lookalikes: dict[tuple[str, str], list[_Entry]] = defaultdict(list)  # By kind and name, see _fold_text.
+        self._peers: dict[bytes, bytes] = {}  # The normalised encoding of each peer, by its encoding as given.
         self._created_kinds: set[str] = set()
         self._create_rules: set[_Rule] = set()
 
@@ -120,7 +120,7 @@ class CollisionIndex:
     def can_collide(self, kind: str) -> bool:
         """Return whether objects of ``kind`` could collide with or resemble a create that was added.
 
-        If not, the caller does not need to add them.
+        If not, the caller does not need to add them. Add all creates before asking.
         """
         definition = self._schema.node(kind)
         if definition is None:
@@ -128,9 +128,9 @@ class CollisionIndex:
         return kind in self._created_kinds or not self._create_rules.isdisjoint(self._get_rules(definition))
 
     def add_operation(self, operation: PlannedOperation) -> None:
-        """Add the object of an operation. That of a recorded delete still counts, but an executed delete frees its key.
+        """Add the object of an operation, unless an executed delete frees its key.
 
-        A step is ignored, because the main operation stands for its object.
+        A recorded delete leaves its object in place. A step is ignored, because the main operation stands for it.
         """
         if operation.step is None and not operation.is_executed_delete:
             self.add(operation.kind, operation.identity, *_get_final_state(operation))
@@ -142,8 +142,9 @@ class CollisionIndex:
         for rule in self._rules.values():
             for key, entries in rule.objects.items():
                 if len(entries) > 1 and any(entry.origin == "create" for entry in entries):
-                    collision = _Collision(entries, has_null=b"null" in key.split(b"\x00"))
-                    collisions.setdefault(frozenset(entries), collision).rules.append(rule)
+                    has_null = b"null" in key.split(b"\x00")  # See _build_key.
+                    collision = collisions.setdefault(frozenset(entries), _Collision(entries, has_null=has_null))
+                    collision.rules.append(rule)
         errors = [self._collision_error(collision) for collision in collisions.values()]
         return sorted(errors, key=lambda error: (error.checked, error.found))
 

@@ -144,7 +144,10 @@ def explain_unwritable_key(kind: Kind, path: KeyPath) -> str | None:
 
 
 def _is_implied(operation: PlannedOperation, kind: Kind, path: KeyPath) -> bool:
-    """Return whether a create sets this part of its human-friendly id, and is identified by another constraint."""
+    """Return whether the identity may lack a part of the human-friendly id.
+
+    It may if the create sets that part anyway, and the identity covers a uniqueness constraint.
+    """
     if path not in kind.human_friendly_id:
         return False
     is_set = path.field in (operation.payload or {}) or _find_reference(operation, path.field) is not None
