@@ -3,6 +3,9 @@
 A field that the plan writes must have its observed or its desired value. A delete must remove what was reviewed, and
 unlink nothing else. The whole plan is checked before the first write, and each batch and each delete again just before
 it is sent.
+
+A *step* is a further write to an object that the plan has already written. An operation is *in doubt* if its outcome is
+unknown. An *executed* delete is sent to the destination, whereas a *recorded* one is only listed in the plan.
 """
 
 from __future__ import annotations
@@ -289,9 +292,9 @@ class ObjectCheck:
         self._steps = group_steps(artifact.operations)
         self._removed = collect_removed(artifact.operations)
 
-        self._updated_ids: dict[str | None, str] = {}
-        self._observed: dict[str, dict[str, Any]] = {}
-        self._observed_peer_ids: dict[tuple[str, str], list[str]] = {}
+        self._updated_ids: dict[str | None, str] = {}  # By operation id.
+        self._observed: dict[str, dict[str, Any]] = {}  # The values that the plan replaces, by node id and field.
+        self._observed_peer_ids: dict[tuple[str, str], list[str]] = {}  # By node id and field.
         for line in artifact.coverage or ():
             if line.action == "update" and line.destination_id is not None:
                 node_id = line.destination_id
@@ -303,7 +306,7 @@ class ObjectCheck:
 
         self._own_writes = _OwnWrites(schema, self._steps, self._collect_updated_fields())
         self._noted_until = 0
-        self._expected_counts: Counter[str] = Counter()
+        self._expected_counts: Counter[str] = Counter()  # The size of each kind if only this run changes it.
 
     async def check(self, start: int, stop: int | None = None) -> list[Finding]:
         """Return the stale fields of the operations from ordinal ``start``, the first that has not succeeded.
@@ -315,11 +318,11 @@ class ObjectCheck:
         lookup = self._create_lookup()
         for chunk in iter_batches(self._operations[start:stop], _CHUNK_SIZE):
             creates = [operation for operation in chunk if operation.action == "create"]
-            uncontested = await self._find_uncontested_kinds(creates, is_recheck=stop is not None)
+            skipped = await self._find_kinds_to_skip(creates, is_recheck=stop is not None)
             writes = [
                 operation
                 for operation in chunk
-                if operation.action == "update" or (operation.action == "create" and operation.kind not in uncontested)
+                if operation.action == "update" or (operation.action == "create" and operation.kind not in skipped)
             ]
             findings += await self._compare(lookup, await self._read_targets(lookup, writes))
         return list(dict.fromkeys(findings))  # An operation and its step report the same field.
@@ -389,9 +392,7 @@ class ObjectCheck:
 
         return NodeLookup(self._reader, self._schema, get_known_id, changing=self._observed, removed=self._removed)
 
-    async def _find_uncontested_kinds(
-        self, creates: Sequence[PlannedOperation], *, is_recheck: bool
-    ) -> Collection[str]:
+    async def _find_kinds_to_skip(self, creates: Sequence[PlannedOperation], *, is_recheck: bool) -> Collection[str]:
         """Return the kinds in which there is no need to search for the objects to be created.
 
         At first, these are the empty ones. A search by a composite key also returns siblings, which would make a large
@@ -679,7 +680,7 @@ class DeleteCheck:
             current = graph.objects.get(reviewed.id)
             if current is not None:
                 yield from _compare_values(reviewed, current)
-                if not changes:  # They name the same links more clearly.
+                if not changes:  # Otherwise the changes above already name these links, and more clearly.
                     yield from self._compare_links(reviewed, current)
 
     def _list_cascade_changes(self, operation: PlannedOperation, graph: DeleteGraph, members: set[str]) -> list[str]:
@@ -712,7 +713,8 @@ class DeleteCheck:
                 yield _report_changed(reviewed, name, expected="no new peer", found=f"{now[peer]} {peer}")
             for peer in sorted(before.keys() - now.keys() - self._removed.keys()):
                 reverse = self._schema.find_reverse(relationship, before[peer])
-                if reverse is None or (peer, reverse.name) not in self._last_link_writes:
+                is_dropped_by_plan = reverse is not None and (peer, reverse.name) in self._last_link_writes
+                if not is_dropped_by_plan:
                     yield _report_changed(reviewed, name, expected=f"{before[peer]} {peer}", found="no such peer")
 
 

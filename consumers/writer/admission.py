@@ -222,7 +222,8 @@ class Admission:
     async def _check_ownership(self, artifact: PlanArtifact) -> OwnershipResult:
         source = self.commit.source
         # A source on its own has nobody to conflict with, unless a stale plan repeats its earlier creates.
-        if not self.policy.allow_stale and not await self.ledger.has_other_sources(self.binding_id, source):
+        may_conflict = self.policy.allow_stale or await self.ledger.has_other_sources(self.binding_id, source)
+        if not may_conflict:
             return OwnershipResult()
         return await check_ownership(self.ledger, self.binding_id, self.destination, artifact, source, self.history)
 
@@ -240,8 +241,8 @@ class Admission:
         return await asyncio.to_thread(_find_rejected_changes, artifact, self.destination.schema, rejected)
 
     async def _check_staleness(self, artifact: PlanArtifact) -> Sequence[Finding]:
-        may_skip_check = self.approved is None or self.approved.policy.allow_stale
-        if self.policy.allow_stale and may_skip_check:
+        approval_allows_stale = self.approved is None or self.approved.policy.allow_stale
+        if self.policy.allow_stale and approval_allows_stale:
             return []
         error = await check_staleness(
             self.ledger,
@@ -265,7 +266,8 @@ class Admission:
 def _find_rejected_changes(
     artifact: PlanArtifact, schema: DestinationSchema, rejected: Sequence[HeldChange]
 ) -> list[Finding]:
-    # A rejected rename binds nothing else, but is itself never repeated. A row that is matched by key makes none.
+    # A rejection covers the identical change (by fingerprint) and similar changes to the object (by target). That of a
+    # rename whose row id seemed to be reassigned covers only the identical change.
     by_fingerprint = {change.fingerprint: change for change in rejected if change.is_doubted_rename}
     by_target: dict[str, list[HeldChange]] = defaultdict(list)
     for change in list_binding_rejections(rejected):

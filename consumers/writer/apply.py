@@ -39,6 +39,7 @@ from ledger.store.errors import SettlePeriodError, StoreError
 _log = structlog.get_logger(__name__)
 
 Ending = Literal["run.applied", "run.failed", "run.interrupted", "run.stopped", "left_open"]
+"""The kind of the run's terminal event, or ``left_open`` if it has none and the next writer continues it."""
 
 _MAX_GUARD_TRIES = 3
 """How often one attempt starts again because the lease guard blocked it before its first write."""
@@ -261,18 +262,19 @@ class ApplyLoop:
     async def _end_on_exception(self, exception: BaseException) -> None:
         """Record an unexpected exception or a cancellation, without masking it if recording fails."""
         attempt = self._log.in_flight
+        is_cancelled = not isinstance(exception, Exception)
         try:
             if attempt is not None:
                 self._log.add_outcome(attempt, classify_exception(exception, sent=self._may_have_sent))
                 self._log.add_ending("run.interrupted", attempt.operation_id)
                 # A cancellation counts as a crash, after which an open command resumes the run.
-                resumes = not isinstance(exception, Exception) and self._policy.on_crash == "resume"
+                resumes = is_cancelled and self._policy.on_crash == "resume"
                 await self._log.finish([] if resumes else [self._inbox_id])
-            elif isinstance(exception, Exception):
+            elif is_cancelled:
+                await self._log.flush()
+            else:
                 self._log.add_stop(WRITER_ACTOR, f"internal error: {type(exception).__name__}")
                 await self._log.finish([self._inbox_id])
-            else:
-                await self._log.flush()
         except (StoreError, LeaseLostError) as error:
             _log.error("could not record the end of the run", run_id=self._history.run_id, error=str(error))
         else:

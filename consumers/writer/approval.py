@@ -1,4 +1,8 @@
-"""The approval gate, which a plan reaches once it has passed admission."""
+"""The approval gate, which a plan reaches once it has passed admission.
+
+A plan waits for one of two decisions. If an approval rule applies, it needs an *approver*. If only the planner has held
+it, any committer may *release* it. Either decision makes its request an approved one.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +46,7 @@ async def check_approval(admission: Admission, artifact: PlanArtifact, required:
     # Use the commit's own policy, because a resume command could leave its request out.
     schema = admission.destination.schema
     reasons = await asyncio.to_thread(list_approval_reasons, artifact, schema, required, commit.policy)
-    if approved is not None and not reasons:  # A committer's release does not count against a rule that is newer.
+    if approved is not None and not reasons:  # It was only released, which is enough unless a rule applies by now.
         return GateResult()
     is_new = approved is None and not admission.history.started
     if is_new and not reasons:
@@ -62,11 +66,11 @@ def _list_inherited_reasons(artifact: PlanArtifact, waiting: Sequence[HeldChange
 
     Otherwise a smaller plan could take a change past a rule about size.
     """
-    ruled = {change.target: change for change in waiting if change.approval.request.needs_approver}
-    if not ruled:
+    needing_approver = {change.target: change for change in waiting if change.approval.request.needs_approver}
+    if not needing_approver:
         return []
     for operation, observed in iter_changes(artifact.operations, artifact.raw.coverage_lines):
-        earlier = ruled.get(operation.target)
+        earlier = needing_approver.get(operation.target)
         if earlier is None or earlier.operation.action != operation.action:
             continue
         is_held_by_rule = earlier.hold is not None and earlier.hold.cause == "approval_rule"

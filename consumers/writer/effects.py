@@ -126,7 +126,10 @@ class PlanEffects:
             )
 
     def _can_affect_claims(self, operation: PlannedOperation, reference: RelationshipReference) -> bool:
-        """Return whether a link is sent and, if its object is new, can take a peer away from another object."""
+        """Return whether writing a relationship can change an existing node.
+
+        On an existing object, it can if it is sent. On a new one, it can if it takes a peer away from another object.
+        """
         if operation.target not in self._new_nodes:
             return reference.field in self._list_sent_fields(operation)
         relationship = self._schema.kinds[operation.kind].relationships[reference.field]

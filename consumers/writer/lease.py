@@ -47,9 +47,10 @@ async def run_to_completion(work: Coroutine[Any, Any, _T]) -> _T:
     Cancelling an append would not undo it. It would only leave its result unknown (G4).
     """
     outcome = await run_shielded(work)
-    # An error ends the run, so it takes priority. After a settle period the run would go on, although it is cancelled.
-    has_failed = outcome.error is not None and not isinstance(outcome.error, SettlePeriodError)
-    if outcome.cancelled is not None and not has_failed:
+    # An error ends the run, so it may replace the cancellation. The exception is SettlePeriodError, after which the
+    # caller waits and goes on.
+    error_ends_run = outcome.error is not None and not isinstance(outcome.error, SettlePeriodError)
+    if outcome.cancelled is not None and not error_ends_run:
         raise outcome.cancelled
     return outcome.result()
 

@@ -92,9 +92,8 @@ class RunLog:
     def add_event(self, kind: str, body: Body) -> None:
         """Queue an event of the run itself."""
         lease, history = self.keeper.lease, self.history
-        self._queue(
-            new_event(kind, body, url=lease.url, branch=lease.branch, run_id=history.run_id, key=len(history.endings))
-        )
+        key = len(history.endings)  # A resumed run repeats kinds of events, and each needs an id of its own.
+        self._queue(new_event(kind, body, url=lease.url, branch=lease.branch, run_id=history.run_id, key=key))
 
     def add_ending(
         self, kind: Literal["run.applied", "run.failed", "run.interrupted"], failed_operation: str | None = None

@@ -112,11 +112,11 @@ def _select_holds(approval: Approval, content: PlanContent, rule_reasons: list[s
     """Return why the remainder waits. It needs an approver if the request did, however small it has become."""
     request = approval.request
     causes = {line.hold for line in content.coverage}
-    guards = [hold for hold in request.holds if hold.cause != "approval_rule" and hold.cause in causes]
+    planner_holds = [hold for hold in request.holds if hold.cause != "approval_rule" and hold.cause in causes]
     if not request.needs_approver:
-        return guards or request.holds
+        return planner_holds or request.holds
     reasons = rule_reasons or [f"its changes were waiting for an approver in run {approval.run_id}"]
-    return [Hold(cause="approval_rule", reason=reason) for reason in reasons] + guards
+    return [Hold(cause="approval_rule", reason=reason) for reason in reasons] + planner_holds
 
 
 def _build_plan(original: PlanManifest, content: PlanContent, holds: list[Hold]) -> PlanArtifact:

@@ -44,7 +44,7 @@ async def check_ownership(
     source: str,
     history: RunHistory,
 ) -> OwnershipResult:
-    """Check the remainder of a valid plan of ``source`` against the claims of the other sources.
+    """Check the remaining operations of a valid plan of ``source`` against the claims of the other sources.
 
     Raises:
         DestinationUnavailableError: The destination cannot be read now.
@@ -147,7 +147,11 @@ class _Rules:
     # Claims
 
     def _check_claim(self, change: ClaimChange, *, is_resumed: bool) -> None:
-        """Require every conflict of a claim, and above all a forced one, to be as it was reviewed."""
+        """Check the claimed fields that another source owns, and note those that may be forced.
+
+        A conflict must still have the owner and value that were reviewed. To force a field, the review must also have
+        shown it as forced, and precedence must not favour its owner.
+        """
         node = self._effects.get_node(change.node)
         state = self._get_ownership(node)
         if state is None or change.claim is None:
@@ -194,7 +198,7 @@ class _Rules:
         if value is not None and self._is_same_value(state.kind, name, value, state.get_value(name)):
             return
         owner = state.owners[name]
-        if owner == self._source:  # Its null yields to a source that agrees with its previous value.
+        if owner == self._source:  # The owner may not clear a value that another source also claims.
             owner = state.list_other_holders(self._source, name)[0]
         self._errors[written] = self._build_conflict_error(written, state, owner, value)
 
@@ -211,6 +215,7 @@ class _Rules:
     def _check_unlinks(self, written: NodeField, change: LinkChange) -> None:
         for peer in change.removed:
             ends = self._list_ends(written, peer)
+            # The single-peer ends of this link to which the plan gives another peer.
             replaced = [end.field for end in ends if end.field in self._written]
             if any(self._has_owner(end) for end in replaced):
                 continue  # The write of the new peer has been checked against that owner.
@@ -407,6 +412,6 @@ def _find_renamer(state: ObjectOwnership | None, peer: NodeKey) -> str | None:
         if owner is not None:
             claim = state.claims[owner]
             claimed = claim.values | (claim.identity or {})
-            if claimed.get(name, value) != value:
+            if name in claimed and claimed[name] != value:
                 return owner
     return None

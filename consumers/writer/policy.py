@@ -56,6 +56,6 @@ async def record_schema(ledger: Ledger, keeper: LeaseKeeper, schema: Destination
     lease = keeper.lease
     kinds = {operation.kind for operation in plan.operations} | {change.kind for change in plan.claims or ()}
     history = await ledger.read_field_history(lease.binding_id)
-    for number, change in enumerate(history.find_changes(schema, kinds), history.count):
+    for number, change in enumerate(history.find_changes(schema, kinds), start=history.count):
         event = new_event("schema.recorded", change, url=lease.url, branch=lease.branch, key=number)
         await run_to_completion(keeper.append([event]))

@@ -115,7 +115,7 @@ class WriterSession:
 
 
 async def execute_command(session: WriterSession, command: RunCommand, signals: Signals) -> RunOutcome:
-    """Execute a commit or resume command until its run ends or the process shuts down.
+    """Execute a commit, resume or narrow command until its run ends or the process shuts down.
 
     Raises:
         StoreError, LeaseLostError: This process cannot record anything more.
@@ -168,24 +168,25 @@ class _Run:
         self._freshness = FreshnessMonitor(history, batch_size=session.keeper.settings.freshness_batch_size)
 
     async def execute(self, commit: PlanCommit, policy: Policy) -> RunOutcome:
-        async with AsyncExitStack() as connections:
+        async with AsyncExitStack() as resources:
             try:
-                plan, gate = await self._admit(commit, policy, connections)
+                plan, gate = await self._admit(commit, policy, resources)
             except ShutdownRequested:
                 return RunOutcome(commit.run_id, "left_open")
             except (StoreError, LeaseLostError, LeaseExpiringError, *POSTPONING_ERRORS):
-                raise
+                raise  # The plan is not at fault, so its command stays open.
             except Exception as exception:  # noqa: BLE001 - unexpected ones are raised again
                 return await self._refuse_after(exception)
 
             self._keeper.hooks.on_failpoint(Failpoint.BEFORE_PLAN_STORED)
             if gate.duplicate is not None:
-                return await self._hold("plan.superseded", gate.duplicate)
+                return await self._end_at_gate("plan.superseded", gate.duplicate)
             await self._store_plan(plan, commit)
-            if self._history.run.approval is None and not self._history.started:
+            is_new = self._history.run.approval is None and not self._history.started
+            if is_new:
                 await record_withdrawals(self._ledger, self._keeper, plan.artifact.manifest, commit.source)
             if gate.request is not None:
-                return await self._hold("approval.requested", gate.request)
+                return await self._end_at_gate("approval.requested", gate.request)
 
             await record_schema(self._ledger, self._keeper, plan.schema, plan.artifact)
             await self._start(commit, policy)
@@ -199,6 +200,7 @@ class _Run:
 
     async def _read_plan(self, commit: PlanCommit, resources: AsyncExitStack) -> RawPlanArtifact:
         binding_id = self._session.binding_id
+        # A remainder begins with a request for approval, which is an ending. A new run is spared the query.
         if self._history.endings and await self._ledger.is_remainder(binding_id, commit.run_id):
             return (await self._ledger.read_plan(binding_id, commit.run_id)).raw
         root = self._keeper.settings.artifact_root
@@ -211,12 +213,12 @@ class _Run:
         return await asyncio.to_thread(read_committed_plan, downloads, commit)
 
     async def _admit(
-        self, commit: PlanCommit, policy: Policy, connections: AsyncExitStack
+        self, commit: PlanCommit, policy: Policy, resources: AsyncExitStack
     ) -> tuple[AdmittedPlan, GateResult]:
         self._keeper.hooks.on_failpoint(Failpoint.BEFORE_ADMISSION)
         settings, binding_id = self._keeper.settings, self._session.binding_id
-        raw = await self._read_plan(commit, connections)
-        destination = await self._control.read(partial(self._open_destination, connections))
+        raw = await self._read_plan(commit, resources)
+        destination = await self._control.read(partial(self._open_destination, resources))
         recorded_policy = await record_policy(self._ledger, self._keeper, destination.schema)
         approval = await self._get_approval(commit)
         admission = Admission(
@@ -237,9 +239,9 @@ class _Run:
             await self._control.raise_if_stopped()  # Otherwise an approval would undo the stop.
         return plan, gate
 
-    async def _open_destination(self, connections: AsyncExitStack) -> OpenDestination:
+    async def _open_destination(self, resources: AsyncExitStack) -> OpenDestination:
         opening = self._session.opener(self._session.binding, run_id=self._command.run_id, guard=self._guard)
-        destination = await connections.enter_async_context(opening)
+        destination = await resources.enter_async_context(opening)
         timeout = self._keeper.settings.request_timeout
         if destination.request_timeout > timeout:
             # A request that outlives the lease could overlap with the next writer's (G2).
@@ -266,7 +268,7 @@ class _Run:
 
     async def refuse(self, findings: Sequence[Finding]) -> RunOutcome:
         """Record ``plan.refused`` and close the command in the same transaction."""
-        # A command that has already started the run is attributed in that event.
+        # If this command has already started the run, that event names its actor and reason.
         has_started = self._history.run.running or self._history.has_ended_since(self._command.position)
         actor, reason = (None, None) if has_started else self._get_requester()
         kept, truncation = await _truncate_findings(self._ledger, findings)
@@ -292,7 +294,7 @@ class _Run:
         await self.refuse(_describe_internal_error(exception))
         raise exception
 
-    async def _hold(self, kind: CommandEnding, body: ApprovalRequested | PlanSuperseded) -> RunOutcome:
+    async def _end_at_gate(self, kind: CommandEnding, body: ApprovalRequested | PlanSuperseded) -> RunOutcome:
         """Close the command without starting the run, so that it blocks nobody."""
         if self._history.run.running:  # Ownership takes in a run's writes only when it ends.
             self._log.add_stop(WRITER_ACTOR, "the policy has changed")

@@ -50,7 +50,8 @@ async def check_staleness(
             return _stale_error(message, source, expected=expected, found=found)
         if current == planned:
             return None
-        if not (manifest.holds or is_approved):
+        may_be_overtaken = manifest.holds or is_approved  # By its source's safe plans. The checks below decide.
+        if not may_be_overtaken:
             message = f"Another plan of source '{source}' was applied after this one was created."
             return _stale_error(message, source, expected=expected, found=found)
     if is_approved:

@@ -133,7 +133,7 @@ class _Supervisor:
     async def _wait_for_work(self, ledger: Ledger, listener: CommandListener, stop: asyncio.Event) -> None:
         """Return when the binding is free and there is something to do, or when ``stop`` is set."""
         while not stop.is_set():
-            notified = asyncio.Event()
+            notified = asyncio.Event()  # Never set. It stands in if the ledger fails before the subscription.
             try:
                 row = await ledger.get_binding(self.writer.binding)
                 if row is None:
@@ -162,7 +162,7 @@ class _Supervisor:
                 self._log_outcome(await execute_command(session, commands[0], Signals(stop)))
                 self.problem = ""
             except StoreError:
-                raise
+                raise  # Even if it is also one of the postponing errors.
             except POSTPONING_ERRORS as error:
                 self._report(error)
                 # Wait as long as the attempt took: a plan too large for memory must not be read without a pause.

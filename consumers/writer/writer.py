@@ -131,7 +131,7 @@ async def publish_policy(session: WriterSession) -> None:
     Raises:
         ApplyLedgerError: The schema cannot be read, or the settings do not match it.
     """
-    schema = DestinationSchema({})
+    schema = DestinationSchema({})  # Enough for settings that name no kinds or fields.
     if needs_schema(session.keeper.settings):
         async with session.opener(session.binding, run_id="", guard=LeaseGuard(session.keeper)) as destination:
             schema = destination.schema

@@ -118,7 +118,8 @@ def create_writer(context: Context, dsn: str, destination: DestinationSettings, 
         nonlocal announced_until
         hooks.on_progress(progress)
         settled_at = time.monotonic() + progress.seconds
-        if progress.phase == "settling" and settled_at > announced_until + 1:
+        is_new_period = settled_at > announced_until + 1  # Reports of one period give slightly different ends.
+        if progress.phase == "settling" and is_new_period:
             announced_until = settled_at
             context.reporter.info(f"Waiting {progress.seconds:.0f} s for an earlier request to {binding} to settle.")
 

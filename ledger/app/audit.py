@@ -162,7 +162,7 @@ async def list_checkpoints(
 
 async def rebuild_projections(context: Context) -> list[RebuiltBinding]:
     """Compute the projection tables again from the log, compare them with the live rows and replace those (G9)."""
-    await context.get_existing_ledger()
+    await context.get_existing_ledger()  # Raises if there is none, whereas get_dsns() would create one.
     dsns = await context.get_dsns()
     results = []
     # One statement deletes all rows of a binding, which can take longer than the usual limit.

@@ -95,6 +95,7 @@ async def reject_plan(
     await ledger.decide_plan(
         row.id, approval.run_id, "plan.rejected", checksum, reason=reason, by=decider, targets=targets
     )
+    # Splitting off the changes that go on waiting needs the writer's role. A committer's login leaves it to a worker.
     if targets and not ledger.is_committer:
         await narrow_rejected(ledger, row.id, approval.run_id)
     elif targets and await ledger.is_served(row):

@@ -76,7 +76,7 @@ def _list_subjects(context: Context, source: Source | None) -> list[tuple[str, R
     settings = context.settings
     subjects: list[tuple[str, Results]] = []
     if source is not None:
-        subjects.append(("Sync", _check_sync(context, source, is_selected=True)))
+        subjects.append(("Sync", _check_sync(context, source, in_depth=True)))
     else:
         subjects.append(("Settings", _check_settings(context)))
         for destination in settings.destination:
@@ -125,6 +125,7 @@ async def _check_server(context: Context, gateway: InfrahubGateway, destination:
             "Rebase it or create a new branch, then plan again.",
         )
     schema = await InfrahubReader(gateway).schema()
+    # Both calls raise if the settings name a kind or field that the schema lacks.
     validate_approval_kinds(destination.require_approval, schema)
     resolve_precedence(destination.precedence, schema)
     yield _ok(f"Branch {destination.branch!r} is readable and has {format_count(len(schema.kinds), 'kind')}.")
@@ -147,11 +148,12 @@ def _check_version(version: str) -> CheckResult:
     return _fail(f"Infrahub {version} is not supported.", f"Use Infrahub {tested}.")
 
 
-async def _check_sync(context: Context, source: Source, *, is_selected: bool = False) -> Results:
+async def _check_sync(context: Context, source: Source, *, in_depth: bool = False) -> Results:
+    """Check one sync. ``in_depth`` also checks its server, and reads both ends in full."""
     resolved = resolve_source(context.settings, source)
     yield _ok(f"Source {resolved.name!r} writes to {resolved.destination.binding}.")
     async with open_gateway(resolved.build_infrahub_settings(context.settings)) as gateway:
-        if is_selected:
+        if in_depth:
             async for result in _check_server(context, gateway, resolved.destination):
                 yield result
         schema = await InfrahubReader(gateway).schema()
@@ -165,7 +167,7 @@ async def _check_sync(context: Context, source: Source, *, is_selected: bool = F
         yield await _check_permissions(context, gateway, kinds)
         async with _open_source(context, resolved, resolved.content, schema) as opened:
             yield await _check_endpoints(opened, mapping)
-            if is_selected:
+            if in_depth:
                 reader = InfrahubReader(gateway, schema=schema)
                 for result in _judge_report(await report_on_mapping(resolved.content.config, mapping, opened, reader)):
                     yield result
@@ -228,7 +230,7 @@ def _judge_report(report: Report) -> Iterator[CheckResult]:
 
 
 async def _check_receiver(receiver: NotificationSettings) -> Results:
-    create_client(receiver)
+    create_client(receiver)  # Raises if Apprise is missing or the URL is invalid.
     yield _ok("Its URL is valid. Nothing was sent.")
 
 
@@ -280,5 +282,5 @@ async def _check_kafka(context: Context) -> Results:
 
 
 async def _check_store(store: ObjectStore) -> Results:
-    await asyncio.to_thread(store.has_run, "doctor/no-such-run")
+    await asyncio.to_thread(store.has_run, "doctor/no-such-run")  # Raises if the store cannot be read.
     yield _ok("It is readable. Write access was not tested.")

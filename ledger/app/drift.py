@@ -231,13 +231,14 @@ class _Links:
 
     def __init__(self, schema: DestinationSchema) -> None:
         self._schema = schema
-        self._reverse: dict[tuple[_End, str], str] = {}
+        self._reverse: dict[tuple[_End, str], str] = {}  # The name of the peer's end, by own end and peer id.
         self.peers: dict[_End, dict[str, Any]] = defaultdict(dict)
         self.unidentified: dict[_End, list[Any]] = defaultdict(list)
 
     def write(self, end: _End, own: Mapping[str, Any], peers: list[tuple[str | None, Any]]) -> None:
         """Replace the peers of one end, given as ``(node id, reference)``. ``own`` refers to the written node."""
-        relationship = self._schema.kinds[own["peer_kind"]].relationships[end[1]]
+        node_id, name = end
+        relationship = self._schema.kinds[own["peer_kind"]].relationships[name]
         self._clear(end)
         for peer_id, reference in peers:
             if peer_id is None:
@@ -247,8 +248,9 @@ class _Links:
                 other = peer_id, reverse.name
                 if reverse.cardinality == "one":
                     self._clear(other)
-                self.peers[other][end[0]] = own
-                self._reverse[end, peer_id], self._reverse[other, end[0]] = reverse.name, end[1]
+                self.peers[other][node_id] = own
+                self._reverse[end, peer_id] = reverse.name
+                self._reverse[other, node_id] = name
             self.peers[end][peer_id] = reference
 
     def matches(self, end: _End, current: set[str]) -> bool:
@@ -257,10 +259,11 @@ class _Links:
         return expected <= current and len(current - expected) == len(self.unidentified[end])
 
     def _clear(self, end: _End) -> None:
+        node_id, _ = end
         self.unidentified.pop(end, None)
         for peer_id in self.peers.pop(end, {}):
             if reverse := self._reverse.pop((end, peer_id), None):
-                self.peers[peer_id, reverse].pop(end[0], None)
+                self.peers[peer_id, reverse].pop(node_id, None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -323,7 +326,9 @@ def _is_comparable(schema: DestinationSchema, node: Node, write: FieldWrite) -> 
     kind = schema.node(node.kind)
     if kind is None or not is_readable(kind, write.field):
         return False
-    return (write.field in kind.relationships) == (write.peer_ids is not None)
+    is_relationship = write.field in kind.relationships
+    was_relationship = write.peer_ids is not None
+    return is_relationship == was_relationship
 
 
 def _list_written_peers(write: FieldWrite) -> list[tuple[str | None, Any]]:
@@ -410,8 +415,9 @@ class _Comparison:
         value = owned.get_owned_value(name).value
         if name in node.attributes:
             return self.lookup.matches(node, name, value)
-        # A claim that only repeats the write may have been overtaken from the other end.
-        return [value] != write.peer_ids and self.lookup.matches(node, name, {"destination_id": value})
+        # A claim that only repeats the write proves nothing: a later write to the other end may have replaced the link.
+        repeats_write = [value] == write.peer_ids
+        return not repeats_write and self.lookup.matches(node, name, {"destination_id": value})
 
 
 def _describe_deletion(item: _WrittenObject) -> DriftView:

@@ -120,7 +120,7 @@ async def replay(
     run_id = None if where.run is None else parse_run_id(where.run)
     ledger = await context.get_existing_ledger()
     if run_id is not None:
-        await find_run_binding(ledger, run_id)
+        await find_run_binding(ledger, run_id)  # Raises if the run is unknown.
     rows = await select_bindings(ledger, url, branch)
     nodes = await _find_nodes(ledger, rows, where.selector) if where.selector else []
     for row in rows:

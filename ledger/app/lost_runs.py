@@ -27,7 +27,8 @@ async def find_lost_run(ledger: Ledger, cache_dir: Path, binding: DestinationBin
     run_dirs = await asyncio.to_thread(lambda: [path.parent for path in cache_dir.glob(f"*/*/{RUN_FILE}")])
     committed = await ledger.find_final_runs([path.name for path in run_dirs])
     unknown = [path for path in run_dirs if path.name not in committed]
-    for lost_source, lost in (await asyncio.to_thread(_read_newest_applied, unknown, binding)).items():
+    newest_by_source = await asyncio.to_thread(_read_newest_applied, unknown, binding)
+    for lost_source, lost in newest_by_source.items():
         is_overtaken = [await _has_newer_plan(ledger, binding, name, lost) for name in (source, lost_source)]
         if not any(is_overtaken):
             return f"{lost_source}/{lost.run_id}"

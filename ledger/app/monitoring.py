@@ -156,7 +156,7 @@ class Monitor:
 
     async def _count_events(self, ledger: Ledger, binding_id: int, head_position: int) -> Counter[str]:
         """Count a binding's events by kind. Only those since the last scrape are read, however long the log is."""
-        if self._is_first_scrape:
+        if self._is_first_scrape:  # A binding that appears later is counted from its first event.
             self._counted_up_to[binding_id] = head_position
         after = self._counted_up_to.get(binding_id, 0)
         counts = self._event_counts.setdefault(binding_id, Counter())

@@ -62,7 +62,7 @@ class Outbox(BaseModel):
         positions: The last event that was considered, by binding.
         conflicts: Digests of the open conflicts, by binding.
         failures: How the last run failed, by binding and source.
-        outages: The last success of each failing sync.
+        outages: The last success before each sync's latest reported outage. Another one means a new outage.
         problems: The keys of the open problems of each sync.
     """
 
@@ -247,10 +247,11 @@ class Notifier:
         version, stored, locked = await ledger.read_outbox(self._receiver.name)
         if locked:
             return
-        outbox = Outbox.model_validate_json(stored) if version else Outbox(since=self._started)
+        is_new = version == 0
+        outbox = Outbox(since=self._started) if is_new else Outbox.model_validate_json(stored)
         await outbox.drop_obsolete_requests(ledger)
         outbox.pending += [item async for item in outbox.collect(ledger) if item.subject in self._receiver.subjects]
-        if not version or outbox != Outbox.model_validate_json(stored):
+        if is_new or outbox != Outbox.model_validate_json(stored):
             await ledger.save_outbox(self._receiver.name, version + 1, outbox.model_dump_json())
 
     async def deliver(self, ledger: Ledger, stop: asyncio.Event) -> bool:

@@ -21,13 +21,14 @@ from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
 
 _HEAD_MOVED = "LG005"
+"""The SQLSTATE of an append whose ``expected_head`` is no longer the head of the log."""
 
 
 async def read_ownership(context: Context, binding: DestinationBinding, *, apply_here: bool = False) -> Ownership:
     """Return the current ownership of a destination's objects, with the precedence that its writer will use.
 
     That is the precedence in the settings, or else the recorded one. With ``apply_here``, this process will be the
-    writer unless one is running, so even a declared destination without a precedence counts.
+    writer unless one is running. A declared destination without a precedence then removes the recorded one.
     """
     ledger = await context.get_ledger()
     row = await ledger.get_binding(binding)
@@ -109,7 +110,7 @@ async def transfer_ownership(
     transfer = _count_claims(ownership, row, body)
     if confirm is not None and not confirm(transfer):
         return transfer
-    await _require_idle(ledger, row)  # A resume command does not move the head.
+    await _require_idle(ledger, row)  # Again, because ``expected_head`` misses a resume, which appends no event.
     event = new_event("ownership.transferred", body, url=row.url, branch=row.branch, key=row.head_position)
     try:
         appended = await ledger.append_control(row.id, [event], expected_head=row.head_hash)
@@ -155,8 +156,9 @@ def _count_claims(ownership: Ownership, row: BindingRow, body: OwnershipTransfer
     known: set[str] = set()
     objects = fields = 0
     for item in ownership.objects.values():
-        # Only a transfer affects objects that the source no longer claims.
-        sources = {*item.claims, *filter(None, (item.created_by, item.orphan_of) if body.to else ())}
+        sources = set(item.claims)
+        if body.to:  # Unlike a release, a transfer also affects objects that the source created or has dropped.
+            sources.update(name for name in (item.created_by, item.orphan_of) if name)
         known |= sources
         objects += body.source in sources
         fields += sum(owner == body.source for owner in item.owners.values())

@@ -127,6 +127,7 @@ async def read_ledger_state(context: Context, source: ResolvedSource, *, apply_h
         ownership = await read_ownership(context, binding, apply_here=apply_here)
         warn_about_misspelt_source(context, source.name, ownership)
         lost_run = await find_lost_run(ledger, context.settings.cache_dir, binding, source.name)
+        # Position 0 is that of a destination without events. None would mean that the ledger was not read.
         known = replace(state, position=0, revision=revision, ownership=ownership, lost_run=lost_run)
         return known if row is None else await _add_earlier_runs(known, ledger, row, source)
     except LedgerUnavailableError as error:
@@ -167,9 +168,10 @@ async def run_planner(context: Context, source: ResolvedSource, request: PlanReq
     planned = await make_document_plan(
         document, request, name=source.name, tenant_relationship=source.destination.tenant_relationship
     )
-    _record_document(planned.run_dir, source.content, files[0].content)
+    stream_content = files[0].content  # Used only for a stream, which is a single file.
+    _record_document(planned.run_dir, source.content, stream_content)
     if planned.held is not None:
-        _record_document(planned.held.run_dir, source.content, files[0].content)
+        _record_document(planned.held.run_dir, source.content, stream_content)
     is_idempotent = not any(operation.action in ("create", "destroy") for operation in document.operations)
     return replace(planned, is_repeatable=is_idempotent and not _is_stream(source.content))
 

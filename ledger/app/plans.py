@@ -139,7 +139,7 @@ async def review_plan(context: Context, run: str) -> Review:
     plan = await asyncio.to_thread(read_saved_plan, run_dir)
     if (run_dir / RUN_FILE).exists():  # A plan from another tool may have none.
         try:
-            read_run_record(run_dir)
+            read_run_record(run_dir)  # Only to report a damaged file.
         except RunDirectoryError as error:
             plan = replace(plan, problems=(*plan.problems, *error.findings))
     return Review(get_run_name(run_dir), plan, await _load_review_context(context, plan), read_plan_origin(run_dir))

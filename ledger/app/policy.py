@@ -26,7 +26,7 @@ async def predict_policy(context: Context, binding: DestinationBinding) -> Polic
         return PolicyChanged(precedence=Precedence()).model_copy(update=overrides)
     _, recorded = await ledger.get_last_policy(row.id)
     recorded = recorded.model_copy(update={"approve_deletes": await ledger.list_approve_deletes(row.id)})
-    if ledger.is_committer:
+    if ledger.is_committer:  # This login can only commit, so another process is the writer.
         return recorded
     declared = recorded.model_copy(update=overrides)
     if not await ledger.is_served(row):

@@ -54,7 +54,7 @@ async def require_equivalent_plan(context: Context, run: str, target: Target = T
         )
     source = _resolve_source(context, run_dir, reviewed, target)
     state = await read_ledger_state(context, source)
-    if reviewed.claims is None:
+    if reviewed.claims is None:  # It was made without ownership, so the fresh plan must be too.
         state = replace(state, ownership=None)
     async with read_destination(context.settings, source.destination) as reader:
         with TemporaryDirectory(prefix="apply-ledger-replan-") as root:
@@ -78,8 +78,10 @@ def _resolve_source(context: Context, run_dir: Path, reviewed: PlanArtifact, tar
     record, manifest = read_run_record(run_dir), reviewed.manifest
     path, overrides = target.config_file, {}
     # A sync's file can send any environment variable to any address, so another user's run must not choose it.
-    if run_dir.stat().st_uid == os.getuid():
-        path, overrides = path or record.find_input(run_dir), dict(record.source_settings)
+    is_own_run = run_dir.stat().st_uid == os.getuid()
+    if is_own_run:
+        path = path or record.find_input(run_dir)
+        overrides = dict(record.source_settings)
     if path is None or manifest.source is None or manifest.destination_binding is None:
         raise UsageError(
             f"Run {run_dir.name} cannot be planned again, because it is not known what it was planned from.",

@@ -59,10 +59,11 @@ async def plan_revert(context: Context, run: str, target: Target = Target()) -> 
 
 
 async def _report_policy(context: Context, plan: Plan, reader: InfrahubReader) -> None:
-    """Say why the writer will refuse a revert or make it wait. It is never divided, so it has no holds of its own."""
+    """Say why the writer will refuse a revert or make it wait. The planner never holds a part of a revert."""
     policy = await predict_policy(context, reader.binding)
     warn_about_max_deletes(context, plan, policy.max_deletes)
-    required = policy.get_approval_policy(plan.run_dir.parent.name)
+    source = plan.run_dir.parent.name
+    required = policy.get_approval_policy(source)
     artifact = await asyncio.to_thread(load_plan_artifact, plan.run_dir)
     if reasons := list_approval_reasons(artifact, await reader.schema(), required):
         context.reporter.info(f"This plan will wait for approval, because {' and '.join(reasons)}.")

@@ -193,7 +193,8 @@ def _has_content(run_dir: Path) -> bool:
     except ApplyLedgerError:  # Planning failed or has not finished.
         return False
     skipped = manifest.coverage and manifest.coverage.counts.get("skip")
-    return bool(manifest.operations_count or skipped or (manifest.claims and manifest.claims.count))
+    claims = manifest.claims and manifest.claims.count
+    return bool(manifest.operations_count or skipped or claims)
 
 
 def _parse_stored(operations: list[bytes], coverage: list[bytes]) -> ChangeList:

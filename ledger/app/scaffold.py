@@ -55,7 +55,7 @@ class InitOptions:
 
 @dataclass(frozen=True, slots=True)
 class InitResult:
-    """The extension's file, if one is needed, whether Infrahub could check it, and what was written."""
+    """What was written. ``extension_file`` may be None, and ``is_checked`` says whether Infrahub could check it."""
 
     binding: DestinationBinding
     extension_file: Path | None
@@ -90,7 +90,7 @@ async def write_scaffold(settings: Settings, options: InitOptions) -> InitResult
             scaffold = await build_scaffold(header, inventory, schema, gateway, can_extend=options.can_extend)
             is_checked = False
             if scaffold.extension is not None:
-                if not _has_text(extension_file, scaffold.extension):
+                if not _has_text(extension_file, scaffold.extension):  # An identical file may be overwritten.
                     _require_new(extension_file)
                 is_checked = await check_schema_file(gateway, yaml.safe_load(scaffold.extension))
     finally:

@@ -92,7 +92,7 @@ async def forget_sync(context: Context, name: str) -> None:
         raise ConflictError(
             f"Sync '{name}' is still in the settings.", next_action="remove its [[sync]] and restart the workers"
         )
-    await get_sync(context, name)
+    await get_sync(context, name)  # Raises if the name is unknown.
     ledger = await context.get_ledger()
     await ledger.control_schedule(name, "forget")
 
@@ -131,7 +131,7 @@ async def _declare(context: Context, entry: SyncSettings) -> ResolvedSource | No
 async def _control(context: Context, name: str, action: SyncAction, actor: str = "", reason: str = "") -> SyncStatus:
     ledger = await context.get_ledger()
     entry = context.settings.find_sync(name)
-    if entry is not None and await ledger.read_schedule_clock(name) is None:
+    if entry is not None and await ledger.read_schedule_clock(name) is None:  # No worker has declared it yet.
         await _declare(context, entry)
     status = await get_sync(context, name)
     if status.schedule is None:
@@ -249,7 +249,7 @@ class Scheduler:
                 _log.warning("sync is failing", sync=entry.name, error=status.error)
 
     async def _run_pass(self, entry: SyncSettings, holder: str, claimed_at: float, stop: asyncio.Event) -> bool:
-        """Run a claimed pass and return whether it has a result."""
+        """Run a claimed pass. Return True if its result or error is recorded, and False if it must be repeated."""
         try:
             async with asyncio.timeout(entry.timeout):
                 code = await self._run_process(entry, holder, claimed_at, stop)
@@ -261,8 +261,10 @@ class Scheduler:
         except OSError as exc:
             error = f"The pass could not start: {exc.strerror}. Check the worker's resource limits."
         else:
-            if code == os.EX_OK or code in _UNFINISHED:
-                return code == os.EX_OK
+            if code == os.EX_OK:
+                return True
+            if code in _UNFINISHED:
+                return False
             error = f"The pass ended unexpectedly with status {code}. Check the worker's log and memory limit."
         await record_sync_error(self._context, entry.name, error)
         return True
