@@ -1,4 +1,4 @@
-"""Freshness: the check that the destination is still as the plan observed it (document 003, ADR 0028).
+"""Freshness: the check that the destination is still as the plan observed it (ADR 0028).
 
 A field that the plan writes must have its observed or its desired value. A delete must remove what was reviewed, and
 unlink nothing else. The whole plan is checked before the first write, and each batch and each delete again just before

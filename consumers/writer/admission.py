@@ -1,4 +1,4 @@
-"""Admission: the checks that a run must pass before its first write (document 000).
+"""Admission: the checks that a run must pass before its first write.
 
 The plan files are read once. The same bytes are verified, parsed and applied, so a file that changes later cannot
 affect the run (G1). All failures are reported together (G11). Admission writes nothing, so a dry run uses it as it is.

@@ -1,4 +1,4 @@
-"""The apply loop: send a plan's operations in order and record each outcome (document 000).
+"""The apply loop: send a plan's operations in order and record each outcome.
 
 An operation's in-flight marker is durable before its request is sent. If this process dies, or loses the lease or the
 ledger, the marker remains and the next writer records the operation as unknown (G4).

@@ -1,4 +1,4 @@
-"""``apply --replan``: commit a reviewed plan only if a fresh plan is equivalent to it (document 003).
+"""``apply --replan``: commit a reviewed plan only if a fresh plan is equivalent to it.
 
 Plans are compared by the final value that they give to each field. Their checksums, tiers and steps also depend on
 objects that neither plan writes.

@@ -243,7 +243,10 @@ class Pass:
             return await self._record(plan, safe_run)
         is_new = held.duplicate_of is None
         if is_new and not await self._may_commit():
-            return self._decline(plan)
+            if safe_run is None:
+                return self._decline(plan)
+            mark_disposable(held)
+            return await self._record(plan, safe_run)
         held_run = await self._request_decision(held)
         return await self._record(plan, safe_run, held_run, is_new_request=is_new)
 

@@ -27,7 +27,7 @@ EXIT_CODE_DESCRIPTIONS: dict[ExitCode, str] = {
     ExitCode.DONE: "done",
     ExitCode.ERROR: "configuration, database or file error, or an unknown run, object or token;"
     " implies nothing about the destination",
-    ExitCode.CHANGES_PRESENT: "changes are present (only with plan --detailed-exitcode)",
+    ExitCode.CHANGES_PRESENT: "changes are present (only with --detailed-exitcode)",
     ExitCode.REFUSED: "refused before any write of this attempt",
     ExitCode.STOPPED_UNWRITTEN: "stopped; the failing operation is proven to have written nothing",
     ExitCode.STOPPED_MAYBE_WRITTEN: "stopped; the failing operation may have written",

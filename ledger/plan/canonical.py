@@ -1,4 +1,4 @@
-"""Canonical JSON, the encoding of everything that is hashed, and the ids that are derived from it (document 001).
+"""Canonical JSON, the encoding of everything that is hashed, and the ids that are derived from it.
 
 It is UTF-8 without a byte order mark, with sorted keys, no whitespace and no ASCII escaping. Values without a unique
 encoding are rejected, so equal bytes mean equal values. Timestamps keep their time zone. Nesting and integer length

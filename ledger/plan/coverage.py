@@ -1,4 +1,4 @@
-"""The coverage report, which lists every resource that a plan considered (document 003).
+"""The coverage report, which lists every resource that a plan considered.
 
 ``plan/coverage.jsonl`` has one canonical line per mapping entry and object. That pair is a *resource*. Unchanged and
 skipped resources appear only here. Review and blame read the observed values from it.

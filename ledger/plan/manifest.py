@@ -1,4 +1,4 @@
-"""The manifest of a plan, ``plan/manifest.json``, with the format versions and checksums (document 001)."""
+"""The manifest of a plan, ``plan/manifest.json``, with the format versions and checksums."""
 
 from __future__ import annotations
 

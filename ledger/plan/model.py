@@ -1,4 +1,4 @@
-"""The operations of a plan, which are the lines of ``plan/operations.jsonl`` (document 001).
+"""The operations of a plan, which are the lines of ``plan/operations.jsonl``.
 
 Validation is strict: nothing is coerced, and unknown keys are rejected. Values are converted to canonical form.
 

@@ -1,4 +1,4 @@
-"""Parquet snapshots of the source and the destination, and the digest that binds one to its plan (document 001).
+"""Parquet snapshots of the source and the destination, and the digest that binds one to its plan.
 
 Each column has one type, and a value that the type would alter is rejected. Nested and mixed values are stored as
 canonical JSON. Absent and null values are both stored as null.

@@ -1,4 +1,4 @@
-"""The ``plan.parquet`` table, with one row per operation, for ad-hoc queries (document 002).
+"""The ``plan.parquet`` table, with one row per operation, for ad-hoc queries.
 
 It is derived from the plan and never used to apply it. The columns match those of infrahub-sync, and the ones that it
 reserves are empty.

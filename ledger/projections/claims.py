@@ -222,7 +222,8 @@ def _replace_former_names(change: ClaimChange, history: FieldHistory) -> ClaimCh
     claimed = [*change.claim.fields, *change.claim.peers]
     # A field that was removed has no new name.
     renames = {name: new_name for name, new_name in former_names.items() if new_name and name in claimed}
-    return change.model_copy(update={"claim": change.claim.rename_fields(renames)})
+    forced = [renames.get(name, name) for name in change.forced]
+    return change.model_copy(update={"claim": change.claim.rename_fields(renames), "forced": forced})
 
 
 def _build_implicit_claim(operation: PlannedOperation, index: NodeIndex) -> Claim:

@@ -66,7 +66,7 @@ def render_markdown(
         print_stale(printer, ledger.stale)
         print_warnings(printer, origin)
         print_protected(printer, resources)
-        print_undone_edits(printer, resources)
+        print_undone_edits(printer, resources, detail=detail)
     with _capture(sections, "Problems") as printer:
         print_problems(printer, origin.problems if origin else ())
     with _capture(sections, "Approval") as printer:

@@ -70,7 +70,7 @@ def render_review(
     print_shared(printer, resources)
     print_conflicts(printer, resources, detail=detail)
     print_protected(printer, resources)
-    print_undone_edits(printer, resources)
+    print_undone_edits(printer, resources, detail=detail)
     problems = origin.problems if origin else ()
     if listed:
         changes = list(resources)

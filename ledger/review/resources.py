@@ -294,7 +294,7 @@ def print_protected(printer: Printer, resources: Sequence[Resource]) -> None:
         printer.add_blank()
 
 
-def print_undone_edits(printer: Printer, resources: Sequence[Resource]) -> None:
+def print_undone_edits(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
     """Print the manual edits that the plan undoes."""
     lines = []
     for resource in resources:
@@ -303,7 +303,7 @@ def print_undone_edits(printer: Printer, resources: Sequence[Resource]) -> None:
             lines.append(f"{format_object(resource.kind, resource.identity)}: {edits}")
     if lines:
         printer.add_line(Text(f"Manual edits that this plan undoes ({len(lines):,})", style="bold yellow"))
-        _print_bullets(printer, sorted(lines), limit=SUMMARY_LIMIT, hint="--detail marks all")
+        _print_bullets(printer, sorted(lines), limit=len(lines) if detail else SUMMARY_LIMIT, hint="--detail lists all")
         printer.add_blank()
 
 

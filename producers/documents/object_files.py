@@ -188,6 +188,10 @@ def _expand(body: LocatedTable) -> list[LocatedTable]:
 
 
 def _estimate_length(text: str) -> int:
-    """Return about how many values a range such as ``[1-4,7-9]`` has, without expanding it."""
+    """Return about how many values a range such as ``[1-4,a-f]`` has, without expanding it."""
     spans = re.findall(r"(\d{1,20})-(\d{1,20})", text)
-    return 1 + sum(abs(int(first) - int(last)) for first, last in spans)
+    letter_spans = re.findall(r"\b([^\W\d])-([^\W\d])\b", text)
+    length = 1 + text.count(",")
+    length += sum(abs(int(first) - int(last)) for first, last in spans)
+    length += sum(abs(ord(first) - ord(last)) for first, last in letter_spans)
+    return length

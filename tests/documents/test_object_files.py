@@ -60,6 +60,7 @@ def test_metadata_is_dropped_with_a_warning() -> None:
         ("dta: []", "did you mean data?"),
         ("data: [h]", "data.0: Input should be a valid dictionary"),
         ("data: [{name: 'h[1-2]', note: '[1-3]'}]", "differ in length"),
+        ("data: [{name: '[a-z][a-z][a-z][a-z]'}]", "more than 100,000 values"),
         ("data: [{name: 'h[1-9999][1-9999]'}]", "more than 100,000 values"),
         ("data: [{name: h, place: {data: {name: a}}}]", "The kind of place is missing"),
         ("data: [{name: h, mtu: {from_pool: {id: a}}}]", "from a pool"),

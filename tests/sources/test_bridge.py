@@ -118,10 +118,10 @@ async def test_objects_are_planned_and_null_leaves_a_field_alone(tmp_path: Path)
 @pytest.mark.rules("G12")
 async def test_adapter_gets_no_credential_of_the_destination(tmp_path: Path) -> None:
     environ = {
-        "INFRAHUB_API_TOKEN": "canary-short",
+        "INFRAHUB_API_TOKEN": "canary-shört",
         "infrahub_password": "canary",
         "APPLY_LEDGER_DSN": "canary",
-        "COPY": "Bearer canary-short",
+        "COPY": "Bearer canary-shört",
         "PRODUCTION": "https://canary-of-production@host",
         "CMDB_TOKEN": "its own",
     }

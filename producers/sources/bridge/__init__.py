@@ -72,8 +72,9 @@ class AdapterSource:
         self._directory = self._choose_directory(base_directory)
 
         credentials = _collect_credentials(context)
+        escaped = {json.dumps(credential)[1:-1] for credential in credentials}  # As they would appear in JSON.
         for name, value in self._settings.items():
-            if _holds_credential(json.dumps(value, default=_encode), credentials):
+            if _holds_credential(json.dumps(value, default=_encode), escaped):
                 advice = "give the adapter a credential of its own"
                 raise build_setting_error(name, "holds a credential of the destination or the ledger", advice)
         self._environ = {
