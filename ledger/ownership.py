@@ -210,6 +210,7 @@ class ObjectOwnership(BaseModel):
             values=_omit(previous.values, fields) | written.values,
             links=_omit(previous.links, fields) | written.links,
             peers=_omit(previous.peers, fields) | written.peers,
+            unwritten=[name for name in previous.unwritten if name not in fields],
         )
         # The destination has the new value, so the source owns each field that it overwrote.
         overwritten = [
@@ -346,6 +347,7 @@ def _merge_claims(old: Claim, new: Claim) -> Claim:
         values=old.values | new.values,
         links=old.links | new.links,
         peers=peers,
+        unwritten=sorted({*old.unwritten, *new.unwritten}),
     )
 
 

@@ -285,7 +285,7 @@ def _validate(operation: PlannedOperation, schema: DestinationSchema) -> Kind:
 
     problems: list[ApplyLedgerError] = []
     try:
-        check_key_coverage(operation, kind)
+        check_key_coverage(operation, kind, schema=schema)
         check_key_values(operation, kind, schema=schema)
     except PlanArtifactError as error:
         problems.append(error)

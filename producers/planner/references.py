@@ -341,9 +341,8 @@ class _Resolver:
     def _mark_referenced(self, node: Node, referrer: str) -> None:
         """Keep a peer, and the objects in its identity, from being planned as deletes."""
         self.referenced.setdefault(node.id, referrer)
-        for name in node.identity or ():
-            if pointer := node.one.get(name):
-                self._mark_referenced(self._context.destination.nodes[pointer.id], referrer)
+        for parent_id in node.parent_ids:
+            self._mark_referenced(self._context.destination.nodes[parent_id], referrer)
 
     def _get_peer_kinds(self, record: SourceRecord, field: FieldMapping) -> tuple[str, ...]:
         return self._context.mapping.kinds[record.kind].peer_kinds[field.name]
