@@ -288,6 +288,7 @@ class HeldChange:
         hold: Why it was held. None if it only needs another held change.
         forced: The nodes and fields that it takes from their owners. A link can be owned at its far end, so a change
             of links has all those of its request.
+        is_dependant: Whether it needs another change of its request.
     """
 
     approval: Approval
@@ -295,6 +296,7 @@ class HeldChange:
     observed: Mapping[str, Any] | None
     hold: Hold | None
     forced: Set[tuple[str, str]]
+    is_dependant: bool
 
     @property
     def target(self) -> str:
@@ -379,6 +381,7 @@ def list_held_changes(approval: Approval, artifact: PlanArtifact) -> list[HeldCh
     """Return all changes of a request's plan."""
     holds_by_cause = {hold.cause: hold for hold in reversed(approval.request.holds)}  # The first of a cause wins.
     causes = {line.operation_id: line.hold for line in artifact.coverage or ()}
+    dependants = {line.target for line in artifact.coverage or () if line.needs}
     forced_by_node = {claim.node: {(claim.node, name) for name in claim.forced} for claim in artifact.claims or ()}
     all_forced = set(chain.from_iterable(forced_by_node.values()))
     changes = []
@@ -388,7 +391,7 @@ def list_held_changes(approval: Approval, artifact: PlanArtifact) -> list[HeldCh
         hold = holds_by_cause.get(cause) if cause else None
         changes_links = any(link.field in (observed or ()) for link in operation.relationships or ())
         forced = all_forced if changes_links else forced_by_node.get(operation.target, set())
-        changes.append(HeldChange(approval, operation, observed, hold, forced))
+        changes.append(HeldChange(approval, operation, observed, hold, forced, operation.target in dependants))
     return changes
 
 

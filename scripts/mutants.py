@@ -34,6 +34,13 @@ class Mutant:
 
 MUTANTS = (
     Mutant(
+        "a withdrawal does not drop the hold of a dependant",
+        "producers/planner/decisions.py",
+        "return _keep_holds_on_record(ended, replaced)",
+        "return Withdrawals(ended, replaced)",
+        "tests/schedules/test_held_changes.py::test_hold_survives_a_failed_run_that_withdraws_what_it_needed",
+    ),
+    Mutant(
         "objects in use count toward a mass delete",
         "producers/planner/guards.py",
         "if node.id in removed or (is_mapped and node.id in released):",

@@ -49,7 +49,7 @@ class Withdrawals(NamedTuple):
 
     Attributes:
         ended: Those that the source no longer asks for, or that are now safe. The first plan lists them.
-        replaced: Those that the new held plan asks for again, which lists them.
+        replaced: Those that the new held plan lists. Most are those that it asks for again.
         duplicate_of: A waiting run, if the held plan only repeats changes that wait. It then replaces nothing.
     """
 
@@ -128,7 +128,7 @@ class EarlierDecisions:
 
         if duplicate_of := self._find_duplicate(held, ended):
             return Withdrawals(ended, duplicate_of=duplicate_of)
-        return Withdrawals(ended, replaced)
+        return _keep_holds_on_record(ended, replaced)
 
     def _find_duplicate(self, held: PlanContent, ended: Iterable[Earlier]) -> str | None:
         """Return the newest run with changes of the held plan, if all of them already wait exactly as they are."""
@@ -273,6 +273,21 @@ class EarlierDecisions:
         if conflict.peer is None:
             return line.destination_id or ""
         return self._computed.matches.get_id(ObjectRef.build(conflict.peer.peer_kind, conflict.peer.identity))
+
+
+def _keep_holds_on_record(ended: Sequence[Earlier], replaced: Sequence[Earlier]) -> Withdrawals:
+    """Leave it to the held plan to withdraw changes that a change which stays held may need.
+
+    A withdrawal takes the dependants along. If the pass then failed before it commits the held plan, their holds would
+    be forgotten, and the next plan could apply them.
+    """
+    runs = set()
+    for change in replaced:
+        is_held_dependant = isinstance(change, HeldChange) and change.hold is not None and change.is_dependant
+        if is_held_dependant and change.approval.rejection is None:
+            runs.add(change.approval.run_id)
+    postponed = [change for change in ended if change.approval.run_id in runs]
+    return Withdrawals([change for change in ended if change.approval.run_id not in runs], [*replaced, *postponed])
 
 
 def group_by_run(changes: Iterable[Earlier]) -> dict[str, list[str]]:

@@ -12,6 +12,7 @@ from ledger.app import PlanOptions
 from ledger.app.tokens import Role, create_token
 from ledger.approvals import HeldChange
 from ledger.core.exit_codes import ExitCode
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.schedules.installation import Installation
 from tests.support.harness.cli import CONFIGURATION, SYNC, make_tags
 
@@ -21,6 +22,12 @@ def write_filtered(site: Installation, names: str, *, hidden: str, description: 
     site.write(names, description)
     filters = f'    filters: [{{field: name, operation: "!=", value: {hidden}}}]\n'
     (site.cli.folder / "config.yml").write_text(CONFIGURATION + filters)
+
+
+def write_tracked(site: Installation, *rows: dict[str, object]) -> None:
+    """Give the source rows whose ids count. By default, an id is the position of its row."""
+    site.cli.source(*rows)
+    (site.cli.folder / "config.yml").write_text(f"{CONFIGURATION}track_renames: true")
 
 
 async def list_waiting(site: Installation) -> list[HeldChange]:
@@ -219,16 +226,22 @@ async def test_request_is_withdrawn_when_its_row_is_back_beside_a_bad_one(site: 
 
 
 async def test_bad_row_that_takes_the_name_of_a_kept_object_ends_no_rejection(site: Installation) -> None:
-    async def sync_with_ids(*rows: dict[str, object]) -> str:
-        site.cli.source(*rows)
-        (site.cli.folder / "config.yml").write_text(f"{CONFIGURATION}track_renames: true")
-        return (await site.sync()).state
-
-    await sync_with_ids(*make_tags("abc"))
-    await sync_with_ids(*make_tags("ab"))
+    for names in ("abc", "ab"):
+        write_tracked(site, *make_tags(names))
+        await site.sync()
     await decide(site, approve=False)
-    state = await sync_with_ids(*make_tags("a"), {"name": "c", "description": ["not", "text"]})
-    assert (state, await list_rejected(site)) == ("problems", ["c"])
+    write_tracked(site, *make_tags("a"), {"name": "c", "description": ["not", "text"]})
+    assert ((await site.sync()).state, await list_rejected(site)) == ("problems", ["c"])
+
+
+async def test_hold_survives_a_failed_run_that_withdraws_what_it_needed(site: Installation) -> None:
+    for names in ("abcde", "abced"):
+        write_tracked(site, *make_tags(names))
+        await site.sync(approve_deletes=False)
+    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, contains="poison", count=None))
+    write_tracked(site, *make_tags("a", "poison"), *make_tags("bce"))  # Half of the swap is gone.
+    await site.sync(approve_deletes=False)
+    assert (await describe_waiting(site)).get("e") == "reassigned_ids"
 
 
 async def test_rejection_ends_only_when_a_pass_sees_the_row_again(site: Installation) -> None:
