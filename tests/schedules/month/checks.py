@@ -71,10 +71,13 @@ class Checks:
     def __init__(self, model: Model) -> None:
         self._model = model
         self.edits: list[Edit] = []
-        self._sources_by_node: dict[str, set[str]] = defaultdict(set)  # Those that have had a row for it.
-        self._known_nodes: dict[Item, set[tuple[str, str]]] = defaultdict(set)  # Which source saw it in which node.
-        self._names: dict[str, set[str]] = defaultdict(set)  # All that each node has had.
-        self._successors: set[tuple[Identity, str]] = set()  # Objects that had the key of a node without a row.
+        # By node id: the sources that have had a row for it, and the names that it has had.
+        self._sources_by_node: dict[str, set[str]] = defaultdict(set)
+        self._names: dict[str, set[str]] = defaultdict(set)
+        # By object: each source that has synced it, with the id of the node in which it did.
+        self._known_nodes: dict[Item, set[tuple[str, str]]] = defaultdict(set)
+        # Each object that has had the key of another object's node while that had no row, with the node id.
+        self._successors: set[tuple[Identity, str]] = set()
 
     def check_writes(self, writes: Writes) -> None:
         """Check that writes have harmed no object, and that none of them lacked a decision."""
