@@ -29,6 +29,9 @@ from producers.planner.extract.records import Node, ObjectRef
 from producers.planner.model import Context, DesiredObject, Draft, End, Matches, Need, ObjectId, Row
 from producers.planner.problems import Problems
 
+_RowKey = tuple[str, str, str | None]
+"""The kind, the endpoint and the id of a row."""
+
 _HOLD = Hold(cause="manual_edit", reason="it undoes manual edits that on_drift protects")
 
 
@@ -116,11 +119,13 @@ def report_undone_edits(context: Context, matches: Matches, drafts: Sequence[Dra
     needs = []
     for draft in drafts:
         verdicts = {name: judge.judge_field(draft.desired, name) for name in _list_fields_to_judge(context, draft)}
-        if draft.node is None and draft.row.source_ref in deleted_nodes:
+        row_key = (draft.row.kind, draft.record.entry.endpoint, draft.record.row_id)
+        deleted_id = deleted_nodes.get(row_key) or deleted_nodes.get(draft.row.source_ref)
+        if draft.node is None and deleted_id is not None:
             # Even with ``keep``, a person decides, because staying deleted also stops the rows that need the object.
             verdicts["the deletion"] = _decide(_Edit.REPLACE, context.on_drift)
             # Only the claim on the old node shows the deletion, so it must not be released before the create.
-            needs.append(Need(deleted_nodes[draft.row.source_ref], draft.operation_id))
+            needs.append(Need(deleted_id, draft.operation_id))
         for edit, verdict in verdicts.items():
             if verdict is not _Verdict.WRITE:
                 problems.undo_edit(draft.record, edit)
@@ -130,14 +135,19 @@ def report_undone_edits(context: Context, matches: Matches, drafts: Sequence[Dra
     return needs
 
 
-def _find_deleted_nodes(context: Context) -> dict[ObjectRef, str]:
-    """Return the ids of the nodes that this source maps and that no longer exist, by their claimed names."""
+def _find_deleted_nodes(context: Context) -> dict[ObjectRef | _RowKey, str]:
+    """Return the ids of the nodes that this source maps and that no longer exist, by their claimed names and rows.
+
+    A row that is renamed, or whose parent is, still stands for the object that was deleted.
+    """
     claims = context.claims
-    deleted = {}
+    deleted: dict[ObjectRef | _RowKey, str] = {}
     for node_id in claims.own.difference(context.destination.nodes):
         state, claim = claims.get(node_id), claims.get_own_claim(node_id)
         if state is not None and claim is not None and claim.identity is not None:
             deleted[ObjectRef.build(state.kind, claim.identity)] = node_id
+            for endpoint, row_id in claim.rows.items():
+                deleted[state.kind, endpoint, row_id] = node_id
     return deleted
 
 

@@ -73,6 +73,13 @@ async def test_link_that_a_peer_has_dropped_while_a_row_was_away_is_no_edit(lab:
     assert lab.get_peers("h", "place") == {"ams"}
 
 
+async def test_deleted_object_is_not_created_again_because_its_row_is_renamed(lab: Lab) -> None:
+    config = {"on_drift": "hold", "track_renames": True}
+    await lab.sync("a", {"Host": {"old": {"id": 1}}}, config=config)
+    lab.pipeline.sandbox.store.delete(lab.find("old").id, branch=lab.pipeline.branch)
+    assert list_holds(await lab.plan("a", {"Host": {"new": {"id": 1}}}, config=config)) == ["manual_edit"]
+
+
 async def test_adopting_an_object_finds_no_edits(lab: Lab) -> None:
     lab.pipeline.add("LabHost", name="h", note="old", tags=[lab.pipeline.add("LabTag", name="blue")])
     run = await lab.sync("a", hosts(note="a", tags=["red"]), **HOLD)
